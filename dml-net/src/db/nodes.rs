@@ -8,12 +8,12 @@ use dml_core::{node::Request, swim::Health};
 use futures_util::future::join_all;
 use serde::Deserialize;
 
-use super::Db;
+use super::{Db, membership::Membership};
 use crate::{
     protocol::{
         json::Json,
         problem::Problem,
-        view::{DiskView, NodeDetails, NodeView, Page},
+        view::{DiskView, NodeDetails, NodeList, NodeView, Page},
     },
     transport::{
         peer::Peer,
@@ -33,12 +33,15 @@ pub(super) struct NodesQuery {
     /// If true, query each active db node for its own status.
     #[serde(default)]
     each: bool,
+    /// If true, leave out the workers. Every worker polls this route, so listing them would take quadratic time.
+    #[serde(default)]
+    dbs: bool,
 }
 
 pub(super) async fn list(
     State(db): State<Db>,
     Query(query): Query<NodesQuery>,
-) -> Result<Json<Page<NodeDetails>>, Problem> {
+) -> Result<Json<NodeList<NodeDetails>>, Problem> {
     let stopped = || Problem::unavailable("this db node has stopped");
     let mut items = vec![NodeDetails::from(local_status(&db).await.ok_or_else(stopped)?)];
     if !query.here {
@@ -58,10 +61,13 @@ pub(super) async fn list(
             }
         });
         items.extend(join_all(views).await.into_iter().map(NodeDetails::from));
+    }
+    if !query.here && !query.dbs {
         let workers = db.state.inbox.ask_extended(Request::Workers.into()).await;
         items.extend(workers.and_then(NodeDetails::workers).ok_or_else(stopped)?);
     }
-    Ok(Json(Page { items, next_cursor: None }))
+    let has_removals = db.state.membership.as_ref().is_some_and(Membership::has_removals);
+    Ok(Json(NodeList { page: Page { items, next_cursor: None }, has_removals }))
 }
 
 /// Fetches the status that another node reports for itself.

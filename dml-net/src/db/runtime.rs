@@ -21,12 +21,17 @@ use dml_core::{
 use dml_store::{Store, StoreError};
 use tokio::{
     sync::{mpsc, oneshot, watch},
+    task::JoinHandle,
     time::Instant,
 };
 
 use super::{
-    DbError, MEMBERS_KEY, disk_health::DiskHealth, membership::Change, messaging::MessageSender,
-    metrics::DbMetrics, unwrap_join,
+    DbError, MEMBERS_KEY, REMOVED_KEY,
+    disk_health::DiskHealth,
+    membership::{Change, Membership},
+    messaging::MessageSender,
+    metrics::DbMetrics,
+    unwrap_join,
 };
 use crate::telemetry::trace::Trace;
 
@@ -49,6 +54,7 @@ enum InboxMessage {
     Membership(Change),
     DiskFull(bool),
     Inspect(Box<dyn FnOnce(&Node) + Send>),
+    Command(Box<dyn FnOnce(&mut Node) + Send>),
 }
 
 /// The reply channel of a request, and the trace that it belongs to.
@@ -111,6 +117,17 @@ impl Inbox {
         self.sender.send(InboxMessage::Inspect(Box::new(inspect))).await.ok()?;
         result.await.ok()
     }
+
+    /// Like [`Self::inspect`], for a function that changes the state machine. The loop then performs the effects.
+    pub(super) async fn command<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Node) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (reply, result) = oneshot::channel();
+        let command = move |node: &mut Node| drop(reply.send(change(node)));
+        self.sender.send(InboxMessage::Command(Box::new(command))).await.ok()?;
+        result.await.ok()
+    }
 }
 
 /// A guard that cancels a pending request when it is dropped.
@@ -133,15 +150,20 @@ impl Drop for CancelOnDrop {
 pub(super) fn spawn(
     node: Node,
     store: Arc<dyn Store>,
+    membership: Option<Membership>,
     message_sender: Option<MessageSender>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
 ) -> (Inbox, watch::Receiver<Option<Arc<DbError>>>) {
     let (sender, receiver) = mpsc::channel(INBOX_CAPACITY);
     let (error_sender, fatal_error) = watch::channel(None);
+    if let Some(membership) = &membership {
+        membership.add_removed(node.removed().iter().copied());
+    }
     let state = EventLoop {
         node,
         store,
+        membership,
         message_sender,
         metrics,
         disk_health,
@@ -151,6 +173,7 @@ pub(super) fn spawn(
         queued_writes: Default::default(),
         members: Arc::default(),
         members_write_lock: Arc::default(),
+        members_write: None,
         writing: None,
     };
     tokio::spawn(async move {
@@ -165,6 +188,7 @@ pub(super) fn spawn(
 struct EventLoop {
     node: Node,
     store: Arc<dyn Store>,
+    membership: Option<Membership>,
     message_sender: Option<MessageSender>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
@@ -175,10 +199,12 @@ struct EventLoop {
     /// delete). A record that changed several times is written once, and buffered once while the disk is
     /// full.
     queued_writes: (Vec<u64>, BTreeMap<Digest, Option<Record>>),
-    /// The latest member list to persist.
-    members: Arc<Mutex<Vec<KnownMember>>>,
+    /// The latest members and removed nodes to persist.
+    members: Arc<Mutex<(Vec<KnownMember>, Vec<NodeId>)>>,
     /// Lock held while the member list is written, so that an older list never overwrites a newer one.
     members_write_lock: Arc<Mutex<()>>,
+    /// The latest write of the member list.
+    members_write: Option<JoinHandle<()>>,
     /// The commit in progress, and the sequence numbers of the writes that it makes durable.
     writing: Option<(Vec<u64>, CommitFuture)>,
 }
@@ -226,6 +252,13 @@ impl EventLoop {
             }
             self.act();
             self.write();
+            if self.node.is_removed() {
+                // Once the removal is stored, the node refuses to start again.
+                if let Some(write) = self.members_write.take() {
+                    unwrap_join(write.await).await;
+                }
+                return Err(DbError::Removed);
+            }
         }
     }
 
@@ -271,6 +304,11 @@ impl EventLoop {
             }
             InboxMessage::DiskFull(full) => self.ingest(Event::Full(full)),
             InboxMessage::Inspect(inspect) => inspect(&self.node),
+            InboxMessage::Command(command) => {
+                // The tick gives the state machine the current time.
+                self.ingest(Event::Tick);
+                command(&mut self.node);
+            }
         }
         Ok(())
     }
@@ -295,7 +333,7 @@ impl EventLoop {
                         undelivered.extend(self.reply(ticket, Extended::new(response, extension)))
                     }
                     Effect::Discard(blobs) => self.discard(blobs),
-                    Effect::Remember(members) => self.persist_members(members),
+                    Effect::Remember(members) => self.persist_members(members, extension.removed),
                     Effect::Send { to, letter: mut envelope } => {
                         envelope.trace = self.trace(&envelope).map(|trace| trace.traceparent());
                         outgoing.entry(to).or_default().push(Extended::new(envelope, extension));
@@ -362,22 +400,26 @@ impl EventLoop {
         self.writing = Some((writes, Box::pin(write)));
     }
 
-    /// Persists the member list. A failure only slows down discovery after the next start.
-    fn persist_members(&self, members: Vec<KnownMember>) {
+    /// Persists the member list and the removed nodes. After a failure, the other nodes supply both at the next start.
+    fn persist_members(&mut self, members: Vec<KnownMember>, removed: Vec<NodeId>) {
+        if let Some(membership) = &self.membership {
+            membership.add_removed(removed.iter().copied());
+        }
         let store = self.store.clone();
         let latest = self.members.clone();
         let write_lock = self.members_write_lock.clone();
-        *latest.lock().expect("lock poisoned") = members;
-        tokio::task::spawn_blocking(move || {
+        *latest.lock().expect("lock poisoned") = (members, removed);
+        self.members_write = Some(tokio::task::spawn_blocking(move || {
             // A later writer reads the same list or a newer one. The lock is separate from `latest`, so that
             // the event loop never waits for the disk.
             let _guard = write_lock.lock().expect("lock poisoned");
-            let members = latest.lock().expect("lock poisoned").clone();
-            let bytes = serde_json::to_vec(&members).expect("members serialize to JSON");
-            if let Err(error) = store.set_setting(MEMBERS_KEY, &bytes) {
+            let (members, removed) = latest.lock().expect("lock poisoned").clone();
+            // The removals go first, so that a node is never in neither list.
+            let written = save_list(&*store, REMOVED_KEY, &removed);
+            if let Err(error) = written.and_then(|()| save_list(&*store, MEMBERS_KEY, &members)) {
                 tracing::warn!(%error, "failed to persist the member list");
             }
-        });
+        }));
     }
 
     /// Removes unreferenced blobs. A failure leaves garbage for a later garbage collection.
@@ -393,6 +435,14 @@ impl EventLoop {
             }
         });
     }
+}
+
+/// Stores a list as a setting, unless it is empty.
+fn save_list(store: &dyn Store, key: &str, list: &[impl serde::Serialize]) -> Result<(), StoreError> {
+    if list.is_empty() {
+        return Ok(());
+    }
+    store.set_setting(key, &serde_json::to_vec(list).expect("nodes serialize to JSON"))
 }
 
 /// Makes a batch durable. While the disk is full it retries, so callers wait and nothing is lost.

@@ -12,7 +12,7 @@ use crate::{
     protocol::{
         problem::Problem,
         routes::REVOKED,
-        view::{NodeView, Page, Role},
+        view::{NodeList, NodeView, Role},
     },
     transport::{
         handshake::{ClusterId, HandshakeOutcome, greet},
@@ -121,9 +121,13 @@ impl Link {
     async fn neighbors(&self) -> Vec<SocketAddr> {
         let nodes = self.lock().by_preference();
         for node in nodes.iter().take(MAX_LIST_ATTEMPTS) {
-            if let Some(views) = self.list_nodes(node).await {
+            if let Some(NodeList { page, has_removals }) = self.list_nodes(node).await {
+                let views = page.items;
                 let now = Instant::now();
                 let mut table = self.lock();
+                if has_removals {
+                    table.retire_unlisted(&views);
+                }
                 let is_remote = node.address.is_some_and(|address| !address.ip().is_loopback());
                 let learned = views.iter().filter(|view| view.role == Role::Db).filter_map(|view| {
                     let address: SocketAddr =
@@ -149,8 +153,8 @@ impl Link {
         revoked.extend(join_all(lists).await.into_iter().flatten().flatten());
     }
 
-    async fn list_nodes(&self, node: &DbEndpoint) -> Option<Vec<NodeView>> {
-        let rpc = RpcRequest::get("/v1/nodes");
+    async fn list_nodes(&self, node: &DbEndpoint) -> Option<NodeList<NodeView>> {
+        let rpc = RpcRequest::get("/v1/nodes?dbs=true");
         match call(&node.peer, &rpc, REQUEST_TIMEOUT).await {
             Ok((status, bytes)) if status.is_client_error() => {
                 let problem = serde_json::from_slice::<Problem>(&bytes).ok()?;
@@ -161,9 +165,9 @@ impl Link {
                 None
             }
             Ok((_, bytes)) => {
-                let page = serde_json::from_slice::<Page<NodeView>>(&bytes).ok()?;
+                let list = serde_json::from_slice(&bytes).ok()?;
                 self.answered(node.key, node.address);
-                Some(page.items)
+                Some(list)
             }
             Err(error) => {
                 tracing::debug!(node = node.peer.address(), silence = %error, "db node is not responding");

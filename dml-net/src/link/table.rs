@@ -6,7 +6,7 @@ use std::{cmp::Reverse, net::SocketAddr, sync::Arc, time::Duration};
 use dml_core::Digest;
 use tokio::{sync::Notify, time::Instant};
 
-use crate::transport::peer::Peer;
+use crate::{protocol::view::NodeView, transport::peer::Peer};
 
 /// Maximum number of nodes in the table. The node that has been unresponsive for longest is evicted first.
 const MAX_NODES: usize = 256;
@@ -41,6 +41,8 @@ struct NodeEntry {
     id: Option<String>,
     /// True if the last handshake showed that the node belongs to another cluster.
     foreign: bool,
+    /// True if the node was last found to have been removed from the cluster. This matters only while it is inactive.
+    retired: bool,
     /// True if the node's rejection of this worker has been logged.
     refused: bool,
     /// True once a request or gossip has shown whether the node is active.
@@ -76,6 +78,7 @@ impl NodeTable {
             node,
             id: None,
             foreign: false,
+            retired: false,
             refused: false,
             health_known: false,
             last_response: None,
@@ -218,6 +221,19 @@ impl NodeTable {
         false
     }
 
+    /// Marks the nodes that a db node no longer lists as removed. Their addresses are still probed, because new nodes may
+    /// take them.
+    pub(super) fn retire_unlisted(&mut self, listed: &[NodeView]) {
+        for row in &mut self.rows {
+            let address = row.node.address.map(|address| address.to_string());
+            row.retired = !listed.iter().any(|view| {
+                let listed_address =
+                    view.address.as_deref().map(|address| address.trim_start_matches("http://"));
+                row.id.as_ref() == Some(&view.id) || address.is_some() && address.as_deref() == listed_address
+            });
+        }
+    }
+
     /// Returns up to `limit` nodes that are due for a probe, and postpones their next probe.
     pub(super) fn due(&mut self, now: Instant, limit: usize) -> Vec<DbEndpoint> {
         let due =
@@ -231,7 +247,7 @@ impl NodeTable {
     }
 
     /// Returns all nodes as `(ID, address, active, time since the last response)`. A node with several
-    /// addresses is listed once.
+    /// addresses is listed once, and a removed one is left out.
     pub(super) fn all(&self, now: Instant) -> Vec<(Option<String>, Option<String>, bool, Duration)> {
         let better = |row: &NodeEntry, than: &NodeEntry| {
             (row.node.active, row.last_response, Reverse(row.node.key))
@@ -245,7 +261,12 @@ impl NodeTable {
             let age = now.saturating_duration_since(row.last_response.unwrap_or(row.added_at));
             (row.id.clone(), row.node.peer.address().map(Into::into), row.node.active, age)
         };
-        self.rows.iter().filter(is_best_entry).map(summarize).collect()
+        self.rows
+            .iter()
+            .filter(|row| row.node.active || !row.retired)
+            .filter(is_best_entry)
+            .map(summarize)
+            .collect()
     }
 
     fn row(&mut self, key: u64) -> Option<&mut NodeEntry> {

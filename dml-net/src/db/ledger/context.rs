@@ -101,6 +101,8 @@ pub(super) struct Findings {
     pub(super) conflict: Option<(NodeId, LedgerId)>,
     /// Active nodes that writes do not wait for, because they run an earlier version or their disks are full.
     pub(super) excused: BTreeSet<NodeId>,
+    /// Set if this node is drained, and about to leave the cluster.
+    pub(super) is_leaving: bool,
 }
 
 /// The status of each active db node, including this one.
@@ -163,7 +165,14 @@ impl Context {
     pub(super) async fn status(&self) -> NodeStatus {
         let (identity, replica) = self.local.current().await;
         let replica = replica.map(|replica| replica.status(self.options.quota));
-        NodeStatus { node: self.peers.me.id, identity, is_writable: self.host.is_writable().await, replica }
+        let is_writable = self.host.is_writable().await;
+        NodeStatus {
+            node: self.peers.me.id,
+            identity,
+            is_writable,
+            is_leaving: self.findings().is_leaving,
+            replica,
+        }
     }
 
     pub(super) async fn survey(&self) -> Survey {

@@ -95,6 +95,9 @@ pub(super) struct NodeStatus {
     pub(super) identity: ReplicaIdentity,
     /// Unset while its disk is full or hung.
     pub(super) is_writable: bool,
+    /// Set if the node is about to leave the cluster, and wants to give up its seat.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_leaving: bool,
     /// Its replica, if it has joined a ledger.
     pub(super) replica: Option<ReplicaStatus>,
 }

@@ -3,6 +3,7 @@
 //! A node has no replica until the cluster's first write to a name. From then on it votes or learns, forwards requests
 //! to the leader, and deletes the content that the ledger no longer needs.
 
+mod backlog;
 mod batcher;
 mod bootstrap;
 mod context;
@@ -37,7 +38,7 @@ pub(super) use self::{
     disk::{RecordStore, RecordWrite, StoredReplica, is_ledger_key},
     peers::Peers,
 };
-use crate::telemetry::metrics::MetricsPage;
+use crate::{protocol::view::LedgerView, telemetry::metrics::MetricsPage};
 
 /// A db node's part in the ledger. Dropping it stops the background tasks.
 pub(super) struct LedgerService {
@@ -91,6 +92,21 @@ impl LedgerService {
     /// Returns the routes. Long polls end when `leaving` becomes true.
     pub(super) fn router(&self, leaving: watch::Receiver<bool>) -> Router {
         routes::router(self.context.clone(), leaving)
+    }
+
+    /// Surveys the active nodes and describes their ledger.
+    pub(super) async fn view(&self) -> LedgerView {
+        self.context.view().await
+    }
+
+    /// Asks the leader to release this node's seat, or withdraws that request.
+    pub(super) fn set_leaving(&self, is_leaving: bool) {
+        self.context.findings().is_leaving = is_leaving;
+    }
+
+    /// Returns `true` if the ledger, if there is one, no longer depends on this node.
+    pub(super) async fn is_unseated(&self) -> bool {
+        reconfiguration::is_unseated(&self.context).await
     }
 
     pub(super) async fn add_metrics(&self, page: &mut MetricsPage) {

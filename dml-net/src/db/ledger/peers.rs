@@ -62,6 +62,11 @@ impl Peers {
         known
     }
 
+    /// Returns `true` if a node has been removed from the cluster.
+    pub(super) fn is_removed(&self, node: NodeId) -> bool {
+        self.network.as_ref().is_some_and(|(membership, _)| membership.is_removed(node))
+    }
+
     pub(super) fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.known().into_iter().find(|member| member.id == node).map(|member| member.address)
     }

@@ -1,4 +1,5 @@
-//! The leader's upkeep of the ledger's members: it invites new nodes, promotes them, and replaces lost ones.
+//! The leader's upkeep of the ledger's members: it invites new nodes, promotes them, and replaces lost or
+//! removed ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +8,7 @@ use std::{
 
 use dml_core::{
     NodeId,
-    ledger::{Presence, next_voters},
+    ledger::{Presence, best_tolerance, next_voters, tolerated_failures},
 };
 use openraft::ChangeMembers;
 use tokio::time::{Instant, sleep, timeout};
@@ -24,6 +25,10 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval between checks for a change of the active nodes or the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time after which an absent voter is replaced early, if its seat makes the ledger less tolerant of failures.
+/// A rollout that gives each node a new disk and address would otherwise wait minutes for each.
+const EARLY_REPLACEMENT: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(context: &Context) {
     let mut absent_since = BTreeMap::new();
@@ -80,6 +85,7 @@ async fn invite_outsiders(context: &Context, replica: &Replica, survey: &Survey)
     let outsiders = survey.statuses().filter(|(_, status)| {
         let other = status.replica.as_ref();
         status.is_writable
+            && !status.is_leaving
             && other.is_none_or(|other| replica.lineage.supersedes(other.lineage.id, other.last))
     });
     let outsiders: Vec<NodeId> = outsiders.map(|(node, _)| node).collect();
@@ -109,9 +115,23 @@ async fn change_members(
     let applied =
         survey.0.get(&context.peers.me.id).and_then(|own| Some(own.as_ref().ok()?.replica.as_ref()?.applied));
     let addresses: BTreeSet<_> = present.values().filter_map(|node| context.peers.address(*node)).collect();
+    let voters = members.voters.last().cloned().unwrap_or_default();
+    let count_present =
+        |voters: &BTreeSet<ReplicaId>| voters.iter().filter(|id| present.contains_key(id)).count();
+    let is_weakened =
+        tolerated_failures(voters.len(), count_present(&voters)) < best_tolerance(present.len());
+    let mut replace_after = context.options.replace_after;
+    if is_weakened {
+        replace_after = replace_after.min(EARLY_REPLACEMENT);
+    }
+    let is_leaving = |node: NodeId| {
+        context.peers.is_removed(node) || matches!(survey.0.get(&node), Some(Ok(status)) if status.is_leaving)
+    };
     let mut presence = BTreeMap::new();
     for (id, host) in &members.hosts {
-        let state = if present.contains_key(id) {
+        let state = if is_leaving(*host) {
+            Presence::Removed
+        } else if present.contains_key(id) {
             let matched = progress.get(id).copied().flatten().map(|matched| matched.index);
             if matched.is_some() && matched >= applied { Presence::Ready } else { Presence::Unready }
         } else {
@@ -119,20 +139,18 @@ async fn change_members(
             let is_replaced =
                 context.peers.address(*host).is_some_and(|address| addresses.contains(&address));
             let absence = absent_since.entry(*id).or_insert_with(Instant::now).elapsed();
-            if is_replaced || absence > context.options.replace_after {
-                Presence::Lost
-            } else {
-                Presence::Unready
-            }
+            if is_replaced || absence > replace_after { Presence::Lost } else { Presence::Unready }
         };
         presence.insert(*id, state);
     }
 
-    let voters = members.voters.last().cloned().unwrap_or_default();
-    let next = next_voters(&voters, &presence);
-    let joining = present.iter().filter(|(id, _)| !members.hosts.contains_key(id));
+    // Without a leaving voter, the others may have no majority yet.
+    let next = Some(next_voters(&voters, &presence)).filter(|next| 2 * count_present(next) > next.len());
+    let next = next.unwrap_or_else(|| voters.clone());
+    let joining = present.iter().filter(|(id, node)| !members.hosts.contains_key(id) && !is_leaving(**node));
     let joining: BTreeMap<_, _> = joining.map(|(id, node)| (*id, ReplicaHost(*node))).collect();
-    let lost = presence.iter().filter(|(id, state)| **state == Presence::Lost && !members.is_voter(**id));
+    let is_gone = |state: &Presence| matches!(state, Presence::Lost | Presence::Removed);
+    let lost = presence.iter().filter(|(id, state)| is_gone(state) && !members.is_voter(**id));
     let lost: BTreeSet<ReplicaId> = lost.map(|(id, _)| *id).collect();
     let change = if !joining.is_empty() {
         ChangeMembers::AddNodes(joining)
@@ -147,11 +165,23 @@ async fn change_members(
     if !members.has_majority(|id, _| present.contains_key(&id)) {
         return false;
     }
-    let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.change_membership(change, true)).await else {
+    // Former voters do not stay on as learners. A leader that did would keep the others from electing a new one.
+    let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.change_membership(change, false)).await else {
         return false;
     };
     let members = replica.machine.read().members.clone();
     let voters = members.voters.last().map_or(0, BTreeSet::len);
     tracing::info!(voters, learners = members.hosts.len() - voters, "changed the ledger's members");
     true
+}
+
+/// Returns `true` if there is no ledger, or if a majority of its voters has a configuration without this node.
+pub(super) async fn is_unseated(context: &Context) -> bool {
+    let survey = context.survey().await;
+    let Some((_, latest)) = survey.most_recent(None) else { return survey.require_complete().is_ok() };
+    let me = context.peers.me.id;
+    !latest.members.hosts.values().any(|host| *host == me)
+        && latest.members.has_majority(|_, host| {
+            survey.replicas().any(|(node, replica)| node == host && replica.members == latest.members)
+        })
 }

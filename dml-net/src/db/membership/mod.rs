@@ -36,7 +36,7 @@ use tokio::{
 };
 
 use crate::{
-    discovery::{Discovery, address_cache::is_valid_node_address},
+    discovery::{Discovered, Discovery, address_cache::is_valid_node_address},
     protocol::{json::Json, problem::Problem, routes::SWIM},
     transport::{
         handshake::{self, ClusterId, HandshakeOutcome, Hello, greet},
@@ -104,6 +104,9 @@ pub struct Membership {
     cluster: ClusterId,
     inbox: mpsc::Sender<DriverCommand>,
     seen: Arc<Mutex<Vec<MemberStatus>>>,
+    /// The nodes that have been removed from the cluster. SWIM still greets them, so that one that returns is told.
+    removed: Arc<Mutex<BTreeSet<NodeId>>>,
+    discovery: Discovery,
     start: Instant,
 }
 
@@ -174,7 +177,7 @@ impl Membership {
             seen: Arc::clone(&seen),
             publish_at: None,
             changes: change_sender,
-            discovery,
+            discovery: discovery.clone(),
             dial,
             timeout: settings.period.min(Duration::from_secs(1)),
             tasks: JoinSet::new(),
@@ -186,7 +189,11 @@ impl Membership {
             has_warned: false,
             in_flight: BTreeMap::new(),
         };
-        (Self { me, cluster, inbox, seen, start }, changes, driver.run(messages))
+        (
+            Self { me, cluster, inbox, seen, removed: Arc::default(), discovery, start },
+            changes,
+            driver.run(messages),
+        )
     }
 
     /// Returns the ID of this node's cluster.
@@ -213,7 +220,7 @@ impl Membership {
             .with_state(state)
     }
 
-    /// Returns all other nodes ever seen, sorted by ID. The snapshot is at most 100 ms old.
+    /// Returns all other nodes ever seen and not removed, sorted by ID. The snapshot is at most 100 ms old.
     pub fn nodes(&self) -> Vec<Neighbor> {
         let now = self.start.elapsed();
         let seen = self.seen.lock().expect("lock poisoned");
@@ -221,7 +228,26 @@ impl Membership {
             let age = now.saturating_sub(seen.heard);
             Neighbor { member: seen.member, health: seen.health, age }
         };
-        seen.iter().map(to_neighbor).collect()
+        let removed = self.removed.lock().expect("lock poisoned");
+        seen.iter().filter(|seen| !removed.contains(&seen.member.id)).map(to_neighbor).collect()
+    }
+
+    /// Hides these nodes, which have been removed from the cluster.
+    pub(super) fn add_removed(&self, ids: impl IntoIterator<Item = NodeId>) {
+        self.removed.lock().expect("lock poisoned").extend(ids);
+    }
+
+    pub(super) fn is_removed(&self, id: NodeId) -> bool {
+        self.removed.lock().expect("lock poisoned").contains(&id)
+    }
+
+    pub(super) fn has_removals(&self) -> bool {
+        !self.removed.lock().expect("lock poisoned").is_empty()
+    }
+
+    /// Returns the result of the latest lookup of the addresses to join.
+    pub(super) fn discovered(&self) -> Discovered {
+        self.discovery.discovered(self.me.address)
     }
 
     /// Records that a member responded to a request.

@@ -1,0 +1,49 @@
+//! `/v1/cluster`: the state of replication, the removal of db nodes, and rebalancing.
+
+use axum::{
+    Router,
+    extract::{DefaultBodyLimit, State},
+    http::HeaderMap,
+    routing::{get, post},
+};
+
+use super::{extract::JsonBody, state::ApiState};
+use crate::{
+    protocol::{
+        json::Json,
+        problem::Problem,
+        routes::{REBALANCE, REMOVE_NODE, REPLICATION},
+        view::{ChangeView, NewRebalance, NewRemoval, ReplicationView},
+    },
+    transport::identity::admin_proof,
+};
+
+/// The maximum size of a request, in bytes.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
+
+pub(super) fn router() -> Router<ApiState> {
+    Router::new()
+        .route(REPLICATION, get(replication))
+        .route(REMOVE_NODE, post(remove).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
+        .route(REBALANCE, post(rebalance).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
+}
+
+async fn replication(State(api): State<ApiState>) -> Result<Json<ReplicationView>, Problem> {
+    Ok(Json(api.worker.link.replication().await?))
+}
+
+async fn remove(
+    State(api): State<ApiState>,
+    headers: HeaderMap,
+    JsonBody(request): JsonBody<NewRemoval>,
+) -> Result<Json<ChangeView>, Problem> {
+    Ok(Json(api.worker.link.change_cluster(REMOVE_NODE, &request, admin_proof::credential(&headers)).await?))
+}
+
+async fn rebalance(
+    State(api): State<ApiState>,
+    headers: HeaderMap,
+    JsonBody(request): JsonBody<NewRebalance>,
+) -> Result<Json<ChangeView>, Problem> {
+    Ok(Json(api.worker.link.change_cluster(REBALANCE, &request, admin_proof::credential(&headers)).await?))
+}

@@ -1,0 +1,49 @@
+//! Forwards the requests that check or change the cluster to a db node.
+
+use std::time::Duration;
+
+use axum::http::{HeaderValue, StatusCode};
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
+use crate::{
+    protocol::{
+        ledger::UPGRADE_INCOMPLETE,
+        problem::Problem,
+        routes::REPLICATION,
+        view::{ChangeView, ReplicationView},
+    },
+    transport::rpc::{JSON, RpcRequest},
+};
+
+/// The time that a db node may take for the surveys of one request.
+const SURVEY_TIME: Duration = Duration::from_secs(10);
+
+impl Link {
+    pub(crate) async fn replication(&self) -> Result<ReplicationView, LinkError> {
+        self.call_coordinator(RpcRequest::get(REPLICATION)).await
+    }
+
+    /// Sends a request for a change to `path`, on behalf of the user with this credential.
+    pub(crate) async fn change_cluster(
+        &self,
+        path: &str,
+        request: &impl Serialize,
+        credential: Option<HeaderValue>,
+    ) -> Result<ChangeView, LinkError> {
+        let body = serde_json::to_vec(request).expect("a request has string keys");
+        self.call_coordinator(RpcRequest { credential, ..RpcRequest::post(path, JSON, body.into()) }).await
+    }
+
+    async fn call_coordinator<T: DeserializeOwned>(&self, rpc: RpcRequest) -> Result<T, LinkError> {
+        match self.call(&RpcRequest { wait: SURVEY_TIME, ..rpc }, FAST_RETRY_TIMEOUT).await {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed report")),
+            // A db node without the route responds with an empty 404, after which `call` has tried all the others.
+            Err(LinkError::Garbled(_)) => {
+                let detail = "no reachable db node can check or change the cluster: upgrade the db nodes";
+                Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail).into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
