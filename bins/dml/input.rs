@@ -1,4 +1,6 @@
-//! Resolves a command's input table (a file, a directory, stdin or an existing dataset) and uploads it if needed.
+//! Resolves a command's input table (a file, a directory, a URL, stdin or an existing dataset) and uploads it if needed.
+
+mod url;
 
 use std::{
     fs::File,
@@ -15,10 +17,12 @@ use dml_net::{
     Problem,
     client::FILE_PREFIX,
     protocol::format::{MAX_NAME_LEN, is_name_char},
+    transport::source::TableUrl,
     view::{DatasetView, ReadOptions, UploadOptions, WithNotes},
 };
 use futures_util::stream;
 
+use self::url::UrlReader;
 use crate::{
     connect::Session,
     console::{Console, count, counted, name_or_id},
@@ -28,9 +32,9 @@ use crate::{
     transfer::{self, CHUNK_SIZE},
 };
 
-/// Returns true if `table` is a file, a directory, `-` (stdin) or a versioned file, and not the name of a dataset.
+/// Returns true if `table` is a file, a directory, a URL, `-` (stdin) or a versioned file, and not the name of a dataset.
 pub(crate) fn is_file(table: &str) -> bool {
-    table == "-" || Path::new(table).exists() || versioned_file(table).is_some()
+    table == "-" || TableUrl::is_url(table) || Path::new(table).exists() || versioned_file(table).is_some()
 }
 
 /// Returns `NAME[@VERSION]` if `table` is `file:NAME[@VERSION]`, unless a local file has that very name.
@@ -83,7 +87,7 @@ pub(crate) async fn prediction_dataset(
     send(session, table, &options).await
 }
 
-/// Uploads a file, a directory, or stdin if `file` is `-`.
+/// Uploads a file, a directory, a URL, or stdin if `file` is `-`.
 pub(crate) async fn upload(
     session: &Session<'_>,
     file: &str,
@@ -103,13 +107,17 @@ async fn send(
     file: &str,
     options: &UploadOptions,
 ) -> Result<WithNotes<DatasetView>, CliError> {
+    let media_type =
+        if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
+    if TableUrl::is_url(file) {
+        let uploaded = url::upload(session, &TableUrl::parse(file)?, media_type, options).await;
+        return uploaded.inspect(|dataset| announce(session, dataset));
+    }
     let uploaded = if let Some(name) = versioned_file(file) {
         let _spinner = progress::spinner(session.console, format!("reading {name}"));
         session.client.import_file(name, options).await.map_err(CliError::from)
     } else {
         let (input, size) = open(session.console, file, &options.read)?;
-        let media_type =
-            if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
         let send = async |chunks| session.client.upload_with(options, media_type, chunks).await;
         transfer::upload(session.console, display_name(file), input, size, send).await
     };
@@ -118,11 +126,17 @@ async fn send(
     Ok(dataset)
 }
 
+/// Returns the name of an input in messages. For a web URL, it omits the password and the query.
 pub(crate) fn display_name(file: &str) -> &str {
-    if file == "-" { "stdin" } else { file }
+    let Some(rest) = file.strip_prefix("https://").or_else(|| file.strip_prefix("http://")) else {
+        return if file == "-" { "stdin" } else { file };
+    };
+    let address = rest.split(['?', '#']).next().unwrap_or(rest);
+    let authority = address.split('/').next().unwrap_or(address);
+    &address[authority.rfind('@').map_or(0, |at| at + 1)..]
 }
 
-/// Opens a file, a directory, or stdin if `file` is `-`. Also returns the size, if it is known.
+/// Opens a file, a directory, a URL, or stdin if `file` is `-`. Also returns the size, if it is known.
 pub(crate) fn open(
     console: &Console,
     file: &str,
@@ -133,6 +147,9 @@ pub(crate) fn open(
             console.eprint("reading the table from the terminal: press Ctrl-D to finish");
         }
         return Ok((Box::new(stdin()), None));
+    }
+    if TableUrl::is_url(file) {
+        return Ok((Box::new(UrlReader::open(console, TableUrl::parse(file)?, options.clone())?), None));
     }
     let path = Path::new(file);
     if path.is_dir() {
@@ -214,6 +231,8 @@ fn dataset_name(path: &Path) -> String {
     if path == Path::new("-") {
         return "stdin".into();
     }
+    let in_url = path.to_str().and_then(|text| TableUrl::parse(text).ok()).map(|url| url.file_name());
+    let path = in_url.as_deref().map_or(path, Path::new);
     let versioned = path.to_str().and_then(versioned_file).and_then(|file| Reference::parse(file).ok());
     let path = versioned.map_or(path, |file| Path::new(file.name.rsplit(':').next().unwrap_or_default()));
     let file_stem = strip_compression(path).file_stem().unwrap_or_default().to_string_lossy().into_owned();
@@ -238,7 +257,7 @@ fn format_of(path: &Path) -> Option<OutputFormat> {
 
 /// Returns true if the file's extension says that it is JSON lines. Every format is also detected from the content.
 pub(crate) fn is_json(file: &str) -> bool {
-    format_of(Path::new(file)) == Some(OutputFormat::NdJson)
+    format_of(Path::new(display_name(file))) == Some(OutputFormat::NdJson)
 }
 
 /// Returns the sorted names of the files in `directory` that have a table extension.
@@ -269,6 +288,8 @@ mod tests {
             ("houses/", "houses", false),
             ("it's [1].csv", "its 1", false),
             ("?.csv", "table", false),
+            ("s3://lake/raw/houses/", "houses", false),
+            ("https://ann:secret@host.invalid/old%20houses.jsonl?signature=a/b.c", "old houses", true),
             ("file:pricing:houses.csv@3", "houses", false),
         ] {
             assert_eq!((dataset_name(Path::new(file)).as_str(), is_json(file)), (name, is_lines), "{file}");

@@ -1,6 +1,11 @@
 //! Tests `dml model push` and `pull` against an in-process mock object store with fault injection.
 //! `tests/s3/run.sh` does the same against a store that checks signatures.
 
+mod credentials;
+mod mock;
+mod requests;
+mod sources;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -18,6 +23,8 @@ use axum::{
 };
 use dml_core::Digest;
 use serde_json::Value;
+
+use crate::support::clean;
 
 const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
 const SECRET: &str = "hunter2-is-no-good-secret";
@@ -180,12 +187,7 @@ impl RunOutput {
 /// Runs `dml` with the store configured only by environment variables. Empty variables are left unset.
 fn dml_with(directory: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> RunOutput {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dml"));
-    for (name, _) in std::env::vars_os() {
-        let name = name.to_string_lossy().into_owned();
-        if name.starts_with("DML_") || name.starts_with("AWS_") {
-            command.env_remove(name);
-        }
-    }
+    clean(&mut command).env("HOME", directory);
     let variables = variables.iter().filter(|(_, value)| !value.is_empty()).copied();
     let output = command.envs(variables).args(arguments).current_dir(directory).stdin(Stdio::null()).output();
     let output = output.unwrap();

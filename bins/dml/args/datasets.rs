@@ -50,7 +50,8 @@ pub(crate) enum DatasetCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DatasetAddArgs {
-    /// A CSV, spreadsheet, JSON, Parquet, Arrow or zip file, a directory of parts, file:NAME, or - for stdin
+    /// A CSV, spreadsheet, JSON, Parquet, Arrow or zip file, a directory of parts, an s3:// or https:// URL,
+    /// file:NAME, or - for stdin
     #[arg(value_name = "FILE", required_unless_present = "example")]
     pub(crate) file: Option<String>,
     /// Upload a built-in example table instead of a file

@@ -16,10 +16,10 @@ const TWO_CLASSES: &str = "Options for two classes";
 /// The learning problem, its evaluation and its scheduling.
 #[derive(Debug, clap::Args)]
 pub(crate) struct FitArgs {
-    /// A table file, the name or ID of a dataset, file:NAME for a versioned file, or - for stdin
+    /// A table file or URL, the name or ID of a dataset, file:NAME for a versioned file, or - for stdin
     ///
     /// A file can be CSV, a spreadsheet, JSON, Parquet, Arrow, a zip archive or a directory of parts. It is
-    /// uploaded as a dataset named after the file.
+    /// uploaded as a dataset named after the file. An s3:// or https:// URL names a file or a prefix of parts.
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     /// The column to predict
@@ -118,10 +118,11 @@ impl FitArgs {
     }
 
     /// Returns the table to name in a suggested `dml predict` command. Stdin cannot be read twice, and a file that
-    /// needs options would be misread without them, so both become a placeholder.
+    /// needs options would be misread without them, so both become a placeholder. So does a URL with a secret.
     pub(crate) fn suggested_table(&self) -> &str {
         let has_options = self.read.options(&[]).is_ok_and(|options| options.pairs().next().is_some());
-        if self.table == "-" || has_options { "NEW.csv" } else { &self.table }
+        let has_secret = self.table.contains("://") && self.table.contains(['?', '@']);
+        if self.table == "-" || has_options || has_secret { "NEW.csv" } else { &self.table }
     }
 }
 

@@ -47,8 +47,8 @@ pub(crate) enum ModelCommand {
   dml model push penguins-species s3://models/birds --all
   AWS_ENDPOINT_URL=http://127.0.0.1:9000 dml model push penguins-species/ridge s3://models
 
-Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL for a store other than Amazon S3.
-AWS_SESSION_TOKEN and AWS_REGION are also supported. Unchanged files are not uploaded again.")]
+Credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a profile in ~/.aws, or the role of the
+container or instance. Set AWS_ENDPOINT_URL for a store other than Amazon S3. Unchanged files are not uploaded again.")]
     Push {
         /// The name or ID of a model, a registered version, or a training or study to select its best model
         #[arg(value_name = "MODEL-or-TRAINING")]

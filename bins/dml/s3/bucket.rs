@@ -2,16 +2,12 @@
 
 use bytes::Bytes;
 use dml_core::Digest;
+use dml_net::transport::s3::{PART_BYTES, S3Failure, S3Settings, S3Url, put_parts};
 use object_store::{
     Attribute, Attributes, GetOptions, ObjectStore, ObjectStoreExt, PutOptions, aws::AmazonS3,
 };
 
-use super::{
-    error::{describe, is_missing, is_unreachable, to_cli_error},
-    index::is_printable,
-    settings,
-    url::S3Url,
-};
+use super::{error::describe, index::is_printable};
 use crate::error::CliError;
 
 /// The `x-amz-meta-blake3` metadata key, which holds an object's digest. The ETag is unsuitable because it
@@ -21,19 +17,22 @@ const DIGEST_METADATA: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowe
 /// A client for one bucket.
 pub(super) struct Bucket {
     store: AmazonS3,
-    endpoint: String,
+    settings: S3Settings,
 }
 
 impl Bucket {
     /// Configures a client for the URL's bucket from the environment. Sends no request.
     pub(super) fn open(url: &S3Url) -> Result<Self, CliError> {
-        let settings = settings::read(|name| std::env::var(name).ok())?;
-        let store =
-            settings.open(&url.bucket).map_err(|failure| describe(&failure, url, &settings.endpoint))?;
-        Ok(Self { store, endpoint: settings.endpoint })
+        let settings = S3Settings::from_env()?;
+        let store = settings.open(&url.bucket).map_err(|failure| describe(&failure, url, &settings))?;
+        Ok(Self { store, settings })
     }
 
-    /// Returns `true` if the object exists and has this digest. An error response counts as `false`, because
+    fn failed(&self, error: &object_store::Error, url: &S3Url) -> CliError {
+        describe(&S3Failure::of(error), url, &self.settings)
+    }
+
+    /// Returns `true` if the object exists and has this digest. A rejection counts as `false`, because
     /// the upload that follows will report the cause.
     pub(super) async fn contains(&self, url: &S3Url, digest: &Digest) -> Result<bool, CliError> {
         let head = GetOptions::new().with_head(true);
@@ -42,7 +41,7 @@ impl Bucket {
                 .attributes
                 .get(&DIGEST_METADATA)
                 .is_some_and(|stored| **stored == *digest.to_string())),
-            Err(error) if is_unreachable(&error) => Err(to_cli_error(&error, url, &self.endpoint)),
+            Err(error) if S3Failure::of(&error).is_transient() => Err(self.failed(&error, url)),
             Err(_) => Ok(false),
         }
     }
@@ -59,9 +58,14 @@ impl Bucket {
             (Attribute::ContentType, content_type.to_string()),
             (DIGEST_METADATA, digest),
         ]);
-        let options = PutOptions { attributes, ..PutOptions::default() };
-        let put = self.store.put_opts(&url.path, bytes.into(), options).await;
-        put.map(drop).map_err(|error| to_cli_error(&error, url, &self.endpoint))
+        let size = bytes.len() as u64;
+        let put = if size > PART_BYTES {
+            put_parts(&self.store, &url.path, attributes, &bytes[..], size, drop).await
+        } else {
+            let options = PutOptions { attributes, ..PutOptions::default() };
+            self.store.put_opts(&url.path, bytes.into(), options).await.map(drop)
+        };
+        put.map_err(|error| self.failed(&error, url))
     }
 
     /// Returns an object's content, or `None` if it does not exist.
@@ -72,21 +76,21 @@ impl Bucket {
         };
         match result {
             Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if is_missing(&error) => Ok(None),
-            Err(error) => Err(to_cli_error(&error, url, &self.endpoint)),
+            Err(error) if S3Failure::of(&error) == S3Failure::NotFound => Ok(None),
+            Err(error) => Err(self.failed(&error, url)),
         }
     }
 
     /// Lists the immediate subdirectories of `url`.
     pub(super) async fn list_children(&self, url: &S3Url) -> Result<Vec<String>, CliError> {
         let listed = self.store.list_with_delimiter(Some(&url.path)).await;
-        let listed = listed.map_err(|error| to_cli_error(&error, url, &self.endpoint))?;
+        let listed = listed.map_err(|error| self.failed(&error, url))?;
         let parts = listed.common_prefixes.iter().filter_map(|path| path.filename().map(String::from));
         Ok(parts.filter(|part| is_printable(part)).collect())
     }
 
     /// Returns the error for a URL that holds no model.
     pub(super) fn not_found(&self, url: &S3Url) -> CliError {
-        CliError::not_found(format!("no model found at {url} in the store at {}", self.endpoint))
+        CliError::not_found(format!("no model found at {url} in the store at {}", self.settings.endpoint))
     }
 }

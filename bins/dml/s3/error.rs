@@ -1,58 +1,70 @@
-//! Converts object store errors to messages with a remedy.
+//! Converts the errors of object stores and table URLs to messages with a remedy.
 
-use dml_net::transport::s3::S3Failure;
-use object_store::Error;
+use dml_net::transport::{
+    s3::{S3ConfigError, S3Failure, S3Settings, S3Url},
+    source::SourceError,
+};
 
-use super::url::S3Url;
 use crate::error::CliError;
 
-const TRUST_HINT: &str = "set SSL_CERT_FILE to a file of trusted CA certificates";
-
-/// Returns `true` if the store did not respond, so that other requests would fail too.
-pub(super) fn is_unreachable(error: &Error) -> bool {
-    matches!(S3Failure::of(error), S3Failure::Unreachable(_))
+/// Describes a failed operation on `url`. A rejection also names the source of the credentials, which may not be the
+/// one that the user expects.
+pub(super) fn describe(failure: &S3Failure, url: &S3Url, settings: &S3Settings) -> CliError {
+    let error = store_error(failure, &url.to_string(), &settings.endpoint);
+    let is_rejection = matches!(
+        failure,
+        S3Failure::UnknownKey | S3Failure::WrongSecret | S3Failure::InvalidToken | S3Failure::Denied
+    );
+    match settings.credential_source().filter(|_| is_rejection) {
+        Some(source) => error.add_hint(&format!("the credentials came from {source}")),
+        None => error,
+    }
 }
 
-/// Returns `true` if the bucket exists but the object does not.
-pub(super) fn is_missing(error: &Error) -> bool {
-    S3Failure::of(error) == S3Failure::NotFound
-}
-
-/// Like [`describe`], for an error that has not been classified yet.
-pub(super) fn to_cli_error(error: &Error, url: &S3Url, endpoint: &str) -> CliError {
-    describe(&S3Failure::of(error), url, endpoint)
-}
-
-/// Describes a failed operation on `url` in the store at `endpoint`.
-pub(super) fn describe(failure: &S3Failure, url: &S3Url, endpoint: &str) -> CliError {
-    let bucket = &url.bucket;
-    let rejected = |hint: &str| {
-        CliError::failed(format!("the object store at {endpoint} rejected {url}: {failure}")).hint(hint)
+fn store_error(failure: &S3Failure, url: &str, endpoint: &str) -> CliError {
+    let error = if let S3Failure::Unreachable(reason) = failure {
+        CliError::unreachable(format!("the object store at {endpoint} is unreachable: {reason}"))
+    } else if *failure == S3Failure::NoSuchBucket {
+        let bucket = url.split('/').nth(2).unwrap_or_default();
+        CliError::not_found(format!("bucket '{bucket}' not found at {endpoint}"))
+    } else if *failure == S3Failure::NotFound {
+        CliError::not_found(format!("{url} not found at {endpoint}"))
+    } else if matches!(failure, S3Failure::NoCredentials(_)) {
+        CliError::usage(failure.to_string())
+    } else if *failure == S3Failure::Throttled {
+        CliError::unreachable(format!("{url} at {endpoint}: {failure}"))
+    } else {
+        CliError::failed(format!("{url} at {endpoint}: {failure}"))
     };
-    match failure {
-        S3Failure::Tls(reason) => {
-            CliError::failed(format!("cannot set up TLS for {endpoint}: {reason}")).hint(TRUST_HINT)
-        }
-        S3Failure::Unreachable(reason) => {
-            let hint = match reason.contains("certificate") {
-                true => TRUST_HINT,
-                false => "check AWS_ENDPOINT_URL and that the store is running",
-            };
-            CliError::unreachable(format!("the object store at {endpoint} is unreachable: {reason}"))
-                .hint(hint)
-        }
-        S3Failure::NoSuchBucket => CliError::not_found(format!("bucket '{bucket}' not found at {endpoint}"))
-            .hint(format!("create it first: `mc mb ALIAS/{bucket}` or `aws s3 mb s3://{bucket}`")),
-        S3Failure::NotFound => CliError::not_found(format!("{url} not found at {endpoint}")),
-        S3Failure::UnknownKey => rejected("check AWS_ACCESS_KEY_ID"),
-        S3Failure::WrongSecret => rejected("check AWS_SECRET_ACCESS_KEY and AWS_REGION"),
-        S3Failure::InvalidToken => rejected("renew AWS_SESSION_TOKEN"),
-        S3Failure::ClockSkew => rejected("set this machine's clock"),
-        S3Failure::WrongRegion => rejected("set AWS_REGION to the bucket's region"),
-        S3Failure::WrongEndpoint => rejected("set AWS_REGION or AWS_ENDPOINT_URL to match the bucket"),
-        S3Failure::Denied => {
-            rejected("the access key needs s3:GetObject, s3:PutObject and s3:ListBucket on this bucket")
-        }
-        S3Failure::Other(detail) => CliError::failed(format!("{url} at {endpoint}: {detail}")),
+    with_hint(error, failure.hint())
+}
+
+fn with_hint(error: CliError, hint: Option<impl Into<String>>) -> CliError {
+    match hint {
+        Some(hint) => error.hint(hint),
+        None => error,
+    }
+}
+
+impl From<S3ConfigError> for CliError {
+    fn from(error: S3ConfigError) -> Self {
+        with_hint(Self::usage(error.to_string()), error.hint())
+    }
+}
+
+impl From<SourceError> for CliError {
+    fn from(error: SourceError) -> Self {
+        let message = error.to_string();
+        let converted = match &error {
+            SourceError::Store { url, endpoint, failure } => store_error(failure, url, endpoint),
+            SourceError::Invalid(_) | SourceError::Config(_) => Self::usage(message),
+            SourceError::Status { status, .. } if matches!(status.as_u16(), 404 | 410) => {
+                Self::not_found(message)
+            }
+            SourceError::Unreachable { .. } => Self::unreachable(message),
+            SourceError::Unusable { .. } => Self::input(message),
+            SourceError::Status { .. } | SourceError::Changed(_) | _ => Self::failed(message),
+        };
+        with_hint(converted, error.hint())
     }
 }

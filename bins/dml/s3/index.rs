@@ -1,11 +1,13 @@
 //! A pushed training's `index.json`, which lists its models and their paths.
 
 use dml_core::{Digest, Params, Task, training::State};
-use dml_net::view::{NewValidation, TrainedView, TrainingView};
+use dml_net::{
+    transport::s3::S3Url,
+    view::{NewValidation, TrainedView, TrainingView},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::url::S3Url;
 use crate::{console::name_or_id, error::CliError};
 
 /// File name of the index in a training's directory.

@@ -1,5 +1,5 @@
 //! `dml model push` and `dml model pull`: copies models to and from an S3-compatible object store.
-//! Credentials come from the standard AWS environment variables.
+//! Credentials come from the standard AWS sources.
 //!
 //! ```text
 //! PREFIX/TRAINING/index.json                  the training and its finished models, best first
@@ -18,8 +18,6 @@ mod error;
 mod index;
 mod pull;
 mod push;
-mod settings;
-mod url;
 
 pub(crate) use pull::pull;
 pub(crate) use push::push;

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use dml_compute::Model;
 use dml_core::Digest;
+use dml_net::transport::s3::S3Url;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::{
     bucket::Bucket,
     index::{CARD_FILE, INDEX_FILE, IndexEntry, MODEL_FILE, TrainingIndex, is_printable},
-    url::S3Url,
 };
 use crate::{
     atomic_file::save,
@@ -100,7 +100,9 @@ fn from_index(
     entry: &IndexEntry,
 ) -> Result<RemoteModel, CliError> {
     let name = format!("{}/{}", index.name, entry.name);
-    Ok(RemoteModel { url: training_url.join(&entry.path)?, name, digest: Some(entry.digest) })
+    // The path comes from the store, so an invalid one is not a usage error.
+    let url = training_url.join(&entry.path).map_err(|error| CliError::failed(error.to_string()))?;
+    Ok(RemoteModel { url, name, digest: Some(entry.digest) })
 }
 
 /// Resolves the URL of a model file. The card next to it, if any, supplies the name and digest.

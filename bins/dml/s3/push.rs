@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dml_core::Digest;
-use dml_net::{ClientError, view::ModelView};
+use dml_net::{ClientError, transport::s3::S3Url, view::ModelView};
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
     bucket::Bucket,
     index::{CARD_FILE, INDEX_FILE, IndexEntry, MODEL_FILE, TrainingIndex},
-    url::S3Url,
 };
 use crate::{
     connect::Session,
@@ -23,6 +22,9 @@ use crate::{
 
 const JSON: &str = "application/json";
 const OCTET_STREAM: &str = "application/octet-stream";
+
+/// Maximum prefix length. S3 allows 1024 bytes per key, and the training and model paths need the rest.
+const MAX_PREFIX_BYTES: usize = 700;
 
 /// The result of pushing one model.
 #[derive(Debug, Serialize)]
@@ -47,6 +49,9 @@ pub(crate) async fn push(
     all: bool,
 ) -> Result<(), CliError> {
     let url = S3Url::parse(destination)?;
+    if url.path.as_ref().len() > MAX_PREFIX_BYTES {
+        return Err(CliError::usage(format!("the prefix of {url} is longer than {MAX_PREFIX_BYTES} bytes")));
+    }
     let bucket = Bucket::open(&url)?;
     let requested = resolve_model(session, name).await?;
     if requested.is_registered() {

@@ -6,10 +6,7 @@ use super::{
     ConnectionsError,
     relative_path::{check_path, decode, strip_base},
 };
-use crate::{
-    protocol::routes::escape,
-    transport::{external::RootCertificates, s3::S3Settings},
-};
+use crate::{protocol::routes::escape, transport::s3::S3Settings};
 
 /// The maximum length of a key in S3.
 const MAX_KEY_BYTES: usize = 1024;
@@ -20,7 +17,6 @@ pub(in crate::workflows) struct Bucket {
     /// The start of all keys, without a slash at either end.
     pub(super) prefix: String,
     pub(in crate::workflows) settings: S3Settings,
-    pub(in crate::workflows) roots: RootCertificates,
 }
 
 impl Bucket {

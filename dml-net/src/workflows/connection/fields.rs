@@ -1,11 +1,11 @@
 //! Reads the fields of one table of the connections file. Errors name fields, but never quote their values.
 
-use std::{fs::File, io::Read, path::Path};
+use std::path::Path;
 
 use toml::{Table, Value};
 
 use super::MAX_FILE_BYTES;
-use crate::transport::external::RootCertificates;
+use crate::transport::external::{RootCertificates, read_text_file};
 
 /// The fields that have not been read yet.
 pub(super) struct Fields<'a> {
@@ -79,11 +79,5 @@ impl<'a> Fields<'a> {
 
 /// Reads a text file of at most [`MAX_FILE_BYTES`].
 pub(super) fn read_file(path: &Path) -> Result<String, String> {
-    let mut text = String::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_string(&mut text));
-    match read {
-        Ok(bytes) if bytes as u64 <= MAX_FILE_BYTES => Ok(text),
-        Ok(_) => Err(format!("{} is larger than {} MiB", path.display(), MAX_FILE_BYTES >> 20)),
-        Err(error) => Err(format!("cannot read {}: {error}", path.display())),
-    }
+    read_text_file(path, MAX_FILE_BYTES)
 }

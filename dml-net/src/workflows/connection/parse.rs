@@ -26,6 +26,9 @@ const MIN_URL_SECRET_BYTES: usize = 16;
 /// Parts of the names of headers and query parameters whose values are secrets.
 const SECRET_NAMES: [&str; 7] = ["auth", "cookie", "key", "pass", "secret", "sig", "token"];
 
+/// The worker's AWS variables that also apply to a bucket with its own keys.
+const SHARED_VARIABLES: [&str; 3] = ["AWS_CA_BUNDLE", "AWS_MAX_ATTEMPTS", "AWS_REQUEST_CHECKSUM_CALCULATION"];
+
 const URL_FORMS: &str = "postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, s3://BUCKET/PREFIX or \
                          https://HOST/PATH";
 
@@ -142,11 +145,17 @@ fn bucket(url: &Url, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Resu
     {
         return Err("url must be s3://BUCKET or s3://BUCKET/PREFIX; set the server with endpoint".into());
     }
-    // Without both keys, the S3 client would ask the machine's metadata service for credentials.
-    let key = fields.token("access_key_id")?.ok_or("access_key_id is missing")?;
-    let secret = fields.token("secret_access_key")?.ok_or("secret_access_key is missing")?;
+    let key = fields.token("access_key_id")?;
+    let secret = fields.token("secret_access_key")?;
     let token = fields.token("session_token")?;
-    secrets.extend([key.clone(), secret.clone()].into_iter().chain(token.clone()));
+    let profile = fields.text("profile")?;
+    secrets.extend([&key, &secret, &token].into_iter().flatten().cloned());
+    match (&key, &secret, &token, &profile) {
+        (Some(_), Some(_), _, None) | (None, None, None, _) => {}
+        (.., Some(_)) => return Err("set either profile, or access_key_id and secret_access_key".into()),
+        (None, ..) => return Err("access_key_id is missing".into()),
+        (Some(_), None, ..) => return Err("secret_access_key is missing".into()),
+    }
     let region = fields.token("region")?;
     if region
         .as_ref()
@@ -162,9 +171,29 @@ fn bucket(url: &Url, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Resu
     if !endpoint.as_ref().is_none_or(is_valid) {
         return Err("endpoint must be https://HOST or http://HOST:PORT".into());
     }
-    let settings = S3Settings::new(key, secret, token, region, endpoint);
-    let roots = fields.ca_file()?.unwrap_or_default();
-    Ok(Bucket { name: name.into(), prefix: decode(prefix), settings, roots })
+    // With keys, the table describes the whole connection. Without, the worker's AWS settings fill in the rest.
+    let inherited = |name: &str| {
+        let is_shared = SHARED_VARIABLES.contains(&name) || name.to_ascii_uppercase().ends_with("_PROXY");
+        std::env::var(name).ok().filter(|_| key.is_none() || is_shared)
+    };
+    let settings = S3Settings::from_variables(|name| match name {
+        "AWS_ACCESS_KEY_ID" if key.is_some() || profile.is_some() => key.clone(),
+        "AWS_SECRET_ACCESS_KEY" if key.is_some() || profile.is_some() => secret.clone(),
+        "AWS_SESSION_TOKEN" if key.is_some() => token.clone(),
+        "AWS_WEB_IDENTITY_TOKEN_FILE" if profile.is_some() => None,
+        "AWS_PROFILE" if profile.is_some() => profile.clone(),
+        "AWS_REGION" if region.is_some() => region.clone(),
+        "AWS_ENDPOINT_URL_S3" if endpoint.is_some() => endpoint.clone(),
+        _ => inherited(name),
+    });
+    let mut settings = settings.map_err(|error| match error.hint() {
+        Some(hint) => format!("{error}: {hint}"),
+        None => error.to_string(),
+    })?;
+    if let Some(roots) = fields.ca_file()? {
+        settings = settings.with_roots(roots);
+    }
+    Ok(Bucket { name: name.into(), prefix: decode(prefix), settings })
 }
 
 fn service(mut url: Url, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Result<Service, String> {

@@ -1,9 +1,9 @@
 //! Requests to the service of an HTTP connection. Messages quote the step's path, but never the connection's URL.
 
-use std::{collections::BTreeMap, io};
+use std::collections::BTreeMap;
 
-use axum::body::{Body, Bytes};
-use futures_util::{StreamExt, stream, stream::BoxStream};
+use axum::body::Body;
+use futures_util::StreamExt;
 use hyper::{
     HeaderMap, Method, Request, Response, StatusCode,
     body::Incoming,
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::location::Location;
 use crate::{
-    transport::external::{self, READ_TIMEOUT, response_timeout, root_cause},
+    transport::external::{self, chunks, response_timeout, root_cause},
     workflows::{connection::Service, context::StepContext, step::StepError},
 };
 
@@ -218,18 +218,6 @@ pub(super) fn may_pass(status: StatusCode) -> bool {
     status.is_server_error()
         || status.is_success()
         || matches!(status.as_u16(), 404 | 408 | 409 | 423 | 425 | 429)
-}
-
-/// Streams a body. It fails if the body is cut short or stalls.
-pub(super) fn chunks(response: Response<Incoming>) -> BoxStream<'static, io::Result<Bytes>> {
-    let body = Body::new(response.into_body()).into_data_stream();
-    let chunks = stream::try_unfold(body, async |mut body| match timeout(READ_TIMEOUT, body.next()).await {
-        Ok(None) => Ok(None),
-        Ok(Some(Ok(chunk))) => Ok(Some((chunk, body))),
-        Ok(Some(Err(error))) => Err(io::Error::other(root_cause(&error))),
-        Err(_) => Err(io::Error::other(format!("no data for {} s", READ_TIMEOUT.as_secs()))),
-    });
-    chunks.boxed()
 }
 
 /// Returns the start of a body. Secrets are masked first, because a later cut could leave half of one.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::table::{OutputFormat, ReadOptions};
-use hyper::{Method, Response, body::Incoming, header};
+use hyper::{Method, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
     database::{Query, Source, check_query, check_table},
-    http::{Call, chunks, parse_headers, plain_text},
+    http::{Call, parse_headers, plain_text},
     location::{Address, Location, Remote, reject_unused, require_unset},
     upload,
 };
@@ -20,7 +20,10 @@ use crate::{
         format::counted,
         view::{DatasetView, FileQuery, UploadOptions, WithNotes},
     },
-    transport::rpc::OCTET_STREAM,
+    transport::{
+        external::{chunks, has_known_end},
+        rpc::OCTET_STREAM,
+    },
     workflows::{
         connection::Service,
         context::StepContext,
@@ -48,7 +51,7 @@ pub(in crate::workflows) struct ImportArguments {
     /// Succeed without a dataset if the query or the table has no rows, instead of failing.
     #[serde(default)]
     allow_empty: bool,
-    /// A path below the connection's bucket or URL.
+    /// A path below the connection's bucket or URL. In a bucket, it may be a prefix of parts.
     path: Option<String>,
     /// An `s3://` or `https://` URL that lies below a connection.
     url: Option<String>,
@@ -198,12 +201,10 @@ impl Step for ImportStep {
             match arguments.address().resolve(context)? {
                 Remote::Object(object) => {
                     require_unset("with a bucket", &arguments.http_arguments())?;
-                    if object.is_prefix() {
-                        return Err(StepError::permanent("the path names no object: append its key"));
-                    }
                     context.log(format!("reading {}", object.url()?));
                     let content_type = content_type(object.file_name(), None);
-                    upload::from_chunks(object.get().await?, content_type, &options, context).await?
+                    let table = object.get(&options.read).await?;
+                    upload::from_chunks(table, content_type, &options, context).await?
                 }
                 Remote::Resource(resource) => from_service(&resource, &arguments, &options, context).await?,
             }
@@ -240,13 +241,6 @@ async fn from_service(
     let declared = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type(resource.file_name(), declared);
     upload::from_chunks(chunks(response), content_type, options, context).await
-}
-
-fn has_known_end(response: &Response<Incoming>) -> bool {
-    match response.headers().get(header::TRANSFER_ENCODING) {
-        Some(encodings) => encodings.as_bytes().to_ascii_lowercase().ends_with(b"chunked"),
-        None => response.headers().contains_key(header::CONTENT_LENGTH),
-    }
 }
 
 /// Returns the media type for the upload. The format is detected from the content, but a hint that it is JSON gives

@@ -3,29 +3,27 @@
 use std::{borrow::Cow, io};
 
 use axum::body::Bytes;
+use dml_compute::table::ReadOptions;
 use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
 use hyper::{HeaderMap, header, header::HeaderValue};
 use object_store::{
-    Attribute, Attributes, Error, GetOptions, GetResult, MultipartUpload, ObjectMeta, ObjectStore,
-    ObjectStoreExt, PutMode, PutMultipartOptions, PutOptions, UpdateVersion, aws::AmazonS3, path::Path,
+    Attribute, Attributes, Error, GetOptions, GetResult, ObjectMeta, ObjectStore, PutMode, PutOptions,
+    UpdateVersion, aws::AmazonS3, path::Path,
 };
 use tokio::{fs::File, io::AsyncReadExt};
 
 use super::{download::EncodedTable, location::Location};
 use crate::{
     protocol::format::size,
-    transport::s3::S3Failure,
+    transport::{
+        s3::{self, PART_BYTES, S3Failure, S3Url},
+        source::{SourceError, TableSource},
+    },
     workflows::{connection::Bucket, context::StepContext, step::StepError},
 };
 
 /// The `x-amz-meta-dml-export` metadata key, which holds the idempotency key of the export that wrote an object.
 const EXPORT_METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("dml-export"));
-
-/// The size of a part. A larger object is sent as a multipart upload.
-const PART_BYTES: u64 = 8 << 20;
-
-/// The maximum number of parts in S3.
-const MAX_PARTS: u64 = 10_000;
 
 /// Maximum number of keys that a sensor looks at in one poll.
 const MAX_LISTED_KEYS: usize = 100_000;
@@ -42,15 +40,21 @@ impl Location<'_, Bucket> {
 
     fn open(&self, completion_headers: HeaderMap) -> Result<AmazonS3, StepError> {
         let bucket = self.target;
-        let store = bucket.settings.open_with(&bucket.name, &bucket.roots, completion_headers);
+        let store = bucket.settings.open_with(&bucket.name, completion_headers);
         store.map_err(|failure| self.explain(&failure))
     }
 
-    /// Streams the object. The stream fails if the object is cut short or replaced.
-    pub(super) async fn get(&self) -> Result<BoxStream<'static, io::Result<Bytes>>, StepError> {
-        let object =
-            self.open(HeaderMap::new())?.get(&self.key()?).await.map_err(|error| self.failed(&error))?;
-        Ok(object.into_stream().map_err(|error| io::Error::other(S3Failure::of(&error))).boxed())
+    /// Streams the object, or the parts below the prefix. The stream fails if an object is cut short or replaced.
+    pub(super) async fn get(
+        &self,
+        options: &ReadOptions,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, StepError> {
+        let url = S3Url { bucket: self.target.name.clone(), path: self.key()? };
+        match TableSource::open_in_bucket(&url, self.is_prefix(), &self.target.settings, options).await {
+            Ok(source) => Ok(source.map_err(io::Error::other).boxed()),
+            Err(SourceError::Store { failure, .. }) => Err(self.explain(&failure)),
+            Err(error) => Err(StepError::permanent(error)),
+        }
     }
 
     async fn head(&self) -> Result<Option<GetResult>, StepError> {
@@ -133,7 +137,8 @@ impl Location<'_, Bucket> {
         attributes: Attributes,
         previous: Option<String>,
     ) -> Result<(), StepError> {
-        let content = read_part(&mut File::from_std(table.reopen()?), table.bytes).await?;
+        let mut content = Vec::new();
+        File::from_std(table.reopen()?).read_to_end(&mut content).await?;
         let update = |e_tag| PutMode::Update(UpdateVersion { e_tag: Some(e_tag), version: None });
         let options = PutOptions {
             mode: previous.map_or(PutMode::Create, update),
@@ -156,21 +161,10 @@ impl Location<'_, Bucket> {
             None => (header::IF_NONE_MATCH, HeaderValue::from_static("*")),
         };
         let store = self.open(HeaderMap::from_iter([condition]))?;
-        let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
-        let upload =
-            store.put_multipart_opts(&self.key()?, options).await.map_err(|error| self.failed(&error))?;
-        let mut guard = AbortOnDrop(None);
-        let upload = guard.0.insert(upload);
-        let mut file = File::from_std(table.reopen()?);
-        let part_bytes = PART_BYTES.max(table.bytes.div_ceil(MAX_PARTS));
-        for sent in (0..table.bytes).step_by(part_bytes as usize) {
-            context.progress(format!("{} of {} sent", size(sent), size(table.bytes)));
-            let part = read_part(&mut file, part_bytes.min(table.bytes - sent)).await?;
-            upload.put_part(part.into()).await.map_err(|error| self.failed(&error))?;
-        }
-        upload.complete().await.map_err(|error| self.failed(&error))?;
-        guard.0 = None;
-        Ok(())
+        let file = File::from_std(table.reopen()?);
+        let report = |sent| context.progress(format!("{} of {} sent", size(sent), size(table.bytes)));
+        let put = s3::put_parts(&store, &self.key()?, attributes, file, table.bytes, report).await;
+        put.map_err(|error| self.failed(&error))
     }
 
     fn failed(&self, error: &Error) -> StepError {
@@ -192,33 +186,19 @@ impl Location<'_, Bucket> {
             S3Failure::WrongSecret => (": check secret_access_key and region", true),
             S3Failure::InvalidToken => (": renew session_token", true),
             S3Failure::ClockSkew => (": set the worker's clock", false),
-            S3Failure::WrongRegion | S3Failure::WrongEndpoint => (": check region and endpoint", true),
+            S3Failure::WrongRegion(_) | S3Failure::WrongEndpoint => (": check region and endpoint", true),
             S3Failure::Denied => {
                 (": check the keys, which need s3:GetObject, s3:PutObject and s3:ListBucket", true)
             }
-            S3Failure::NotFound | S3Failure::Other(_) => ("", false),
+            S3Failure::NoCredentials(_) => (": set access_key_id and secret_access_key, or profile", false),
+            S3Failure::Throttled
+            | S3Failure::ServerError(_)
+            | S3Failure::Credentials(_)
+            | S3Failure::NotFound
+            | S3Failure::Other(_) => ("", false),
         };
         let url = self.url().unwrap_or_default();
         let message = format!("{url} of the connection '{}': {failure}{hint}", self.name);
         if is_permanent { StepError::permanent(message) } else { StepError::new(message) }
-    }
-}
-
-async fn read_part(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
-    let mut part = vec![0; bytes as usize];
-    file.read_exact(&mut part).await?;
-    Ok(part)
-}
-
-/// Aborts an upload that fails or is cancelled, because a store keeps the parts otherwise.
-struct AbortOnDrop(Option<Box<dyn MultipartUpload>>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        if let Some(mut upload) = self.0.take()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(async move { upload.abort().await });
-        }
     }
 }

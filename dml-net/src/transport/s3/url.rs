@@ -1,37 +1,47 @@
 //! Object store URLs of the form `s3://BUCKET/PREFIX`.
 
-use std::fmt;
+use std::{fmt, str::FromStr};
 
-use dml_net::transport::s3::is_bucket_name;
 use object_store::path::Path;
 
-use crate::error::CliError;
+use super::error::S3ConfigError;
 
-/// Maximum prefix length. S3 allows 1024 bytes per key, and the training and model paths need the rest.
-const MAX_PREFIX_BYTES: usize = 700;
+/// The maximum length of a key in S3.
+const MAX_KEY_BYTES: usize = 1024;
+
+/// Returns `true` for 3 to 63 letters, digits, dots, hyphens and underscores that can name a bucket.
+pub fn is_bucket_name(name: &str) -> bool {
+    (3..=63).contains(&name.len())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && !name.contains("..")
+}
 
 /// A bucket and a key or key prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct S3Url {
-    pub(super) bucket: String,
-    pub(super) path: Path,
+#[non_exhaustive]
+pub struct S3Url {
+    /// The bucket's name.
+    pub bucket: String,
+    /// The key or prefix, without a slash at either end.
+    pub path: Path,
 }
 
 impl S3Url {
     /// Parses a URL. Keys are taken literally, without percent-decoding.
-    pub(super) fn parse(text: &str) -> Result<Self, CliError> {
+    pub fn parse(text: &str) -> Result<Self, S3ConfigError> {
         // The text before an `@` may be a password, so this error does not quote the URL.
         if text.split("://").nth(1).is_some_and(|rest| rest.split('/').next().unwrap_or(rest).contains('@')) {
-            return Err(CliError::usage("an object store URL must not contain a user name or password")
-                .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and use s3://BUCKET/PREFIX"));
+            return Err(S3ConfigError::new("an object store URL must not contain a user name or password")
+                .with_hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and use s3://BUCKET/PREFIX"));
         }
         let invalid =
-            |reason: &str| CliError::usage(format!("'{text}' is not a valid object store URL: {reason}"));
+            |reason: &str| S3ConfigError::new(format!("'{text}' is not a valid object store URL: {reason}"));
         let Some(rest) = text.strip_prefix("s3://") else {
             let error = invalid("expected s3://BUCKET/PREFIX");
             return Err(match text.split_once("://") {
                 Some(("http" | "https", _)) => {
-                    error.hint("set the store's endpoint with AWS_ENDPOINT_URL=http://HOST:PORT")
+                    error.with_hint("set the store's endpoint with AWS_ENDPOINT_URL=http://HOST:PORT")
                 }
                 _ => error,
             });
@@ -39,10 +49,10 @@ impl S3Url {
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
         if !is_bucket_name(bucket) {
             let reason = "a bucket name must have 3 to 63 letters, digits, dots and hyphens";
-            return Err(invalid(reason).hint("expected s3://BUCKET/PREFIX"));
+            return Err(invalid(reason).with_hint("expected s3://BUCKET/PREFIX"));
         }
-        if path.len() > MAX_PREFIX_BYTES {
-            return Err(invalid(&format!("the prefix is longer than {MAX_PREFIX_BYTES} bytes")));
+        if path.len() > MAX_KEY_BYTES {
+            return Err(invalid(&format!("the key is longer than {MAX_KEY_BYTES} bytes")));
         }
         let bad_segment = "path segments must not be empty, '.' or '..', or contain control characters";
         // `Path::parse` would accept a leading slash.
@@ -54,18 +64,26 @@ impl S3Url {
     }
 
     /// Appends a relative path. It may have several segments, but cannot escape this prefix.
-    pub(super) fn join(&self, text: &str) -> Result<Self, CliError> {
+    pub fn join(&self, text: &str) -> Result<Self, S3ConfigError> {
         let full = if self.path.is_root() { text.to_string() } else { format!("{}/{text}", self.path) };
-        let invalid = |_| CliError::failed(format!("'{text}' cannot be part of a key in {self}"));
+        let invalid = |_| S3ConfigError::new(format!("'{text}' cannot be part of a key in {self}"));
         Ok(Self { bucket: self.bucket.clone(), path: Path::parse(full).map_err(invalid)? })
     }
 
     /// Splits the URL into its parent and last segment. Returns `None` for a bucket's root.
-    pub(super) fn split(&self) -> Option<(Self, &str)> {
+    pub fn split(&self) -> Option<(Self, &str)> {
         let whole = self.path.as_ref();
         let (parent, last) = whole.rsplit_once('/').unwrap_or(("", whole));
         let path = Path::parse(parent).expect("a prefix of a valid path is valid");
         (!last.is_empty()).then(|| (Self { bucket: self.bucket.clone(), path }, last))
+    }
+}
+
+impl FromStr for S3Url {
+    type Err = S3ConfigError;
+
+    fn from_str(text: &str) -> Result<Self, S3ConfigError> {
+        Self::parse(text)
     }
 }
 
@@ -97,7 +115,7 @@ mod tests {
 
     #[test]
     fn invalid_urls_are_rejected_with_a_reason() {
-        let long = format!("s3://models/{}", "a".repeat(701));
+        let long = format!("s3://models/{}", "a".repeat(1025));
         for (text, reason) in [
             ("models", "expected s3://BUCKET/PREFIX"),
             ("S3://models", "expected s3://BUCKET/PREFIX"),
@@ -115,10 +133,10 @@ mod tests {
             ("s3://models/b//", "must not be empty"),
             ("s3://models/a\nb", "control characters"),
             ("s3://models/a\u{85}b", "control characters"),
-            (&long, "700 bytes"),
+            (&long, "1024 bytes"),
         ] {
             let error = S3Url::parse(text).unwrap_err();
-            assert!(error.message().contains(reason), "{text}: {}", error.message());
+            assert!(error.to_string().contains(reason), "{text}: {error}");
         }
     }
 
