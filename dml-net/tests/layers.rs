@@ -13,7 +13,7 @@ use std::{
 const LAYERS: &[&[&str]] = &[
     &["service", "cluster"],
     &["api", "console"],
-    &["worker"],
+    &["worker", "autoscale"],
     &["workflows"],
     &["serving"],
     &["db"],

@@ -1,5 +1,6 @@
 //! Cancellation, sharing of workers, scheduling classes and memory admission.
 
+mod backlog;
 pub(crate) mod gated;
 
 use std::{
@@ -62,15 +63,17 @@ impl Fixture {
     }
 
     /// Starts a worker and waits until the db node knows it.
-    async fn add_worker(&self, name: &str, slots: usize, labels: &[&str], memory: Option<u64>) {
+    async fn add_worker(&self, name: &str, slots: usize, labels: &[&str], memory: Option<u64>) -> Worker {
         let mut resources = Resources::default();
         resources.labels = labels.iter().map(|label| (*label).into()).collect();
         resources.memory = memory;
         let options = Options { name: name.into(), slots, ..Options::default() };
         let link = Link::new([Peer::router(self.db.router())]);
         let worker = Worker::with_resources(link, self.engine.clone(), options, resources);
-        tokio::spawn(async move { worker.run().await });
+        let running = worker.clone();
+        tokio::spawn(async move { running.run().await });
         until(async || self.worker(name).await.is_some()).await;
+        worker
     }
 
     async fn worker(&self, name: &str) -> Option<NodeDetails> {

@@ -1,11 +1,11 @@
-//! The [`Client`] calls that state requirements and read the resources of workers.
+//! The [`Client`] calls that state requirements and read the resources of workers and their backlog.
 
 use super::{Client, ClientError};
 use crate::protocol::{
     routes::escape,
     view::{
-        NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails, Page, PredictionView,
-        RoutingDetails, StudyView, TrainingView, WithRequirements,
+        BacklogQuery, BacklogView, NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails, Page,
+        PredictionView, RoutingDetails, StudyView, TrainingView, WithRequirements,
     },
 };
 
@@ -40,6 +40,11 @@ impl Client {
     /// Like [`Self::nodes`], with the labels and the memory of the workers.
     pub async fn node_details(&self) -> Result<Vec<NodeDetails>, ClientError> {
         Ok(self.get::<Page<NodeDetails>>("/v1/nodes").await?.items)
+    }
+
+    /// Returns the work that waits or runs, and the number of workers that a pool needs for it.
+    pub async fn backlog(&self, pool: &BacklogQuery) -> Result<BacklogView, ClientError> {
+        self.get(&format!("/v1/backlog{}", pool.query())).await
     }
 
     /// Like [`Self::routing`], with the requirements of the jobs that are waiting.

@@ -6,7 +6,7 @@ use dml_core::{
     swim::Health,
 };
 
-use super::{Db, authorization, nodes};
+use super::{Db, authorization, backlog, nodes};
 use crate::{
     protocol::{
         problem::Problem,
@@ -30,6 +30,7 @@ pub(super) async fn page(
     let active = workers.into_iter().map(NodeView::worker).filter(|worker| worker.active).count();
     page.gauge("dml_workers", "Workers seen recently by this node", active as u64);
     add_stats(&mut page, stats);
+    backlog::add_metrics(&mut page, &db).await?;
     add_storage(&mut page, &db).await;
     db.state.ledger.add_metrics(&mut page).await;
     let metrics = &db.state.metrics;

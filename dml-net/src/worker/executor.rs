@@ -12,12 +12,13 @@ use tokio::{task::JoinSet, time::Instant};
 
 use super::{
     WorkerState,
+    activity::ActivityReporter,
     claim::{Grant, claim_request},
     compute::{UnitError, compute},
     report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
     slots::{NotAdmitted, UnitPermit},
 };
-use crate::telemetry::trace::Trace;
+use crate::{protocol::view::UnitOutcome, telemetry::trace::Trace};
 
 /// Long-poll timeout of a claim while the worker is idle.
 const CLAIM_WAIT: Duration = Duration::from_secs(20);
@@ -33,12 +34,18 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(shared: Arc<WorkerState>) {
+    // `Worker::stop` waits for this receiver, and thus for the last report.
+    let _stop = shared.stop.subscribe();
+    let reporter =
+        ActivityReporter { worker: &shared.options.name, link: &shared.link, spans: &shared.metrics.spans };
     // The timers end with this future. Otherwise the leases of abandoned work would be renewed forever.
     tokio::select! {
         () = claim_work(&shared) => {}
         () = renew_leases(&shared) => {}
         () = shared.slots.rotate() => {}
+        () = reporter.run() => {}
     }
+    reporter.flush().await;
 }
 
 /// Claims and runs work until the worker stops and its last work unit has ended.
@@ -97,7 +104,7 @@ async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Resu
         let admitted = match permit {
             Err(NotAdmitted::AlreadyRunning) => return,
             // A stopping worker starts no new work.
-            Ok(admitted) if !shared.is_stopping() => admitted,
+            Ok(admitted) if !*shared.draining.borrow() => admitted,
             Ok(_) | Err(NotAdmitted::NoMemory) => return release(&shared, lease).await,
         };
         let Slot { job, round, .. } = lease.slot;
@@ -138,6 +145,7 @@ async fn run_unit(shared: &Arc<WorkerState>, grant: Grant, permit: UnitPermit) -
     let metrics = &shared.metrics;
     let start = Instant::now();
     let dataset = grant.assignment.spec.work.dataset();
+    let span = metrics.spans.start(grant.assignment.lease, grant.assignment.spec.role.clone());
     let (done, counter) = match compute(shared, grant.assignment, &permit).await {
         Ok(done) => (done, &metrics.done),
         Err(UnitError::Cancelled) => {
@@ -160,6 +168,12 @@ async fn run_unit(shared: &Arc<WorkerState>, grant: Grant, permit: UnitPermit) -
             (UnitReport::without_result(slot, outcome), &metrics.returned)
         }
     };
+    let outcome = match done.outcome {
+        WorkOutcome::Partial(_) | WorkOutcome::State { .. } => UnitOutcome::Succeeded,
+        WorkOutcome::Failed(_) => UnitOutcome::Failed,
+        WorkOutcome::Released { .. } => UnitOutcome::Interrupted,
+    };
+    metrics.spans.finish(span, outcome);
     let (reported, next) = submit(shared, &permit, done).await;
     metrics.took.observe(start.elapsed());
     counter.inc();

@@ -65,7 +65,7 @@ impl Context {
         Ok(directive)
     }
 
-    fn with_coordinator<T>(
+    pub(super) fn with_coordinator<T>(
         &self,
         replica: &Replica,
         run: impl FnOnce(&mut Coordinator, Duration, &Ledger) -> T,

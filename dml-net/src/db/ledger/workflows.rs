@@ -77,7 +77,7 @@ impl Context {
     }
 
     /// Runs a function on the scheduler, if this node is the leader and has applied what earlier leaders committed.
-    fn with_scheduler<T>(
+    pub(super) fn with_scheduler<T>(
         &self,
         replica: &Replica,
         run: impl FnOnce(&mut Scheduler, Duration, &Ledger) -> T,

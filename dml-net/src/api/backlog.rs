@@ -1,0 +1,38 @@
+//! `/v1/backlog`: the work that waits for workers, for autoscalers.
+
+use std::collections::BTreeSet;
+
+use axum::extract::State;
+use dml_core::resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label};
+use serde::Deserialize;
+
+use super::{extract::QueryParams, state::ApiState};
+use crate::protocol::{
+    json::Json,
+    problem::Problem,
+    view::{BacklogQuery, BacklogView},
+};
+
+/// Query parameters of `GET /v1/backlog`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct PoolParams {
+    labels: String,
+    only_labeled: bool,
+}
+
+pub(super) async fn show(
+    State(api): State<ApiState>,
+    QueryParams(params): QueryParams<PoolParams>,
+) -> Result<Json<BacklogView>, Problem> {
+    let labels: BTreeSet<String> = params.labels.split_terminator(',').map(Into::into).collect();
+    if labels.len() > MAX_LABELS || !labels.iter().all(|label| is_valid_label(label)) {
+        let detail = format!(
+            "labels must be a comma-separated list of at most {MAX_LABELS} labels, each of 1 to {MAX_LABEL_BYTES} \
+             ASCII letters, digits or the characters - _ . / ="
+        );
+        return Err(Problem::bad_request("bad-query", detail));
+    }
+    let pool = BacklogQuery { labels, only_labeled: params.only_labeled };
+    Ok(Json(api.worker.link.backlog(&pool).await?))
+}
