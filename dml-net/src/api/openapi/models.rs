@@ -19,7 +19,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         "The algorithms.",
         [algorithms],
     );
-    api.list::<ModelDetails>("/v1/models", "models");
+    api.annotated_list::<ModelDetails>("/v1/models", "models");
     api.show::<ModelDetails>("/v1/models/{id}", "a model; a training's name selects its best model");
     api.operation("get", "/v1/models/{id}/download", "Downloads a model with its preprocessing")
         .query(
@@ -65,4 +65,25 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
             "One prediction per row. A classifier also returns the probability of each class.",
             table_formats().chain([predicted]),
         );
+    describe_model_files(api);
+}
+
+fn describe_model_files(api: &mut DocumentBuilder) {
+    let form = json!({
+        "type": "object",
+        "required": ["model", "rows"],
+        "properties": { "model": binary(), "rows": binary() },
+    });
+    let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
+    api.operation("post", "/v1/model-files/predict", "Predicts rows with a model file")
+        .description(
+            "The form has a native model file in `model`, and a body of `POST /v1/models/{id}/predict` with its \
+             media type in `rows`. It may be up to 192 MiB. Nothing is stored.",
+        )
+        .read_options()
+        .escape_option()
+        .output_options()
+        .request_body([("multipart/form-data", form)])
+        .warnings_header()
+        .response("200", "One prediction per row.", table_formats().chain([predicted]));
 }
