@@ -6,9 +6,9 @@ export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$root/clients/python PYTHON
 cluster "$DML_TEST_URL"
 cd "$work"
 "$python" -m mypy --cache-dir "$work/mypy" --ignore-missing-imports "$root/clients/python/dml"
-"$python" -m pytest -q -p no:cacheprovider "$root/clients/python/tests"
+DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "$root/clients/python/tests"
 
-# The frozen tests of release 0.1.0, against the current client. They reuse names, so they need an empty cluster.
+# The frozen tests of release 0.1.0, against the current client without the program. They reuse names, so they need an empty cluster.
 mkdir release
 export DML_TEST_URL=http://127.0.0.1:7496
 work=$work/release cluster "$DML_TEST_URL"

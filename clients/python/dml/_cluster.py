@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-import csv
+import functools
 import io
 import json
 import math
 import os
 import time
-import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, BinaryIO, Union
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
-from ._http import Problem, Workers, encoded, left, segment
-
-Row = Mapping[str, Any]
-Table = Union[str, "os.PathLike[str]", bytes, Iterable[Row], Any]
-"""A file's name, CSV or Arrow as bytes, rows as dictionaries, or a data frame of pandas."""
+from ._address import default_address
+from ._download import save
+from ._frames import Frame
+from ._http import Answer, Problem, Workers, left, segment, with_query
+from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
+from ._upload import Table, encode_table, in_batches, json_rows, json_value
 
 
 class TrainingFailed(Exception):
@@ -24,29 +24,45 @@ class TrainingFailed(Exception):
 
 
 class Cluster:
-    """A cluster, by the addresses of some workers: ``http://HOST:PORT[,…]`` or a list.
+    """A cluster, by the addresses of some workers: ``http://HOST[:PORT][/PREFIX][,…]`` or a list.
 
-    ``token`` is by default what ``DML_TOKEN`` says; ``ca`` is the file of the cluster's certificate, for https, by default what
-    ``DML_CA`` says.
+    The addresses default to ``DML_CLUSTER``, or else to ``http://127.0.0.1:7300``. For https, ``token`` defaults to
+    ``DML_TOKEN`` and ``ca``, the file of the cluster's CA certificate, to ``DML_CA``. ``identity`` is a file with a client
+    certificate and its key, such as ``admin.pem``.
     """
 
     def __init__(
         self,
-        addresses: str | Iterable[str] = "http://127.0.0.1:7300",
+        addresses: str | Iterable[str] | None = None,
         *,
         token: str | None = None,
         ca: str | None = None,
         timeout: float = 60.0,
+        identity: str | None = None,
     ):
-        self._workers = Workers(addresses, token, ca, timeout)
+        self._workers = Workers(default_address() if addresses is None else addresses, token, ca, timeout, identity)
+
+    def close(self) -> None:
+        """Does nothing, so that a script can treat a remote cluster like an embedded one."""
+
+    def __enter__(self) -> Cluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def __repr__(self) -> str:
+        return f"<Cluster {','.join(self._workers.addresses)}>"
 
     def upload(self, table: Table, name: str | None = None) -> Dataset:
         """Uploads a table. The same table is the same dataset."""
-        body, kind, called = _encoded(table)
+        frame = as_frame(table)
+        body, kind, called = encode_table(table) if frame is None else (frame.chunks, frame.media_type, None)
         name = name or called
-        query = f"?name={segment(name)}" if name else ""
+        options = [] if frame is None else frame.read_options() + frame.type_options()
+        path = with_query("/v1/datasets", [("name", name), *options])
         try:
-            with self._workers.send("POST", f"/v1/datasets{query}", body, kind, "application/json") as answer:
+            with self._workers.send("POST", path, body, kind, "application/json") as answer:
                 return Dataset(self, json.loads(answer.read()))
         finally:
             if isinstance(body, io.IOBase):
@@ -62,7 +78,7 @@ class Cluster:
 
     def train(
         self,
-        dataset: Dataset | str,
+        dataset: Dataset | Table,
         target: str,
         models: Iterable[str | Mapping[str, Any]] = (),
         *,
@@ -85,13 +101,16 @@ class Cluster:
     ) -> Training:
         """Starts a training. An identical request returns the same training.
 
+        ``dataset`` is a dataset, its name or ID, or a table to upload.
+
         ``effort`` is fast, default or best. It defaults to fast if ``models`` or ``ensemble`` is given. ``metric`` ranks
         the models. Rows with the same value in the column ``group`` stay on one side of the train/test split. With the
         column ``time``, models are validated on later rows. ``weight`` is a column of sample weights. ``threshold`` is the
         probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see Training.predict.
         ``recipe=1`` selects the procedure of release 0.1.0."""
-        new = _asked(dataset, target, models, features, holdout, folds, group)
+        dataset, task = _with_task(dataset, target, task)
+        new = _asked(self, dataset, target, models, features, holdout, folds, group)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric}
         new |= {"effort": effort, **_recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
@@ -107,7 +126,7 @@ class Cluster:
 
     def tune(
         self,
-        dataset: Dataset | str,
+        dataset: Dataset | Table,
         target: str,
         models: Iterable[str | Mapping[str, Any]] = (),
         *,
@@ -135,7 +154,8 @@ class Cluster:
         A model is a kind, or ``{"kind": …, "params": {what is fixed}, "space": {what is looked for}}``: for each parameter a
         list of values or ``{"low": …, "high": …, "log": True}``. ``strategy`` is tpe, random, latin_hypercube, grid or
         halving. The other arguments are those of :meth:`train`."""
-        new = _asked(dataset, target, models, features, holdout, folds, group)
+        dataset, task = _with_task(dataset, target, task)
+        new = _asked(self, dataset, target, models, features, holdout, folds, group)
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name}
         new |= _recipe_options(weight, time, threshold, positive, recipe)
@@ -164,6 +184,20 @@ class Cluster:
     def nodes(self) -> list[dict[str, Any]]:
         """Every node ever seen, with its state."""
         return self._workers.json("GET", "/v1/nodes")["items"]
+
+    def _reference(self, dataset: Dataset | Table) -> str:
+        """Returns the name or ID of a dataset, and uploads a table first. A name takes precedence over a file."""
+        if isinstance(dataset, Dataset):
+            return dataset.id
+        if isinstance(dataset, str):
+            if not os.path.isfile(dataset):
+                return dataset
+            try:
+                return self.dataset(dataset).id
+            except Problem as problem:
+                if problem.status not in (400, 404):
+                    raise
+        return self.upload(dataset).id
 
     def _all(self, things: str, search: str) -> Iterator[dict[str, Any]]:
         cursor, searched = "", f"&search={segment(search)}" if search else ""
@@ -218,7 +252,7 @@ class _Thing:
         return f"<{type(self).__name__} {self.name or self.id[:12]}>"
 
 
-class Dataset(_Thing):
+class Dataset(_Thing, Downloadable):
     """A table in the cluster; ``view`` has its columns with types, blanks and statistics."""
 
     _kind = "datasets"
@@ -235,6 +269,16 @@ class Dataset(_Thing):
         """Some rows."""
         path = f"/v1/datasets/{self.id}/rows?offset={offset}&limit={limit}"
         return self._cluster._workers.json("GET", path)["rows"]
+
+    def _types(self) -> dict[str, str]:
+        return {column["name"]: column["type"] for column in self.view["columns"]}
+
+    def _to_frame(self, library: Library) -> Any:
+        def fetch(accept: str) -> list[bytes]:
+            with self._cluster._workers.send("GET", f"/v1/datasets/{self.id}/content", accept=accept) as answer:
+                return [answer.read()]
+
+        return read_frame(library, fetch, self._cluster.dataset(self.id)._types())
 
 
 class Training(_Thing):
@@ -275,10 +319,15 @@ class Training(_Thing):
         """How good the members of an ensemble are together: ``quality``, ``members_used``, ``members_total``, ``errors``."""
         return self._cluster._workers.json("POST", f"/v1/ml-distributed/evaluate?name={self.id}", {})
 
-    def predict(self, rows: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
+    def predict(self, rows: Iterable[Mapping[str, Any]] | Any) -> dict[str, Any]:
         """What the members of an ensemble say together: ``predictions``, a dictionary a row, and what evaluate() tells of
-        those members that took part."""
-        plain = [{name: _plain(value) for name, value in row.items()} for row in rows]
+        those members that took part. ``rows`` may be a data frame."""
+        frame = as_frame(rows)
+        if frame is not None:
+            path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.read_options()])
+            with self._cluster._workers.send("POST", path, frame.chunks, frame.media_type, "application/json") as answer:
+                return json.loads(answer.read())
+        plain = json_rows(rows)
         return self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain})
 
     def cancel(self) -> Training:
@@ -349,49 +398,54 @@ class Model(_Thing):
         threshold: float | None = None,
         positive: str | None = None,
     ) -> Any:
-        """Returns the predictions in the order of the rows: a data frame for a data frame, and otherwise a list of dicts.
+        """Returns the predictions in the order of the rows: a data frame of the same library for a data frame, and
+        otherwise a list of dicts.
 
         ``explain`` adds ``base_value`` and one ``contribution_COLUMN`` per feature, which add up to the model's output on
         the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
         class) if its probability is at least that.
         """
         options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
-        query = "&".join(
-            f"{name}={segment(str(value))}" for name, value in options.items() if value is not None
-        )
-        path = f"/v1/models/{self.id}/predict" + (f"?{query}" if query else "")
-        frame = _frame(table)
-        if frame is not None:
-            import pandas
-
-            parts = self._in_parts(
-                frame, _most_rows(len(frame.columns)), lambda part: self._predict_frame(path, part)
-            )
-            return parts[0] if len(parts) == 1 else pandas.concat(parts)
+        path = with_query(f"/v1/models/{self.id}/predict", options.items())
+        library = library_of(table)
+        frame = as_frame(table)
+        if library is not None and frame is not None:
+            path = with_query(path, frame.read_options())
+            fetch = functools.partial(self._predict_frame, path, frame)
+            predictions = read_frame(library, fetch, self._output_types)
+            if library == "pandas":
+                predictions.index = table.index  # type: ignore[union-attr]
+            return predictions
         if isinstance(table, (str, bytes, os.PathLike)):
-            body, kind, _ = _encoded(table)
+            body, kind, _ = encode_table(table)
             with self._cluster._workers.send("POST", path, body, kind, "application/json") as answer:
                 return json.loads(answer.read())["predictions"]
-        rows = [{name: _plain(value) for name, value in row.items()} for row in table]
-        parts = self._in_parts(
+        rows = json_rows(table)
+        parts = in_batches(
             rows, _most_rows(max(map(len, rows), default=0)), lambda part: self._predict_rows(path, part)
         )
         return [row for part in parts for row in part]
 
-    def _predict_frame(self, path: str, frame: Any) -> Any:
-        import pandas
+    def _predict_frame(self, path: str, frame: Frame, accept: str) -> list[bytes]:
+        def predict(part: Frame) -> bytes:
+            with self._cluster._workers.send("POST", path, part.chunks, part.media_type, accept) as answer:
+                return answer.read()
 
-        body, kind, _ = _encoded(frame)
-        with self._cluster._workers.send("POST", path, body, kind, "text/csv") as answer:
-            # pandas would convert classes such as 01 to numbers.
-            texts = (
-                None
-                if all(map(_is_read_as_written, self._classes()))
-                else {"prediction": str, "explained_class": str}
-            )
-            said = pandas.read_csv(io.BytesIO(answer.read()), keep_default_na=False, dtype=texts)
-        said.index = frame.index
-        return said
+        return in_batches(frame, _most_rows(len(frame.names)), predict)
+
+    @functools.cached_property
+    def _output_types(self) -> dict[str, str]:
+        """The types of the columns of predictions. Classes have the type of the target column."""
+        if self.view["task"] != "classification":
+            return {"prediction": "float", "explanation_scale": "text"}
+        try:
+            label = self._cluster.dataset(self.view["dataset"])._types()[self.view["target"]]
+        except (Problem, KeyError) as error:
+            if isinstance(error, Problem) and error.status != 404:
+                raise
+            # The dataset was deleted, or the model was registered from a file.
+            label = infer_type(self._classes())
+        return {"prediction": label, "explained_class": label, "explanation_scale": "text"}
 
     def _classes(self) -> list[str]:
         """What it tells apart, which lists of models leave out."""
@@ -402,43 +456,32 @@ class Model(_Thing):
     def _predict_rows(self, path: str, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
         return self._cluster._workers.json("POST", path, {"rows": rows})["predictions"]
 
-    def _in_parts(self, rows: Any, most: int, predict: Callable[[Any], Any]) -> list[Any]:
-        """What comes of so many rows at a time, or of fewer where those are too long for one request."""
-        parts = []
-        for at in range(0, max(len(rows), 1), most):
-            part = rows[at : at + most]
-            try:
-                parts.append(predict(part))
-            except Problem as problem:
-                if problem.status != 413 or len(part) < 2:
-                    raise
-                parts += self._in_parts(part, (len(part) + 1) // 2, predict)
-        return parts
-
-    def predict_dataset(self, dataset: Dataset | str, name: str | None = None) -> Prediction:
+    def predict_dataset(self, dataset: Dataset | Table, name: str | None = None) -> Prediction:
         """Predicts a whole dataset, as a job of the cluster."""
-        new = {"model": self.id, "dataset": dataset.id if isinstance(dataset, Dataset) else dataset}
+        new = {"model": self.id, "dataset": self._cluster._reference(dataset)}
         view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
-        return Prediction(self._cluster, view)
+        return Prediction(self._cluster, view, self)
 
     def download(self, path: str | os.PathLike[str], format: str | None = None) -> None:
         """Writes the model into a file: ``native``, ``onnx`` or ``json``, by default as the file's name ends."""
         ending = os.path.splitext(path)[1]
         format = format or {".onnx": "onnx", ".json": "json"}.get(ending, "native")
         with self._cluster._workers.send("GET", f"/v1/models/{self.id}/download?format={format}") as answer:
-            content = answer.read()
-        with open(path, "wb") as file:
-            file.write(content)
+            save(answer, path)
 
     def delete(self) -> None:
         """Models are deleted with their training."""
         raise TypeError("a model is deleted with its training")
 
 
-class Prediction(_Thing):
+class Prediction(_Thing, Downloadable):
     """A dataset that is being predicted."""
 
     _kind = "predictions"
+
+    def __init__(self, cluster: Cluster, view: dict[str, Any], model: Model | None = None):
+        super().__init__(cluster, view)
+        self._model = model
 
     def wait(self, timeout: float | None = None) -> Prediction:
         """Waits until it is over."""
@@ -447,16 +490,40 @@ class Prediction(_Thing):
             raise Problem(409, {"code": "prediction-failed", "detail": self.view.get("error") or "it failed"})
         return self
 
-    def download(self, path: str | os.PathLike[str]) -> None:
-        """Writes what is predicted into a CSV file."""
-        with self._cluster._workers.send("GET", f"/v1/predictions/{self.id}/results", accept="text/csv") as answer:
-            with open(path, "wb") as file:
-                for piece in answer.pieces():
-                    file.write(piece)
+    def download(self, path: str | os.PathLike[str], timeout: float | None = None) -> None:
+        """Waits like :meth:`wait`, and then writes all predictions into a CSV file."""
+        with self._results("text/csv", timeout) as answer:
+            save(answer, path)
+
+    def _results(self, accept: str, timeout: float | None = None) -> Answer:
+        self.wait(timeout)
+        answer = self._cluster._workers.send("GET", f"/v1/predictions/{self.id}/results", accept=accept)
+        # After a failover, the response may come from a replica that does not have all results yet.
+        if answer.headers.get("dml-complete") == "false":
+            with answer:
+                raise Problem(503, {"code": "unavailable", "detail": "the results are not complete yet: try again"})
+        return answer
+
+    def _to_frame(self, library: Library) -> Any:
+        def fetch(accept: str) -> list[bytes]:
+            with self._results(accept) as answer:
+                return [answer.read()]
+
+        return read_frame(library, fetch, self._model._output_types if self._model else {})
+
+
+def _with_task(dataset: Dataset | Table, target: str, task: str | None) -> tuple[Dataset | Table, str | None]:
+    """Makes a categorical target of numbers a classification whose classes are those numbers, not strings."""
+    frame = as_frame(dataset)
+    decoded = None if frame is None else frame.decode_categories(str(target))
+    if decoded is not None:
+        return decoded, task or "classification"
+    return dataset if frame is None else frame, task
 
 
 def _asked(
-    dataset: Dataset | str,
+    cluster: Cluster,
+    dataset: Dataset | Table,
     target: str,
     models: Iterable[str | Mapping[str, Any]],
     features: Iterable[str] | None,
@@ -471,8 +538,8 @@ def _asked(
         models = [models]
     validation = {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
     return {
-        "dataset": dataset.id if isinstance(dataset, Dataset) else dataset,
-        "target": target,
+        "dataset": cluster._reference(dataset),
+        "target": str(target),
         "models": [{"kind": model} if isinstance(model, str) else dict(model) for model in models],
         "features": None if features is None else list(features),
         "group": group,
@@ -493,7 +560,7 @@ def _recipe_options(
     return {
         "weight": weight,
         "time": time,
-        "threshold": _plain(threshold),
+        "threshold": json_value(threshold),
         "positive": label,
         "recipe": recipe,
     }
@@ -506,56 +573,3 @@ def _given(fields: Mapping[str, Any]) -> dict[str, Any]:
 def _most_rows(columns: int) -> int:
     """How many rows are predicted by one request: a worker takes 32 MiB."""
     return max(1, 500_000 // max(1, columns))
-
-
-def _frame(table: Any) -> Any:
-    """The table if it is a data frame of pandas."""
-    return table if hasattr(table, "to_csv") and hasattr(table, "columns") else None
-
-
-def _encoded(table: Table) -> tuple[bytes | BinaryIO, str, str | None]:
-    """A table as a body, its media type, and what it is called."""
-    frame = _frame(table)
-    if frame is not None:
-        # Texts are quoted, so that "NA" is one; but pandas quotes what stands for a blank as well.
-        blank = uuid.uuid4().hex
-        text = frame.to_csv(index=False, quoting=csv.QUOTE_NONNUMERIC, na_rep=blank)
-        return text.replace(f'"{blank}"', "NA").replace(blank, "NA").encode(), "text/csv", None
-    if isinstance(table, bytes):
-        arrow = table.startswith((b"ARROW1", b"\xff\xff\xff\xff"))
-        return table, "application/vnd.apache.arrow.stream" if arrow else "text/csv", None
-    if isinstance(table, (str, os.PathLike)):
-        name = os.path.basename(table)
-        for ending in (".gz", ".zst"):
-            name = name.removesuffix(ending)
-        stem, ending = os.path.splitext(name)
-        # Of all others the first bytes tell.
-        kind = "application/x-ndjson" if ending in (".ndjson", ".jsonl") else "text/csv"
-        # What no name may have is left out of it.
-        stem = "".join(sign for sign in stem if sign.isalnum() or sign in " -_.,+()=#@").lstrip(". ")[:66]
-        return open(table, "rb"), kind, stem or "table"
-    lines = (encoded({name: _plain(value) for name, value in row.items()}) for row in table)
-    return b"\n".join(lines), "application/x-ndjson", None
-
-
-def _is_read_as_written(label: str) -> bool:
-    """Whether pandas reads a class as what it is."""
-    if label in ("true", "false"):
-        return True
-    try:
-        return label in (str(int(float(label))), str(float(label)))
-    except (ValueError, OverflowError):
-        return False
-
-
-def _plain(value: Any) -> Any:
-    """A value as JSON has it: of NumPy its Python number, and what is not a number is blank."""
-    if type(value).__name__ in ("NaTType", "NAType"):
-        return None
-    if hasattr(value, "item"):
-        value = value.item()
-    if isinstance(value, float) and math.isnan(value):
-        return None
-    if hasattr(value, "isoformat"):
-        return value.isoformat()
-    return value

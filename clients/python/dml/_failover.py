@@ -32,6 +32,9 @@ class Endpoint:
     tls: bool
     host: str
     port: int
+    prefix: str = ""
+    fallback_port: int | None = None
+    """The port to try if `port` is closed, until one of them has been chosen."""
     responded_at: float | None = None
     silent_at: float | None = None
 

@@ -12,13 +12,17 @@ import os
 import ssl
 import time
 import urllib.parse
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, BinaryIO
 
+from . import _address
 from ._failover import Candidates, Endpoint
 
 PIECE = 1 << 18
 """How much of a file is sent or read at a time."""
+
+Body = bytes | BinaryIO | Callable[[], Iterable[bytes]]
+"""A request's body. A function returns the chunks, and is called again for each worker that is tried."""
 
 
 class Problem(Exception):
@@ -32,6 +36,10 @@ class Problem(Exception):
         self.column: str | None = body.get("column")
         super().__init__(f"{self.detail} ({self.code}, {status})")
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        body = {"code": self.code, "detail": self.detail}
+        return type(self), (self.status, body), self.__dict__
+
 
 class NoAnswer(Exception):
     """No worker answers."""
@@ -40,18 +48,37 @@ class NoAnswer(Exception):
 class Workers:
     """The workers of a cluster, as addresses."""
 
-    def __init__(self, addresses: str | Iterable[str], token: str | None, ca: str | None, timeout: float):
+    def __init__(
+        self,
+        addresses: str | Iterable[str],
+        token: str | None,
+        ca: str | None,
+        timeout: float,
+        identity: str | None = None,
+    ):
         if isinstance(addresses, str):
             addresses = addresses.split(",")
-        self._workers = [Endpoint(*_parse(address.strip())) for address in addresses if address.strip()]
+        self.addresses = [address.strip() for address in addresses if address.strip()]
+        self.certificates = {"ca": ca, "identity": identity}
+        self._arguments = (self.addresses, token, ca, timeout, identity)
+        self._workers = [_address.parse(address) for address in self.addresses]
         if not self._workers:
             raise ValueError("no address: write http://HOST:PORT")
         if token and not all(worker.tls for worker in self._workers):
             raise ValueError("a token is shown over TLS alone: write https://HOST:PORT")
+        if identity and not all(worker.tls for worker in self._workers):
+            raise ValueError("a client certificate needs TLS: write https://HOST:PORT")
         self._token = token if token is not None else os.environ.get("DML_TOKEN")
         self._timeout = timeout
-        ca = ca or os.environ.get("DML_CA")
+        # The file of an identity also has the cluster's CA certificate.
+        ca = ca or identity or os.environ.get("DML_CA")
         self._tls = ssl.create_default_context(cafile=ca) if any(worker.tls for worker in self._workers) else None
+        if self._tls and identity:
+            self._tls.load_cert_chain(identity)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # A TLS context cannot be pickled. A token from the environment is not written.
+        return Workers, self._arguments
 
     def json(self, method: str, path: str, body: Any = None, timeout: float | None = None) -> Any:
         """Sends JSON and takes JSON."""
@@ -64,7 +91,7 @@ class Workers:
         self,
         method: str,
         path: str,
-        body: bytes | BinaryIO | None = None,
+        body: Body | None = None,
         content_type: str | None = None,
         accept: str = "*/*",
         timeout: float | None = None,
@@ -96,6 +123,8 @@ class Workers:
             raise problem
         if refused:
             raise refused
+        if self.addresses == [_address.DEFAULT_ADDRESS]:
+            candidates.failures.append("start a cluster with dml.local() or `dml up`, or set DML_CLUSTER to an address")
         raise NoAnswer("; ".join(candidates.failures))
 
     def _probe(self, worker: Endpoint, timeout: float) -> None:
@@ -103,24 +132,35 @@ class Workers:
         with self._ask(worker, "GET", "/healthz", None, {}, timeout):
             pass
 
+    def _is_alive(self, worker: Endpoint, port: int, timeout: float) -> bool:
+        """Returns True if a worker, and not another service, responds at this port."""
+        other = Endpoint(worker.tls, worker.host, port, worker.prefix)
+        with self._ask(other, "GET", "/healthz", None, {}, timeout) as answer:
+            return answer.is_alive()
+
     def _ask(
         self,
         worker: Endpoint,
         method: str,
         path: str,
-        body: bytes | BinaryIO | None,
+        body: Body | None,
         headers: dict[str, str],
         timeout: float,
     ) -> Answer:
+        _address.settle_port(worker, lambda port: self._is_alive(worker, port, timeout))
         connection: http.client.HTTPConnection
         if worker.tls:
             connection = http.client.HTTPSConnection(worker.host, worker.port, timeout=timeout, context=self._tls)
         else:
             connection = http.client.HTTPConnection(worker.host, worker.port, timeout=timeout)
-        chunked = isinstance(body, io.IOBase)
-        pieces = iter(lambda: body.read(PIECE), b"") if chunked else body  # type: ignore[union-attr]
+        pieces: bytes | Iterable[bytes] | None
+        if body is None or isinstance(body, bytes):
+            pieces = body
+        else:
+            pieces = body() if callable(body) else iter(lambda: body.read(PIECE), b"")
+        chunked = pieces is not body
         try:
-            connection.request(method, path, pieces, headers, encode_chunked=chunked)
+            connection.request(method, worker.prefix + path, pieces, headers, encode_chunked=chunked)
             return Answer(connection, connection.getresponse())
         except (BrokenPipeError, ConnectionResetError):
             # It may have said why before it hung up.
@@ -140,6 +180,7 @@ class Answer:
     def __init__(self, connection: http.client.HTTPConnection, response: http.client.HTTPResponse):
         self._connection, self._response = connection, response
         self.status = response.status
+        self.headers = response.headers
 
     def read(self) -> bytes:
         """The whole body."""
@@ -147,20 +188,20 @@ class Answer:
 
     def pieces(self) -> Iterator[bytes]:
         """The body as it comes."""
-        return iter(lambda: self._response.read(PIECE), b"")
+        yield from iter(lambda: self._response.read(PIECE), b"")
+        # http.client reports a truncated body only if it is chunked or read at once.
+        if self._response.length:
+            raise http.client.IncompleteRead(b"", self._response.length)
+
+    def is_alive(self) -> bool:
+        """Returns True for a worker's response to a health probe."""
+        return self.status == 200 and self._response.read(64) == b"alive\n"
 
     def __enter__(self) -> Answer:
         return self
 
     def __exit__(self, *_: object) -> None:
         self._connection.close()
-
-
-def _parse(address: str) -> tuple[bool, str, int]:
-    url = urllib.parse.urlsplit(address if "://" in address else f"http://{address}")
-    if url.scheme not in ("http", "https") or not url.hostname or url.path.strip("/"):
-        raise ValueError(f"'{address}' is not the address of a worker: write http://HOST:PORT")
-    return url.scheme == "https", url.hostname, url.port or 7300
 
 
 def _problem(answer: Answer) -> Problem:
@@ -183,6 +224,12 @@ def encoded(body: Any) -> bytes:
 def segment(text: str) -> str:
     """A name as one segment of a path."""
     return urllib.parse.quote(text, safe="")
+
+
+def with_query(path: str, parameters: Iterable[tuple[str, Any]]) -> str:
+    """Appends the parameters whose value is not None."""
+    query = "&".join(f"{name}={segment(str(value))}" for name, value in parameters if value is not None)
+    return f"{path}{'&' if '?' in path else '?'}{query}" if query else path
 
 
 def left(deadline: float | None) -> float:

@@ -1,103 +1,91 @@
-"""Estimators of scikit-learn that learn on a cluster. Needs NumPy and scikit-learn.
+"""scikit-learn estimators that train with DML. Needs NumPy and scikit-learn.
 
-A fit uploads the rows, trains one kind of model on all of them, and keeps its name; a prediction asks the cluster. Trained
-again on the same rows with the same parameters, nothing is computed twice.
+A fit uploads the rows to a cluster, trains there and downloads the model. The estimator then predicts without that cluster.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
-from sklearn.base import BaseEstimator, ClassifierMixin, RegressorMixin
+from sklearn.base import ClassifierMixin, RegressorMixin
+from sklearn.preprocessing import LabelEncoder
 from sklearn.utils.multiclass import check_classification_targets
-from sklearn.utils.validation import check_is_fitted, validate_data
+from sklearn.utils.validation import check_array, check_is_fitted
 
-from ._cluster import Cluster, Model
+from . import _estimator_input
+from ._cluster import Cluster
+from ._estimator import DMLEstimator
+from ._estimator_input import Samples
 
-_TARGET = "target"
-_WEIGHT = "weight"
+__all__ = ["DMLClassifier", "DMLRegressor"]
 
-
-class _DMLEstimator(BaseEstimator):
-    _task: str
-    # A class attribute, because an estimator that was pickled by release 0.1.0 does not have it.
-    effort: str | None = None
-
-    def __init__(
-        self,
-        kind: str | None = "gradient_boosting",
-        params: dict[str, Any] | None = None,
-        folds: int = 2,
-        random_state: int = 0,
-        cluster: str = "http://127.0.0.1:7300",
-        effort: str | None = None,
-    ):
-        self.kind = kind
-        self.params = params
-        self.folds = folds
-        self.random_state = random_state
-        self.cluster = cluster
-        self.effort = effort
-
-    def _train(self, X: np.ndarray, y: np.ndarray, weights: np.ndarray | None, **options: Any) -> None:
-        if self.kind is None and self.params:
-            raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
-        cluster = Cluster(self.cluster)
-        table = [dict(zip([*_names(X), _TARGET], [*row, value])) for row, value in zip(X, y)]
-        if weights is not None:
-            table = [{**row, _WEIGHT: weight} for row, weight in zip(table, weights)]
-        dataset = cluster.upload(table, name="scikit-learn")
-        training = cluster.train(
-            dataset,
-            _TARGET,
-            [] if self.kind is None else [{"kind": self.kind, "params": self.params or {}}],
-            task=self._task,
-            folds=self.folds,
-            seed=self.random_state,
-            effort=self.effort,
-            weight=None if weights is None else _WEIGHT,
-            **options,
-        )
-        best = training.wait().best
-        self.model_id_: str = best.id
-        self.metrics_ = best.metrics
-
-    def _model(self) -> Model:
-        return Cluster(self.cluster).model(self.model_id_)
-
-    def _said(self, X: Any) -> list[dict[str, Any]]:
-        check_is_fitted(self)
-        X = validate_data(self, X, reset=False, dtype="float64", ensure_all_finite="allow-nan")
-        return self._model().predict(dict(zip(_names(X), row)) for row in X)
-
-    def __sklearn_tags__(self):
-        tags = super().__sklearn_tags__()
-        tags.input_tags.allow_nan = True
-        return tags
+_RARE_CLASS_ROWS = 1000
+"""Size below which a class is spread over the folds on purpose. Chance does that for larger ones."""
 
 
-class DMLRegressor(RegressorMixin, _DMLEstimator):
-    """A regression by any kind of model of the cluster: see ``Cluster.kinds()``.
+class DMLRegressor(RegressorMixin, DMLEstimator):
+    """A regressor for arrays and data frames with numbers, strings, categories, dates and missing values.
 
-    ``params`` are those of the kind. ``metrics_`` tells how good models of this kind are, by ``folds``-fold cross-validation; the
-    model that predicts is trained on all rows. With ``kind=None``, the cluster selects among a portfolio of algorithms,
-    whose size depends on ``effort``. ``fit`` accepts ``sample_weight``.
+    Parameters
+    ----------
+    kind : str or None, default="gradient_boosting"
+        The algorithm: see ``Cluster.kinds()``. With None, the cluster selects among a portfolio.
+    params : dict, optional
+        The algorithm's hyperparameters. They can also be keywords, which take precedence: ``max_depth=3``.
+    folds : int, default=2
+        Number of cross-validation folds for ``metrics_``. The model that predicts is trained on all rows.
+    random_state : int, RandomState or None, default=0
+        The seed. None is the same as 0.
+    cluster : str, list of str or dml.Cluster, optional
+        Where to train. The default is that of ``dml.connect``, except that a new embedded cluster stops with the fit.
+    effort : {"fast", "default", "best"}, optional
+        Trades time for quality.
+    holdout : float, optional
+        Validate on this fraction of the rows instead of folds. At effort "fast", the model is not refitted on them.
+    token, ca, identity : str, optional
+        Credentials, as for ``dml.Cluster``. The pickle of a fitted estimator leaves out the token.
+    keep : bool, optional
+        Whether the dataset and the training stay in the cluster. By default they do, except for the clones that
+        cross-validation and searches fit.
+
+    Attributes
+    ----------
+    model_file_ : bytes
+        The model, as a ``.dml`` file.
+    model_id_ : str
+        The model's ID in the cluster, if it was kept.
+    metrics_ : dict
+        Validation metrics.
+    notes_ : list of dict
+        The training's notes and warnings, such as target leakage.
+    feature_importances_ : ndarray of shape (n_features_in_,)
+        Each feature's share of the total importance, for tree and linear models.
+    n_features_in_, feature_names_in_
+        As in scikit-learn.
     """
 
     _task = "regression"
 
-    def fit(self, X: Any, y: Any, **fit_params: Any) -> DMLRegressor:
-        X, y = validate_data(self, X, y, dtype="float64", ensure_all_finite="allow-nan", y_numeric=True)
-        self._train(X, y, _weights(len(X), **fit_params))
+    def fit(self, X: Any, y: Any, sample_weight: Any = None) -> DMLRegressor:
+        """Trains the model."""
+        frame = self._fit_features(X)
+        target = _estimator_input.target_name(y, frame.names)
+        y = check_array(_estimator_input.target(self, y, len(frame)), ensure_2d=False, dtype="float64", input_name="y")
+        weights = _estimator_input.weights(sample_weight, len(frame))
+        self._train(Samples(frame, y, weights).repeated(), target)
         return self
 
     def predict(self, X: Any) -> np.ndarray:
-        return np.array([row["prediction"] for row in self._said(X)], dtype="float64")
+        """Returns one value per row."""
+        check_is_fitted(self)
+        return self._predict(X, ["prediction"])[:, 0]
 
 
-class DMLClassifier(ClassifierMixin, _DMLEstimator):
-    """A classification by any kind of model of the cluster; otherwise as :class:`DMLRegressor`.
+class DMLClassifier(ClassifierMixin, DMLEstimator):
+    """A classifier with the parameters and attributes of :class:`DMLRegressor`, and ``classes_``.
 
     For two classes, ``threshold`` is the probability from which ``classes_[1]`` is predicted, or a metric to tune it for,
     such as ``"f1"``. After ``fit``, ``threshold_`` is that probability, or None.
@@ -111,36 +99,55 @@ class DMLClassifier(ClassifierMixin, _DMLEstimator):
         kind: str | None = "gradient_boosting",
         params: dict[str, Any] | None = None,
         folds: int = 2,
-        random_state: int = 0,
-        cluster: str = "http://127.0.0.1:7300",
+        random_state: Any = 0,
+        cluster: Cluster | str | Sequence[str] | None = None,
         effort: str | None = None,
         threshold: float | str | None = None,
+        *,
+        holdout: float | None = None,
+        token: str | None = None,
+        ca: str | None = None,
+        identity: str | None = None,
+        keep: bool | None = None,
+        **hyperparameters: Any,
     ):
-        super().__init__(kind, params, folds, random_state, cluster, effort)
+        super().__init__(
+            kind, params, folds, random_state, cluster, effort, holdout=holdout, token=token, ca=ca, identity=identity, keep=keep
+        )
         self.threshold = threshold
+        self._hyperparameters = hyperparameters
 
-    def fit(self, X: Any, y: Any, **fit_params: Any) -> DMLClassifier:
-        X, y = validate_data(self, X, y, dtype="float64", ensure_all_finite="allow-nan")
-        check_classification_targets(y)
-        self.classes_, codes = np.unique(y, return_inverse=True)
+    def fit(self, X: Any, y: Any, sample_weight: Any = None) -> DMLClassifier:
+        """Trains the model."""
+        frame = self._fit_features(X)
+        target = _estimator_input.target_name(y, frame.names)
+        y = _estimator_input.target(self, y, len(frame))
+        # The check would sort all strings, only to accept them.
+        if not isinstance(y[0], str):
+            check_classification_targets(y)
+        encoder = LabelEncoder()
+        codes = encoder.fit_transform(y)
+        self.classes_ = encoder.classes_
         if len(self.classes_) < 2:
             raise ValueError(f"Classifier can't train when only one class is present: {self.classes_[0]!r}")
         rows = np.bincount(codes)
         if len(rows) == 2 and rows.min() < 2:
             rarest = self.classes_[np.argmin(rows)]
             raise ValueError(f"The least populated class in y has only 1 member, which is too few: {rarest!r}")
-        order = _dealt(codes, max(self.folds, 1))
-        # Classes go by the letters of their places, so that any type of label can be told from any other.
-        labels = np.array([_label(code) for code in codes[order]])
-        weights = _weights(len(X), **fit_params)
+        weights = _estimator_input.weights(sample_weight, len(frame))
         if weights is not None and len(np.unique(codes[weights != 0])) < 2:
             raise ValueError("sample_weight leaves fewer than two classes: give rows of another class a weight")
-        options = {} if self.threshold is None else {"threshold": self.threshold, "positive": _label(1)}
-        self._train(X[order], labels, None if weights is None else weights[order], **options)
-        self.threshold_: float | None = self._model().view.get("threshold") if options else None
+        samples = Samples(frame, codes, weights).repeated()
+        if rows.min() < _RARE_CLASS_ROWS and self.holdout is None:
+            samples = samples.take(_dealt(samples.y, max(self.folds, 1)))
+        values, self._labels = _estimator_input.class_labels(self.classes_)
+        options = {} if self.threshold is None else {"threshold": self.threshold, "positive": self._labels[1]}
+        model = self._train(replace(samples, y=values[samples.y]), target, **options)
+        self.threshold_: float | None = model.get("threshold") if options else None
         return self
 
     def predict(self, X: Any) -> np.ndarray:
+        """Returns one of ``classes_`` per row."""
         probabilities = self.predict_proba(X)
         # An estimator that was pickled by release 0.1.0 does not have the attribute.
         threshold = getattr(self, "threshold_", None)
@@ -149,9 +156,11 @@ class DMLClassifier(ClassifierMixin, _DMLEstimator):
         return self.classes_[(probabilities[:, 1] >= threshold).astype(int)]
 
     def predict_proba(self, X: Any) -> np.ndarray:
-        said = self._said(X)
-        columns = [f"probability_{_label(code)}" for code in range(len(self.classes_))]
-        return np.array([[row[column] for column in columns] for row in said], dtype="float64")
+        """Returns the probability of each of ``classes_`` per row."""
+        check_is_fitted(self)
+        # Release 0.1.0 numbered all classes.
+        labels = getattr(self, "_labels", None) or _estimator_input.numbered_labels(len(self.classes_))
+        return self._predict(X, [f"probability_{label}" for label in labels])
 
 
 def _dealt(codes: np.ndarray, folds: int) -> np.ndarray:
@@ -166,27 +175,3 @@ def _dealt(codes: np.ndarray, folds: int) -> np.ndarray:
     rest = by_class[~is_whole]
     rest = rest[np.argsort(counts[codes[rest]], kind="stable")]
     return np.concatenate([hands[np.argsort(hands[:, 0])].ravel(), rest])
-
-
-def _weights(rows: int, sample_weight: Any = None) -> np.ndarray | None:
-    """Validates the keyword arguments of ``fit``.
-
-    ``sample_weight`` is not in the signature of ``fit``, where it would promise scikit-learn that a weight equals repeating
-    a row. That does not hold for bin edges or for limits such as ``min_samples_leaf``.
-    """
-    if sample_weight is None:
-        return None
-    weights = np.asarray(sample_weight, dtype="float64")
-    if weights.shape != (rows,):
-        raise ValueError(
-            f"sample_weight must have one number for each of the {rows} rows, not the shape {weights.shape}"
-        )
-    return weights
-
-
-def _names(X: np.ndarray) -> list[str]:
-    return [f"x{column}" for column in range(X.shape[1])]
-
-
-def _label(code: int) -> str:
-    return f"class {code:06}"

@@ -43,9 +43,9 @@ def test_rare_classes():
 @pytest.mark.parametrize(
     ("estimator", "exceptions"),
     [
-        (DMLClassifier(cluster=URL), {}),
-        (DMLClassifier(kind="logistic", cluster=URL), {}),
-        (DMLRegressor(kind="ridge", cluster=URL), {"check_fit2d_1sample": "a target of one value is refused in other words"}),
+        # On embedded clusters. The frozen tests of the release cover a remote one.
+        (DMLClassifier(n_estimators=10, learning_rate=0.5), {}),
+        (DMLRegressor(n_estimators=10, learning_rate=0.5), {}),
     ],
 )
 def test_conventions(estimator, exceptions):

@@ -1,0 +1,263 @@
+"""The base class of the scikit-learn estimators: parameters, where a fit runs, and prediction."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import numbers
+import uuid
+import warnings
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from sklearn.base import BaseEstimator
+from sklearn.utils import Tags
+from sklearn.utils.validation import check_random_state
+
+from . import _estimator_input, _local, _model_file, _program
+from ._cluster import Cluster, Training, TrainingFailed
+from ._estimator_input import Samples
+from ._frames import Frame
+from ._http import NoAnswer, Problem, segment
+from ._types import ArrayLike, Scalar
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class InvalidInput(Problem, ValueError):
+    """The data or a hyperparameter is invalid. scikit-learn's callers expect a ValueError."""
+
+
+class _Secret(str):
+    """A string that the text and HTML representations of an estimator do not show."""
+
+    def __repr__(self) -> str:
+        return "'***'"
+
+
+class DMLEstimator(BaseEstimator):
+    """The parameters and the fitted model that `DMLClassifier` and `DMLRegressor` have in common."""
+
+    _task: str
+    _is_clone = False
+    # Defaults for estimators that were pickled before these attributes existed.
+    effort: str | None = None
+    holdout: float | None = None
+    token: str | None = None
+    ca: str | None = None
+    identity: str | None = None
+    keep: bool | None = None
+    _hyperparameters: dict[str, Any] = {}
+    model_file_: bytes
+
+    def __init__(
+        self,
+        kind: str | None = "gradient_boosting",
+        params: dict[str, Any] | None = None,
+        folds: int = 2,
+        random_state: Scalar = 0,
+        cluster: Cluster | str | Sequence[str] | None = None,
+        effort: str | None = None,
+        *,
+        holdout: float | None = None,
+        token: str | None = None,
+        ca: str | None = None,
+        identity: str | None = None,
+        keep: bool | None = None,
+        **hyperparameters: Scalar,
+    ) -> None:
+        self.kind = kind
+        self.params = params
+        self.folds = folds
+        self.random_state = random_state
+        self.cluster = cluster
+        self.effort = effort
+        self.holdout = holdout
+        self.token = token
+        self.ca = ca
+        self.identity = identity
+        self.keep = keep
+        self._hyperparameters = hyperparameters
+
+    def get_params(self, deep: bool = True) -> dict[str, Any]:
+        """Returns the estimator's parameters and the hyperparameters that were given as keywords."""
+        params = super().get_params(deep) | self._hyperparameters
+        if type(self.token) is str:
+            params["token"] = _Secret(self.token)
+        return params
+
+    def set_params(self, **params: Scalar) -> Self:
+        """Sets parameters. An unknown name, with or without `params__`, is a hyperparameter."""
+        own = set(self._get_param_names())
+        others = {name.removeprefix("params__"): value for name, value in params.items() if name not in own}
+        self._hyperparameters = self._hyperparameters | others
+        return super().set_params(**{name: value for name, value in params.items() if name in own})
+
+    def __sklearn_clone__(self) -> Self:
+        clone = super().__sklearn_clone__()
+        # Cross-validation and searches fit clones, whose trainings nobody wants to find in the cluster.
+        clone._is_clone = True
+        return clone
+
+    def __sklearn_is_fitted__(self) -> bool:
+        return hasattr(self, "model_id_")
+
+    def __sklearn_tags__(self) -> Tags:
+        tags = super().__sklearn_tags__()
+        tags.input_tags.allow_nan = True
+        tags.input_tags.string = True
+        return tags
+
+    def __getstate__(self) -> dict[str, Any]:
+        state = dict(super().__getstate__())
+        # An unfitted estimator needs its token in a joblib worker. A fitted one is saved and shared.
+        if self.__sklearn_is_fitted__():
+            state["token"] = None
+            if isinstance(self.cluster, _local.LocalCluster):
+                state["cluster"] = _local.LOCAL
+            elif isinstance(self.cluster, Cluster):
+                state["cluster"] = self.cluster._workers.addresses
+                state |= self.cluster._workers.certificates
+        return state
+
+    def _fit_features(self, X: ArrayLike) -> Frame:
+        """Forgets the previous model, so that a failed fit leaves none, and validates `X`."""
+        for name in [name for name in vars(self) if name.endswith("_")]:
+            delattr(self, name)
+        frame = _estimator_input.features(self, X, reset=True)
+        if len(frame) == 1:
+            raise ValueError("cannot train on 1 sample")
+        return frame
+
+    def _train(self, samples: Samples, target: str, **options: Scalar) -> dict[str, Any]:
+        """Trains a model, sets the fitted attributes, and returns the model's description."""
+        if samples.origins is not None:
+            # A few groups may leave a fold with only one target value. The copies must then cross the folds.
+            with contextlib.suppress(InvalidInput, TrainingFailed):
+                return self._train_once(samples, target, options)
+        return self._train_once(dataclasses.replace(samples, origins=None), target, options)
+
+    def _train_once(self, samples: Samples, target: str, options: dict[str, Any]) -> dict[str, Any]:
+        table, column_options = samples.table(target)
+        options = options | column_options | self._training_options()
+        with _as_value_error(), self._training(table, target, options) as training:
+            best = training.wait().best
+            with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
+                self.model_file_ = answer.read()
+        self.metrics_ = best.metrics
+        self.notes_ = training.notes
+        if best.view.get("importance"):
+            shares = dict(best.view["importance"])
+            self.feature_importances_ = np.array([shares.get(name, 0.0) for name in samples.features.names])
+        self.model_id_: str = best.id
+        return best.view
+
+    def _training_options(self) -> dict[str, Any]:
+        given = (self.params or {}) | self._hyperparameters
+        params = {name: value for name, value in given.items() if value is not None}
+        if self.kind is None and params:
+            raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
+        seed = self.random_state
+        if seed is not None and not isinstance(seed, numbers.Integral):
+            seed = check_random_state(seed).randint(2**31)
+        return {
+            "models": [] if self.kind is None else [{"kind": self.kind, "params": params}],
+            "task": self._task,
+            "folds": self.folds if self.holdout is None else None,
+            "holdout": self.holdout,
+            "seed": seed,
+            "effort": self.effort,
+        }
+
+    @contextlib.contextmanager
+    def _training(self, table: Frame, target: str, options: dict[str, Any]) -> Iterator[Training]:
+        """Starts a training, and afterwards removes whatever is not to be kept."""
+        cluster = self._find_cluster()
+        if cluster is None and self.keep:
+            cluster = _local.local()
+        self._is_kept = cluster is not None and (not self._is_clone if self.keep is None else self.keep)
+        if cluster is None:
+            with _local.LocalCluster() as private:
+                yield private.train(table, target, **options)
+        elif self._is_kept:
+            yield cluster.train(cluster.upload(table, name="scikit-learn"), target, **options)
+        else:
+            with _temporary_training(cluster, table, target, options) as training:
+                yield training
+
+    def _find_cluster(self) -> Cluster | None:
+        credentials = {"token": self.token, "ca": self.ca, "identity": self.identity}
+        if not isinstance(self.cluster, Cluster):
+            return _local.find(self.cluster, **credentials)
+        if any(credentials.values()):
+            raise ValueError("cluster is a dml.Cluster: pass token, ca and identity to that instead")
+        return self.cluster
+
+    def _predict(self, X: ArrayLike, outputs: Sequence[str]) -> np.ndarray:
+        """Returns the named columns of the model's predictions."""
+        rows = _estimator_input.features(self, X, reset=False)
+        program = _program.find()
+        with _as_value_error():
+            if program is not None and hasattr(self, "model_file_"):
+                return _model_file.predict_with_program(program, self.model_file_, rows, outputs)
+            return self._predict_on_cluster(rows, outputs)
+
+    def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
+        cluster = self._find_cluster()
+        if cluster is None:
+            reason = f"no cluster is running, and {_program.NOT_INSTALLED}"
+            raise _program.ProgramError(f"cannot predict: {reason}")
+        if not hasattr(self, "model_file_"):
+            # A pickle of release 0.1.0 has only the ID of a model whose features are numbered.
+            rows = rows.renamed([f"x{at}" for at in range(len(rows.names))])
+            return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs)
+        if self._is_kept:
+            try:
+                return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs)
+            except Problem as problem:
+                if problem.status != 404:
+                    raise
+        return _model_file.predict_on_cluster(cluster, self.model_file_, rows, outputs)
+
+
+@contextlib.contextmanager
+def _temporary_training(
+    cluster: Cluster, table: Frame, target: str, options: dict[str, Any]
+) -> Iterator[Training]:
+    """Starts a training, and deletes it and its dataset afterwards."""
+    name = f"scikit-learn-{uuid.uuid4().hex}"
+    # Equal tables are one dataset. A column with a unique name makes this dataset and its training private,
+    # so that deleting them cannot affect another user or a parallel fit.
+    table = table.with_column(name, np.zeros(len(table), dtype=bool))
+    excluded = {name, target, options.get("weight"), options.get("group")}
+    try:
+        dataset = cluster.upload(table, name=name)
+        features = [column for column in dataset.columns if column not in excluded]
+        yield cluster.train(dataset, target, features=features, name=name, **options)
+    finally:
+        # By name, because Ctrl-C may have interrupted a request before its response gave the ID.
+        for collection in ("trainings", "datasets"):
+            _delete(cluster, f"/v1/{collection}/{segment(name)}")
+
+
+def _delete(cluster: Cluster, path: str) -> None:
+    """Deletes a resource if it exists. A failure only warns, so as not to hide the fit's outcome."""
+    try:
+        with cluster._workers.send("DELETE", path):
+            pass
+    except (Problem, NoAnswer) as error:
+        # Without permission to write, the fit cannot have created anything.
+        if getattr(error, "status", None) not in (401, 403, 404):
+            warnings.warn(f"cannot delete {path}: {error}", RuntimeWarning, stacklevel=2)
+
+
+@contextlib.contextmanager
+def _as_value_error() -> Iterator[None]:
+    try:
+        yield
+    except Problem as problem:
+        if problem.status not in (400, 422):
+            raise
+        raise InvalidInput(problem.status, vars(problem)) from None

@@ -1,0 +1,175 @@
+"""Validation of the estimators' `X`, `y` and `sample_weight`, and their conversion to a table."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+from sklearn.base import BaseEstimator
+from sklearn.utils.validation import check_array, column_or_1d, validate_data
+
+from ._frames import Frame, is_missing
+from ._tables import as_frame, from_columns, library_of, materialize
+from ._types import ArrayLike
+
+MAX_LABEL_BYTES = 256
+"""Length up to which the cluster tells categories apart."""
+
+MAX_REPEATED_CELLS = 100_000
+"""Size up to which integer weights are applied by repeating rows."""
+
+
+@dataclass(frozen=True)
+class Samples:
+    """The rows to train on."""
+
+    features: Frame
+    y: np.ndarray
+    weights: np.ndarray | None
+    origins: np.ndarray | None = None
+    """For repeated rows, the row that each is a copy of."""
+
+    def take(self, rows: np.ndarray) -> Samples:
+        weights, origins = (None if each is None else each[rows] for each in (self.weights, self.origins))
+        return Samples(self.features.take(rows), self.y[rows], weights, origins)
+
+    def repeated(self) -> Samples:
+        """Replaces the integer weights of a small table by copies of its rows.
+
+        scikit-learn defines an integer weight as that many copies. DML weights the loss, but counts rows for
+        scaling, bins and leaf sizes, and the difference is largest in a small table.
+        """
+        weights = self.weights
+        if weights is None or weights.sum() * len(self.features.names) > MAX_REPEATED_CELLS:
+            return self
+        if (weights != weights.round()).any():
+            return self
+        rows = np.repeat(np.arange(len(weights)), weights.astype("int64"))
+        return replace(self.take(rows), weights=None, origins=rows if weights.max() > 1 else None)
+
+    def table(self, target: str) -> tuple[Frame, dict[str, str]]:
+        """Returns the table to upload, and the options of a training that name its special columns."""
+        table = self.features.with_column(target, self.y)
+        options = {}
+        # As a group, the copies of a row stay on one side of each validation split.
+        for option, values in (("weight", self.weights), ("group", self.origins)):
+            if values is not None:
+                options[option] = unused_name(option, table.names)
+                table = table.with_column(options[option], values)
+        return table, options
+
+
+def features(estimator: BaseEstimator, X: ArrayLike, *, reset: bool) -> Frame:
+    """Validates `X`, and records or checks its column names and count as scikit-learn does."""
+    X = materialize(X)
+    if library_of(X) is None:
+        X = _array(estimator, X)
+    elif 0 in X.shape:
+        raise ValueError(f"X has the shape {X.shape}, but at least one row and one column are required")
+    validate_data(estimator, X, reset=reset, skip_check_array=True)
+    given = getattr(estimator, "feature_names_in_", None)
+    names = _column_names([""] * X.shape[1] if given is None else list(given))
+    frame = as_frame(X)
+    return from_columns(names, list(X.T)) if frame is None else frame.renamed(names)
+
+
+def target(estimator: BaseEstimator, y: ArrayLike, rows: int) -> np.ndarray:
+    """Validates `y`, and returns it as a one-dimensional array."""
+    if y is None:
+        name = type(estimator).__name__
+        raise ValueError(f"This {name} estimator requires y to be passed, but the target y is None.")
+    values = np.asarray(y)
+    if values.dtype == object and values.ndim > 0 and any(map(is_missing, set(values.ravel()))):
+        raise ValueError("Input y contains NaN or None: drop the rows whose target is missing")
+    values = column_or_1d(check_array(values, ensure_2d=False, dtype=None, input_name="y"), warn=True)
+    if len(values) != rows:
+        raise ValueError(
+            f"Found input variables with inconsistent numbers of samples: [{rows}, {len(values)}]"
+        )
+    return values
+
+
+def weights(sample_weight: ArrayLike, rows: int) -> np.ndarray | None:
+    """Validates `sample_weight`."""
+    if sample_weight is None:
+        return None
+    values = np.asarray(sample_weight, dtype="float64")
+    if values.ndim == 0:
+        values = np.full(rows, values)
+    if values.shape != (rows,):
+        raise ValueError(
+            f"sample_weight must have one number for each of the {rows} rows, not the shape {values.shape}"
+        )
+    if not (np.isfinite(values) & (values >= 0)).all():
+        raise ValueError("sample_weight must be finite and not negative")
+    if not values.any():
+        raise ValueError("Sample weights must contain at least one non-zero number.")
+    return values
+
+
+def class_labels(classes: np.ndarray) -> tuple[np.ndarray, list[str]]:
+    """Returns the value that stands for each class in the table, and its name in predictions."""
+    if classes.dtype == bool:
+        return classes, [str(label).lower() for label in classes]
+    if classes.dtype.kind in "iuf" and np.abs(classes.astype("float64")).max() < 2**53:
+        integers = classes.astype("int64")
+        return integers, [str(label) for label in integers]
+    names = [str(label) for label in classes]
+    if not all(_are_distinct(names)):
+        names = numbered_labels(len(classes))
+    return np.array(names, dtype=object), names
+
+
+def numbered_labels(count: int) -> list[str]:
+    """Returns names for classes that the cluster would merge or treat as missing, such as "" and " "."""
+    return [f"class {code:06}" for code in range(count)]
+
+
+def unused_name(wanted: str, taken: Iterable[str]) -> str:
+    """Appends underscores to `wanted` until the cluster can tell it from the names in `taken`."""
+    keys = set(map(_key, taken))
+    while _key(wanted) in keys:
+        wanted += "_"
+    return wanted
+
+
+def target_name(y: ArrayLike, taken: Iterable[str]) -> str:
+    """Returns the name of a series, or else "target"."""
+    name = getattr(y, "name", None)
+    is_usable = isinstance(name, str) and all(_are_distinct([name]))
+    return unused_name(str(name) if is_usable else "target", taken)
+
+
+def _array(estimator: BaseEstimator, X: ArrayLike) -> np.ndarray:
+    array = check_array(X, dtype=None, ensure_all_finite="allow-nan", estimator=estimator, input_name="X")
+    if array.dtype.kind in "biuf":
+        return array.astype("float64", copy=False)
+    # NumPy turns the numbers of a list into strings if the list also has a string.
+    return np.array(X, dtype=object) if array.dtype.kind in "US" else array
+
+
+def _column_names(given: Sequence[str]) -> list[str]:
+    """Replaces each name that the cluster would not keep by `x` and the column's position."""
+    is_kept = _are_distinct(given)
+    kept = [name for name, keep in zip(given, is_kept, strict=True) if keep]
+    return [name if is_kept[at] else unused_name(f"x{at}", kept) for at, name in enumerate(given)]
+
+
+def _are_distinct(names: Sequence[str]) -> list[bool]:
+    """Returns for each name whether the cluster keeps it as it is, and apart from the others."""
+    counts = Counter(map(_key, names))
+    return [
+        counts[_key(name)] == 1
+        and name == name.strip()
+        and name.isprintable()
+        and 0 < len(name.encode()) <= MAX_LABEL_BYTES
+        for name in names
+    ]
+
+
+def _key(name: str) -> str:
+    """The cluster matches names regardless of case, spacing and Unicode form."""
+    return "".join(unicodedata.normalize("NFKC", name).casefold().split())

@@ -1,0 +1,214 @@
+"""Clusters that run on this machine, in a child process that never outlives the interpreter.
+
+The child exits when its standard input closes. Only this process holds the other end of that pipe, and the
+kernel closes it even after SIGKILL.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import subprocess
+import tempfile
+import threading
+from collections.abc import Callable, Sequence
+from typing import IO
+
+from . import _address, _program
+from ._cluster import Cluster
+from ._http import NoAnswer, Problem
+from ._program import ProgramError
+from ._types import Scalar
+
+LOCAL = "local"
+"""The address that selects an embedded cluster."""
+
+STOP_TIMEOUT = 10.0
+"""Seconds after which a cluster that does not stop is killed."""
+
+PROBE_TIMEOUT = 5.0
+"""Seconds within which a cluster at the default address must respond."""
+
+# Held while a pipe is open but not registered, and during a fork.
+_lock = threading.RLock()
+_running: list[LocalCluster] = []
+# The clusters that `local` has started, by their options, oldest first.
+_shared: dict[tuple[str, ...], LocalCluster] = {}
+
+
+class LocalCluster(Cluster):
+    """A cluster in a child process: see :func:`local`. ``url`` is its address, also for a browser."""
+
+    def __init__(self, options: Sequence[str] = ("--in-memory", "--listen", "127.0.0.1:0")) -> None:
+        """Starts ``dml up`` with these options."""
+        program = _program.find()
+        if program is None:
+            raise ProgramError(f"cannot start an embedded cluster, because {_program.NOT_INSTALLED}")
+        self._owner = os.getpid()
+        self._users = 1
+        with tempfile.TemporaryFile() as errors:
+            with _lock:
+                self._process = _spawn([program, "up", "--json", "--exit-with-stdin", *options], errors)
+                _running.append(self)
+            try:
+                self.url = self._read_url(errors)
+                super().__init__(self.url)
+            except BaseException:
+                self.close()
+                raise
+
+    @property
+    def pid(self) -> int:
+        """The ID of the cluster's process."""
+        return self._process.pid
+
+    def close(self) -> None:
+        """Stops the cluster and waits for its process. In a forked process, this does nothing."""
+        if os.getpid() != self._owner:
+            return
+        with _lock:
+            if self in _running:
+                _running.remove(self)
+            self._close_pipes()
+        try:
+            self._process.wait(STOP_TIMEOUT)
+        except subprocess.TimeoutExpired:
+            self._process.kill()
+            self._process.wait()
+
+    def __enter__(self) -> LocalCluster:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        with _lock:
+            self._users -= 1
+            if self._users <= 0:
+                self.close()
+
+    def __reduce__(self) -> tuple[Callable[..., Cluster], tuple[str]]:
+        # A copy, such as one in a joblib worker, connects to the cluster but does not own it.
+        return Cluster, (self.url,)
+
+    def __repr__(self) -> str:
+        return f"<LocalCluster {self.url}{'' if self._is_running() else ' (stopped)'}>"
+
+    def _is_running(self) -> bool:
+        # Only the parent can poll a process.
+        return self in _running and (os.getpid() != self._owner or self._process.poll() is None)
+
+    def _close_pipes(self) -> None:
+        for pipe in (self._process.stdin, self._process.stdout):
+            if pipe is not None:
+                pipe.close()
+
+    def _read_url(self, errors: IO[bytes]) -> str:
+        """Waits for the JSON document that the program prints once it listens."""
+        output = b""
+        while self._process.stdout and (chunk := self._process.stdout.read(4096)):
+            output += chunk
+            try:
+                return json.loads(output)["url"]
+            except (ValueError, KeyError):
+                continue
+        status = self._process.wait()
+        errors.seek(0)
+        reason = _program.error_message(errors.read() or output) or f"it exited with status {status}"
+        raise ProgramError(f"cannot start an embedded cluster: {reason}")
+
+
+def local(
+    data: str | os.PathLike[str] | None = None,
+    *,
+    port: int = 0,
+    workers: int = 1,
+    options: Sequence[str] = (),
+) -> LocalCluster:
+    """Starts a cluster on this machine, or returns the running one that has the same arguments.
+
+    The cluster keeps its data in the directory ``data``, or else in memory. It listens on the loopback
+    interface, on ``port`` or a free one. ``options`` are further options of ``dml up``.
+
+    It stops on ``close()``, when the interpreter exits, or when each call that returned it has left its
+    ``with`` block.
+    """
+    storage = "--in-memory" if data is None else f"--data={os.path.abspath(data)}"
+    key = (storage, f"--listen=127.0.0.1:{port}", f"--workers={workers}", *options)
+    with _lock:
+        cluster = _shared.pop(key, None)
+        if cluster is not None and cluster._is_running():
+            cluster._users += 1
+        else:
+            cluster = LocalCluster(key)
+        _shared[key] = cluster
+        return cluster
+
+
+def connect(address: str | Sequence[str] | None = None, **options: Scalar) -> Cluster:
+    """Returns the cluster at ``address``, or an embedded one for ``"local"``.
+
+    Without an address, returns the first of these: the cluster in ``DML_CLUSTER``, the latest one of
+    :func:`local`, one that is running at ``http://127.0.0.1:7300``, and a new embedded one. ``options``
+    are those of :class:`Cluster`, and do not apply to an embedded cluster.
+    """
+    cluster = find(address, **options)
+    if isinstance(cluster, LocalCluster):
+        with _lock:
+            cluster._users += 1
+    return cluster or local()
+
+
+def find(address: str | Sequence[str] | None, **options: Scalar) -> Cluster | None:
+    """Like `connect`, but returns None instead of starting a cluster."""
+    address = _address.configured_address() if address is None else address
+    if address is not None and address != LOCAL:
+        return Cluster(address, **options)
+    with _lock:
+        for cluster in reversed(_shared.values()):
+            if cluster._is_running():
+                return cluster
+    if address is None and _is_worker(_address.DEFAULT_ADDRESS):
+        return Cluster(_address.DEFAULT_ADDRESS, **options)
+    return None
+
+
+def _is_worker(address: str) -> bool:
+    try:
+        with Cluster(address, timeout=PROBE_TIMEOUT)._workers.send("GET", "/healthz") as answer:
+            return answer.is_alive()
+    except (NoAnswer, Problem, OSError):
+        return False
+
+
+def _spawn(command: list[str], errors: IO[bytes]) -> subprocess.Popen[bytes]:
+    try:
+        return subprocess.Popen(
+            command,
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=errors,
+            env=_program.environment(),
+            # Terminals and notebooks send Ctrl-C to a whole process group, and the cluster must survive it.
+            start_new_session=True,
+            creationflags=getattr(subprocess, "CREATE_NEW_PROCESS_GROUP", 0),
+        )
+    except OSError as error:
+        raise ProgramError(f"cannot run {command[0]}: {error.strerror}") from error
+
+
+def _release_in_child() -> None:
+    """Closes a forked process's copies of the pipes, which would keep the clusters alive."""
+    for cluster in _running:
+        cluster._close_pipes()
+    _lock.release()
+
+
+@atexit.register
+def _close_all() -> None:
+    for cluster in list(_running):
+        cluster.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_release_in_child)

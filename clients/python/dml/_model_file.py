@@ -1,0 +1,99 @@
+"""Prediction with the bytes of a native model file, by the `dml` program or by any cluster."""
+
+from __future__ import annotations
+
+import io
+import json
+import pathlib
+import subprocess
+import tempfile
+import uuid
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+import numpy as np
+
+from . import _program
+from ._cluster import Cluster, _most_rows
+from ._frames import ARROW_STREAM, Frame, has_pyarrow
+from ._http import Problem, with_query
+from ._upload import in_batches
+
+
+def predict_with_program(program: str, model: bytes, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
+    """Runs `dml predict`, and returns the numeric columns `outputs`."""
+    options = [_flag(name, value) for name, value in rows.read_options()]
+    with tempfile.TemporaryDirectory(prefix="dml-predict-") as name:
+        directory = pathlib.Path(name)
+        (directory / "model.dml").write_bytes(model)
+        with (directory / "rows").open("wb") as file:
+            file.writelines(rows.chunks())
+        output = "output.arrows" if has_pyarrow() else "output.ndjson"
+        command = [program, "predict", "model.dml", "rows", "--json", "--output", output, *options]
+        done = subprocess.run(
+            command, cwd=directory, env=_program.environment(), stdin=subprocess.DEVNULL, capture_output=True
+        )
+        if done.returncode != 0:
+            raise _failure(program, done)
+        return _columns((directory / output).read_bytes(), outputs)
+
+
+def predict_on_cluster(
+    cluster: Cluster, model: bytes | str, rows: Frame, outputs: Sequence[str]
+) -> np.ndarray:
+    """Returns the numeric columns `outputs`. `model` is a model file, or the ID of a model in the cluster."""
+    accept = ARROW_STREAM if has_pyarrow() else "application/x-ndjson"
+    boundary = uuid.uuid4().hex
+
+    def predict(batch: Frame) -> np.ndarray:
+        if isinstance(model, str):
+            path, body, media_type = f"/v1/models/{model}/predict", batch.chunks, batch.media_type
+        else:
+            path, media_type = "/v1/model-files/predict", f"multipart/form-data; boundary={boundary}"
+
+            def body() -> Iterator[bytes]:
+                yield from _field(boundary, "model", "application/octet-stream", [model])
+                yield from _field(boundary, "rows", batch.media_type, batch.chunks())
+                yield f"--{boundary}--\r\n".encode()
+
+        path = with_query(path, batch.read_options())
+        with cluster._workers.send("POST", path, body, media_type, accept) as answer:
+            return _columns(answer.read(), outputs)
+
+    return np.concatenate(in_batches(rows, _most_rows(len(rows.names)), predict))
+
+
+def _field(boundary: str, name: str, media_type: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Encodes a field of a multipart form (RFC 7578)."""
+    disposition = f'content-disposition: form-data; name="{name}"'
+    yield f"--{boundary}\r\n{disposition}\r\ncontent-type: {media_type}\r\n\r\n".encode()
+    yield from chunks
+    yield b"\r\n"
+
+
+def _flag(name: str, value: str) -> str:
+    """Converts a reading option from a query parameter to a flag."""
+    flag = "--" + name.replace("_", "-")
+    return flag if value == "true" else f"{flag}={value}"
+
+
+def _columns(content: bytes, names: Sequence[str]) -> np.ndarray:
+    """Reads columns from predictions. A class that no training row had has no column, and gets zeros."""
+    if has_pyarrow():
+        import pyarrow.ipc
+
+        table = pyarrow.ipc.open_stream(content).read_all()
+        present = set(table.column_names)
+        return np.column_stack([table[name] if name in present else np.zeros(len(table)) for name in names])
+    rows: Iterable[dict[str, Any]] = map(json.loads, io.BytesIO(content))
+    return np.array([[row.get(name, 0.0) for name in names] for row in rows], dtype="float64")
+
+
+def _failure(program: str, done: subprocess.CompletedProcess[bytes]) -> Exception:
+    """Returns the same exception for invalid rows as a cluster would raise."""
+    try:
+        problem = json.loads(done.stderr.splitlines()[-1])
+        return Problem(problem["status"], problem)
+    except (ValueError, LookupError, TypeError):
+        reason = _program.error_message(done.stderr) or f"it exited with status {done.returncode}"
+        return _program.ProgramError(f"{program} cannot predict: {reason}")
