@@ -27,7 +27,10 @@ ENTRYPOINT ["/program"]
 FROM dml AS worker
 HEALTHCHECK --interval=5s --timeout=6s --start-period=5s CMD ["/program", "--check"]
 
-FROM worker AS db
+# A db node first becomes healthy when all data has its replicas, so that a rolling update waits for them. Failures during
+# the start period do not kill the container. After the first success, this checks only liveness.
+FROM dml AS db
+HEALTHCHECK --interval=5s --timeout=10s --start-period=8760h CMD ["/program", "--check", "--replicated"]
 
 FROM ${PROGRAM} AS prebuilt
 ARG PROGRAM

@@ -4,7 +4,12 @@
 #   docker compose -f deploy/compose.yaml cp secrets:/var/lib/dml/admin.pem .
 #   dml --cluster https://127.0.0.1:7300,https://127.0.0.1:7301 --identity admin.pem cluster
 #
-# The cluster tolerates the failure of any two db nodes and all but one worker.
+# The cluster tolerates the failure of any two db nodes and all but one worker. The workers listen on ports 7300, 7301
+# and 7302 of this machine, or on PORT1, PORT2 and PORT3. `up -d --scale worker=5` adds five more, without ports.
+#
+# Replace db nodes one at a time. Each command returns when the cluster can spare the next node:
+#
+#   for db in db1 db2 db3; do docker compose -f deploy/compose.yaml up -d --no-deps --wait $db || break; done
 
 x-node: &node
   restart: unless-stopped
@@ -32,6 +37,24 @@ x-db: &db
   networks:
     cluster:
       aliases: [db]
+  # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+  healthcheck:
+    test: [CMD, /program, --check, --replicated]
+    interval: 5s
+    timeout: 10s
+    start_period: 8760h
+
+x-worker: &worker
+  <<: *node
+  image: dml-worker
+  environment:
+    <<: *environment
+    DML_LISTEN: 0.0.0.0:7300
+  # A worker caches the addresses of db nodes in /var/lib/dml.
+  volumes: ["/var/lib/dml", "secrets:/run/secrets:ro"]
+  networks:
+    cluster:
+      aliases: [worker]
 
 services:
   # Generates the cluster key and an administrator certificate, unless they already exist.
@@ -57,20 +80,22 @@ services:
   db3:
     <<: *db
     volumes: ["db3:/var/lib/dml", "secrets:/run/secrets:ro"]
-  worker:
-    <<: *node
-    image: dml-worker
+  # One service for each port, because Docker assigns the ports of a range anew whenever a container starts.
+  worker1:
+    <<: *worker
     build:
       <<: *build
       args: {PROGRAM: worker}
-    scale: 3
-    environment:
-      <<: *environment
-      DML_LISTEN: 0.0.0.0:7300
-    # A worker caches the addresses of db nodes in /var/lib/dml.
-    volumes: ["/var/lib/dml", "secrets:/run/secrets:ro"]
-    ports: ["127.0.0.1:${PORTS:-7300-7309}:7300"]
-    networks: [cluster]
+    ports: ["127.0.0.1:${PORT1:-7300}:7300"]
+  worker2:
+    <<: *worker
+    ports: ["127.0.0.1:${PORT2:-7301}:7300"]
+  worker3:
+    <<: *worker
+    ports: ["127.0.0.1:${PORT3:-7302}:7300"]
+  worker:
+    <<: *worker
+    scale: 0
 
 networks:
   cluster:

@@ -1,8 +1,13 @@
-# A cluster on Docker Swarm. Run the first command only once:
+# A cluster on Docker Swarm. Once, create the cluster key, and label the machines that will store data, preferably three
+# or more:
 #
 #   deploy/secrets.sh && docker secret create dml_cluster deploy/secrets/cluster.pem
+#   docker node update --label-add dml.db=true MACHINE
+#
+# Then deploy it. Each labeled machine runs one db node, and each worker gets WORKER_CPUS and WORKER_MEMORY:
+#
 #   docker stack deploy -c deploy/swarm.yaml dml
-#   docker service scale dml_db=5 dml_worker=20
+#   docker service scale dml_worker=20    # or see autoscale/swarm.yaml
 #
 # The `cluster` network connects the nodes. The `users` network connects workers and client applications, which cannot
 # reach db nodes. Attach applications to `dml_users` and point them at https://worker:7300. During a network partition,
@@ -11,7 +16,6 @@
 x-node: &node
   read_only: true
   cap_drop: [ALL]
-  stop_grace_period: 30s
   secrets: [{source: cluster, target: cluster.pem, uid: "65532", mode: 0400}]
 
 x-environment: &environment
@@ -26,7 +30,7 @@ x-environment: &environment
   DML_IDENTITY: /run/secrets/cluster.pem
 
 x-deploy: &deploy
-  # Update one task at a time and wait until it is healthy, so that every resource keeps an available replica.
+  # Update one task at a time and wait until it is healthy, and stop at the first that fails.
   update_config: &update
     parallelism: 1
     delay: 10s
@@ -46,23 +50,38 @@ services:
       DML_LISTEN: 0.0.0.0:7301
     volumes: ["db:/var/lib/dml"]
     networks: [cluster]
+    stop_grace_period: 30s
+    # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+    healthcheck:
+      test: [CMD, /program, --check, --replicated]
+      interval: 5s
+      timeout: 10s
+      start_period: 8760h
     deploy:
       <<: *deploy
-      replicas: 3
+      # A task of a replicated service could share a disk with another, or restart on a machine without its data.
+      mode: global
       placement:
-        preferences: [{spread: node.id}]
+        constraints: [node.labels.dml.db == true]
   worker:
     <<: *node
     image: dml-worker
     environment:
       <<: *environment
       DML_LISTEN: 0.0.0.0:7300
+      # A worker that is removed or updated first finishes its running work.
+      DML_DRAIN_TIMEOUT: 5m
+    stop_grace_period: 5m30s
     volumes: ["/var/lib/dml"]
     networks: [cluster, users]
     ports: ["7300:7300"]
     deploy:
       <<: *deploy
       replicas: 3
+      # A worker derives its slots and its memory budget from these limits.
+      resources:
+        limits: {cpus: "${WORKER_CPUS:-2}", memory: "${WORKER_MEMORY:-2G}"}
+        reservations: {memory: "${WORKER_MEMORY:-2G}"}
 
 networks:
   cluster:
@@ -80,6 +99,5 @@ secrets:
     name: dml_cluster
 
 volumes:
-  # Each task has its own volume on its machine, and reuses it when it restarts there.
+  # Each machine has its own volume of this name.
   db:
-    name: "{{.Service.Name}}-{{.Task.Slot}}"

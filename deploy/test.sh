@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# The cluster of compose.yaml in real containers, and what happens to containers. Takes the programs from dist/, or makes
-# them; needs a Docker engine and no network. `deploy/test.sh swarm` tries swarm.yaml likewise, on a swarm of this machine,
+# The cluster of compose.yaml in real containers, and what happens to containers. Takes the programs from DML_BIN or dist/,
+# or makes them; needs a Docker engine and no network. `deploy/test.sh swarm` and `kubernetes` run the scripts in tests/,
 # `search` and `ensemble` the clusters of search/compose.yaml and ensemble/compose.yaml.
 set -Eeuo pipefail
 cd "$(dirname "$0")/.."
 
 mode=${1:-compose}
+case $mode in swarm | kubernetes) exec "deploy/tests/$mode.sh" ;; esac
+source deploy/tests/common.sh
 project=dmltest-$mode
-# Any free ports: the test asks containers at their own addresses.
-export PORTS=0
+export PORT1=17300 PORT2=17301 PORT3=17302
 work=$(mktemp -d)
 log=$work/compose.log
 files=(-f deploy/compose.yaml -f "$work/network.yaml")
@@ -28,11 +29,9 @@ networks:
       config:
         - subnet: 10.213.77.0/24
 YAML
-step() { printf '== %s (%s s)\n' "$1" "$SECONDS"; }
 fail() {
     echo "FAILED: $1" >&2
     tail -n 20 "$log" >&2 || true
-    docker service ps --no-trunc ${project}_db ${project}_worker >&2 2>/dev/null || true
     for container in $(docker ps -aq --filter "label=com.docker.compose.project=$project"); do
         docker inspect -f '{{.Name}} {{.State.Status}}' "$container" >&2
         docker logs --tail 15 "$container" >&2
@@ -41,16 +40,6 @@ fail() {
 }
 
 clean() {
-    if [[ -e $work/swarm ]]; then
-        docker stack rm $project &>/dev/null || true
-        # A network that outlives its swarm cannot be removed.
-        for _ in $(seq 100); do
-            [[ -n $(docker network ls -q --filter "label=com.docker.stack.namespace=$project") ]] || break
-            sleep 0.2
-        done
-        docker swarm leave --force &>/dev/null || true
-        docker volume ls -q --filter "name=${project}_" | xargs -r docker volume rm &>/dev/null || true
-    fi
     jobs -p | xargs -r kill 2>/dev/null || true
     docker network rm "${project}_other" &>/dev/null || true
     compose down -v --remove-orphans -t 1 >/dev/null || true
@@ -60,29 +49,20 @@ clean() {
 
 # The containers of a service, by number; and the address of one.
 containers() { docker ps -q --filter "label=com.docker.compose.project=$project" --filter "label=com.docker.compose.service=$1"; }
-worker() { docker ps -aq --filter "label=com.docker.compose.project=$project" --filter "name=${project}[_-]worker[_-]$1\$"; }
+worker() { ever "worker$1"; }
+workers() { for service in worker1 worker2 worker3 worker; do containers $service; done; }
 # Those of a service that have ended, too.
 ever() { docker ps -aq --filter "label=com.docker.compose.project=$project" --filter "label=com.docker.compose.service=$1"; }
 db() { ever "db$1"; }
 ip() { docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' "$1"; }
 
-# Waits for a command to succeed.
-eventually() {
-    local limit=$1 start=$SECONDS
-    shift
-    until "$@" &>/dev/null; do
-        ((SECONDS - start < limit)) || fail "not within $limit s: $*"
-        sleep 0.1
-    done
-}
-
 healthy() { [[ $(docker inspect -f '{{.State.Health.Status}}' "$1") = healthy ]]; }
 # Addresses change here; what is verified is that it is such a node of this cluster.
 asked() { curl -sf --max-time 2 "${tls[@]}" --connect-to "::$(ip "$2"):" "https://$1.dml.internal:$3"; }
 ready() { asked worker "$1" 7300/readyz; }
-urls() { for w in $(containers worker) $(containers consumer); do printf 'https://%s:7300,' "$(ip "$w")"; done; }
-dml() { dist/dml --cluster "$(urls)" --identity "$SECRETS/admin.pem" "$@"; }
-at() { dist/dml --cluster "https://$(ip "$1"):7300" --identity "$SECRETS/admin.pem" "${@:2}"; }
+urls() { for w in $(workers) $(containers consumer); do printf 'https://%s:7300,' "$(ip "$w")"; done; }
+dml() { "$programs/dml" --cluster "$(urls)" --identity "$SECRETS/admin.pem" "$@"; }
+at() { "$programs/dml" --cluster "https://$(ip "$1"):7300" --identity "$SECRETS/admin.pem" "${@:2}"; }
 
 # Trains and predicts with the containers named first: what a user does.
 use() {
@@ -103,16 +83,6 @@ whole() {
         page=$(asked db "$(db $n)" 7301/metrics) || return 1
         grep -q '^dml_db_nodes{state="active"} 3$' <<<"$page" && grep -q '^dml_data_under_replicated 0$' <<<"$page" || return 1
     done
-}
-
-# A program of dist/ as an image of this name.
-image() { docker build -q -f deploy/Dockerfile --build-arg "PROGRAM=$1" -t "$2" --target prebuilt dist &>>"$log"; }
-
-images() {
-    [[ -x dist/db && -x dist/worker && -x dist/dml ]] || deploy/dist.sh
-    image dml dml
-    image db dml-db
-    image worker dml-worker
 }
 
 # A request that is tried three times.
@@ -167,7 +137,7 @@ restart_all_under_load() {
     clients="$clients $!"
     for n in 1 2 3; do restart "$(db $n)"; done
     lost=$(leases_lost)
-    for n in $(containers worker); do restart "$n"; done
+    for n in $(workers); do restart "$n"; done
     # Whoever goes hands its work back.
     [[ $(leases_lost) -eq $lost ]] || fail "$(($(leases_lost) - lost)) leases were lost with workers that were told to stop"
     touch "$work/enough"
@@ -212,10 +182,10 @@ composed() {
     stranger=$(curl -s --cacert "$SECRETS/ca.pem" --connect-to "::$(ip "$(worker 1)"):" -o "$work/stranger" -w '%{http_code}' \
         https://worker.dml.internal:7300/v1/models)
     [[ $stranger = 401 ]] || fail "a stranger is answered with $stranger"
-    network=cluster at=worker user cluster >/dev/null || fail "containers do not reach the workers by the name of their service"
+    user cluster >/dev/null || fail "containers do not reach the workers by the name of their service"
     eventually 20 whole
-    for n in $(containers db1) $(containers worker); do
-        eventually 20 healthy "$n"
+    for n in $(containers db1) $(workers); do
+        eventually 60 healthy "$n"
         echo "resident: $(docker top "$n" -o pid,rss,comm | tail -1)"
     done
 
@@ -254,10 +224,10 @@ composed() {
     done
 
     step "more workers, and fewer"
-    compose up -d --no-recreate --scale worker=5 >/dev/null || fail "compose up --scale"
+    compose up -d --no-recreate --scale worker=2 >/dev/null || fail "compose up --scale"
     eventually 20 active "$(worker 1)" 8
     use five dml
-    compose up -d --no-recreate -t 30 --scale worker=3 >/dev/null || fail "compose up --scale"
+    compose up -d --no-recreate -t 30 --scale worker=0 >/dev/null || fail "compose up --scale"
     use three dml
 
     step "every node is restarted under load"
@@ -271,7 +241,7 @@ composed() {
     done
     eventually 30 whole
     # shellcheck disable=SC2046
-    docker restart -t 30 $(containers worker) "$(db 2)" >/dev/null
+    docker restart -t 30 $(workers) "$(db 2)" >/dev/null
     eventually 30 whole
     for n in 1 2 3; do
         eventually 30 ready "$(worker $n)"
@@ -288,7 +258,7 @@ composed() {
     docker network disconnect "${project}_cluster" "$(worker 3)"
     docker network connect "${project}_cluster" "$(worker 3)"
     local order
-    for order in "db1 db2 db3 worker" "worker db3 db2 db1" "db2 worker db1 db3"; do
+    for order in "db1 db2 db3 worker1 worker2 worker3" "worker3 worker2 worker1 db3 db2 db1" "db2 worker1 db1 worker2 db3 worker3"; do
         compose stop -t 30 >/dev/null || fail "compose stop"
         for n in $order; do
             compose start "$n" >/dev/null || fail "compose start $n"
@@ -310,84 +280,16 @@ composed() {
     [[ $(names) = "$before" ]] || fail "the db nodes were $before and are $(names)"
     sees "$(worker 1)" first >/dev/null || fail "what was there before is gone"
     use volumes dml
+    for n in 1 2 3; do
+        [[ $(docker port "$(worker $n)" 7300) = "127.0.0.1:1730$((n - 1))" ]] || fail "the port of worker$n has moved"
+    done
     step "all containers did what they should"
 }
 
-# A command of the console application in a network of the cluster, at the worker named in `at`, or at whichever.
+# A command of the console application in a network of the cluster.
 user() {
-    docker run --rm --user 0 --network "${project}_${network:-users}" -v "$PWD/data:/data:ro" -v "$SECRETS:/secrets:ro" dml \
-        --cluster "https://${at:-tasks.worker}:7300" --identity /secrets/admin.pem "$@"
-}
-nodes() { [[ $(user --json cluster | grep -c '"state": "active"') -eq $1 ]]; }
-tasks() { docker ps -q --filter "label=com.docker.swarm.service.name=${project}_$1"; }
-address() { docker inspect -f "{{(index .NetworkSettings.Networks \"${project}_$1\").IPAddress}}" "$2"; }
-shown() { user training show "$1"; }
-served() {
-    user train /data/penguins.csv --target species --model gaussian_nb --name "$1" --seed "${#1}" &>"$work/train" || fail "no training $1: $(cat "$work/train")"
-    user predict "$1" /data/penguins.csv &>"$work/predict" || fail "no prediction by $1: $(cat "$work/predict")"
-}
-
-# Nothing passes between these containers and all others; `reunite` takes it back.
-divide() {
-    local one other way
-    for one in "$@"; do
-        for other in $(tasks db) $(tasks worker); do
-            [[ " $* " != *" $other "* ]] || continue
-            for way in "INPUT -s" "OUTPUT -d"; do
-                # shellcheck disable=SC2086
-                nsenter -t "$(docker inspect -f '{{.State.Pid}}' "$one")" -n iptables -A $way "$(address cluster "$other")" -j DROP
-            done
-        done
-    done
-}
-reunite() {
-    local one
-    for one in "$@"; do
-        nsenter -t "$(docker inspect -f '{{.State.Pid}}' "$one")" -n iptables -F
-    done
-}
-
-swarmed() {
-    step "a swarm of this machine"
-    # As on a machine that has Docker alone.
-    cp deploy/secrets.sh "$work/secrets.sh"
-    "$work/secrets.sh" "$SECRETS" &>>"$log" || fail "no secrets without dml"
-    docker swarm init --advertise-addr 127.0.0.1 >/dev/null || fail "this machine is in a swarm already"
-    touch "$work/swarm"
-    docker secret create dml_cluster "$SECRETS/cluster.pem" >/dev/null
-    docker stack deploy -c deploy/swarm.yaml $project &>>"$log"
-    eventually 60 nodes 6
-    served first
-
-    step "a db node and two workers are killed"
-    # shellcheck disable=SC2046
-    docker kill $(tasks db | head -1) $(tasks worker | head -2) >/dev/null
-    served killed
-    eventually 60 nodes 6
-
-    step "a db node and a worker on their own"
-    local db worker name
-    db=$(tasks db | head -1) worker=$(tasks worker | head -1)
-    divide "$db" "$worker"
-    at=$(address users "$worker") served one-side
-    at=$(address users "$(tasks worker | tail -1)") served other-side
-    reunite "$db" "$worker"
-    for name in first killed one-side other-side; do
-        at=$(address users "$worker") eventually 30 shown $name
-        at=$(address users "$(tasks worker | tail -1)") eventually 30 shown $name
-    done
-
-    step "more of both"
-    docker service scale -d ${project}_db=5 ${project}_worker=4 >/dev/null
-    eventually 60 nodes 9
-
-    step "a rolling update of the db nodes"
-    docker service update --force -q ${project}_db >/dev/null
-    eventually 60 nodes 9
-    for name in first killed one-side other-side; do
-        shown $name >/dev/null || fail "$name is gone"
-    done
-    step "the swarm did what it should"
+    docker run --rm --user 0 --network "${project}_cluster" -v "$PWD/data:/data:ro" -v "$SECRETS:/secrets:ro" dml \
+        --cluster "https://worker:7300" --identity /secrets/admin.pem "$@"
 }
 
 ends_well() { [[ $(docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' "$1") = "exited 0" ]]; }
@@ -467,11 +369,10 @@ if ! docker info &>/dev/null || ! compose version &>/dev/null; then
 fi
 trap clean EXIT
 trap 'fail "line $LINENO: $BASH_COMMAND"' ERR
-images
+build_images "$work" &>>"$log"
 case $mode in
     compose) composed ;;
-    swarm) swarmed ;;
     search) searched ;;
     ensemble) ensembled ;;
-    *) echo "usage: deploy/test.sh [compose|swarm|search|ensemble]" >&2 && exit 2 ;;
+    *) echo "usage: deploy/test.sh [compose|swarm|kubernetes|search|ensemble]" >&2 && exit 2 ;;
 esac

@@ -29,6 +29,12 @@ x-db: &db
   networks:
     cluster:
       aliases: [db]
+  # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+  healthcheck:
+    test: [CMD, /program, --check, --replicated]
+    interval: 5s
+    timeout: 10s
+    start_period: 8760h
 
 x-worker: &worker
   <<: *node

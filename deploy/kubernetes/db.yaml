@@ -46,7 +46,8 @@ spec:
           ports: [{name: https, containerPort: 7301}]
           startupProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 1, failureThreshold: 120}
           livenessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: https, scheme: HTTPS}, periodSeconds: 2}
+          # Fails while any data lacks a replica, which holds both rolling updates and evictions.
+          readinessProbe: {httpGet: {path: /replicatedz, port: https, scheme: HTTPS}, periodSeconds: 5, timeoutSeconds: 5}
           resources: {requests: {cpu: 100m, memory: 64Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:

@@ -21,7 +21,7 @@ spec:
       labels: {app: worker}
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "7300", prometheus.io/scheme: https}
     spec:
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 330
       automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
@@ -31,13 +31,16 @@ spec:
           env:
             # If pods have IPv6 addresses, use "[::]:7300".
             - {name: DML_LISTEN, value: "0.0.0.0:7300"}
+            # A worker that is removed or updated first finishes its running work.
+            - {name: DML_DRAIN_TIMEOUT, value: 5m}
           ports: [{name: https, containerPort: 7300}]
           livenessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 5, failureThreshold: 6}
           # Unlike /readyz, this keeps deployments reachable while the db nodes are down.
           readinessProbe: {httpGet: {path: /v2/health/ready, port: https, scheme: HTTPS}, periodSeconds: 2}
           # Delay shutdown until the service stops routing requests to this pod.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
-          resources: {requests: {cpu: "1", memory: 512Mi}}
+          # A worker derives its slots and its memory budget from the limits. Without them, it takes the whole machine.
+          resources: {requests: {cpu: "1", memory: 2Gi}, limits: {cpu: "2", memory: 2Gi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
             - {name: spool, mountPath: /var/lib/dml}
@@ -47,6 +50,7 @@ spec:
         - {name: spool, emptyDir: {}}
         - {name: key, secret: {secretName: cluster, defaultMode: 0440}}
 ---
+# Scales by CPU use, which needs no token. The overlays in ../autoscale replace it, and scale by the backlog.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
@@ -61,7 +65,6 @@ spec:
         name: cpu
         target: {type: Utilization, averageUtilization: 80}
   behavior:
-    # Scale down slowly: a terminating worker releases its work units to other workers, which causes a short delay.
     scaleDown: {stabilizationWindowSeconds: 300}
 ---
 apiVersion: policy/v1

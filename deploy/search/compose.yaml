@@ -75,6 +75,12 @@ services:
     environment:
       <<: *environment
       DML_LISTEN: 0.0.0.0:7301
+    # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+    healthcheck:
+      test: [CMD, /program, --check, --replicated]
+      interval: 5s
+      timeout: 10s
+      start_period: 8760h
 
 networks:
   search:
