@@ -59,7 +59,7 @@ async fn the_model_page_starts_with_metrics_actions_and_an_explained_prediction(
         "Try it",
         "Contributions to",
         "<h2>Metrics",
-        "<img",
+        "class=\"plot\"",
     ];
     assert!(order.map(|text| position(&page, text)).is_sorted(), "{}", page.text);
     assert_shows(
@@ -145,18 +145,21 @@ async fn predictions_are_a_paged_table_with_names_and_ids() {
 async fn ranges_of_results_match_the_download_across_work_units() {
     let parts = cluster(1, 2);
     let client = &parts.client;
-    let table =
-        |rows: u32| format!("x,y\n{}", (0..rows).map(|n| format!("{n},{}\n", 2 * n)).collect::<String>());
-    upload_whole(client, "small", table(100).into()).await;
-    upload_whole(client, "large", table(300_000).into()).await;
+    // The padding makes enough cells for several work units.
+    let padding: String = (0..50).map(|column| format!(",p{column}")).collect();
+    let row = |n: u32| format!("{n}{}\n", ",0".repeat(50));
+    let small: String = (0..100).map(|n| format!("{n},{}\n", 2 * n)).collect();
+    upload_whole(client, "small", format!("x,y\n{small}").into()).await;
+    upload_whole(client, "large", format!("x{padding}\n{}", (0..50_000).map(row).collect::<String>()).into())
+        .await;
     train(client, "small", "y", "linear").await;
     let request = NewPrediction { model: "small-y".into(), dataset: "large".into(), name: Some("p".into()) };
     client.predict(&request).await.unwrap();
     assert!(client.watch_prediction("p", |_| ()).await.unwrap().units > 1);
     let mut offset = 0;
-    while offset < 300_000 {
+    while offset < 50_000 {
         let page = client.prediction_rows("p", offset, 9_999).await.unwrap();
-        assert_eq!(page.total, 300_000);
+        assert_eq!(page.total, 50_000);
         for row in &page.rows {
             assert!(
                 (row["prediction"].as_f64().unwrap() - 2.0 * offset as f64).abs() < 0.5,
@@ -277,7 +280,7 @@ async fn the_form_shows_why_it_fell_back_to_recipe_1() {
     let fields = "dataset=penguins&target=species&effort=&kind=logistic";
     for (form, resources) in [("/train", "trainings/"), ("/tune", "studies/")] {
         let page = browser.post(form, fields).await;
-        assert_shows(&page, &["recipe 1 is used because worker old runs an earlier version"]);
+        assert_shows(&page, &["recipe 1 is used because the worker old runs an earlier version"]);
         assert_eq!(browser.get(&link(&page, resources)).await.status, 200);
     }
     db.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();

@@ -296,5 +296,5 @@ async fn the_model_page_shows_contributions_the_threshold_and_probability_plots(
     assert!(plots.contains("calibration") && plots.contains("recall"), "{plots}");
 
     let page = browser.post(&path("sex/gaussian_nb").await, "body_mass_g=6000").await.text;
-    assert!(page.contains("<th>prediction</th>") && page.contains("No contributions: "), "{page}");
+    assert!(page.contains("P(female)") && page.contains("No contributions: "), "{page}");
 }

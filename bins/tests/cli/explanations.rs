@@ -132,7 +132,10 @@ fn explain_points_from_a_model_to_its_explanations() {
     dml(here, &["model", "register", "birds", "chosen"]).done();
     for model in ["birds", "birds/decision_tree", "chosen@1"] {
         let output = dml(here, &["explain", model]).done();
-        let commands: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("    dml ")).collect();
+        let commands: Vec<&str> = output
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix("    ")?.split_once("dml ")?.1))
+            .collect();
         let run = |command: &str| {
             let arguments = command
                 .split(' ')

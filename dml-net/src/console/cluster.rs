@@ -38,7 +38,7 @@ pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout, query
             (table(shown, &usage))
             (pager.render("cluster", "Nodes"))
             p.muted { "The charts cover the last " (format::span(usage::window_ms(&usage) / 1000)) ". CPU and memory are those of a node's process. "
-                "The disk is that of a db node's data, or of a worker's temporary files." }
+                "Memory is scaled to its peak. The disk is that of a db node's data, or of a worker's temporary files." }
         }
         div #ledger data-live { (ledger::section(&ledger)) }
     };

@@ -181,7 +181,7 @@ fn headline_metrics(report: &Report, task: Task) -> Markup {
         ul.scores aria-label={ "Metrics on " (format::evaluated_rows(report)) } {
             @for name in names.filter(|name| report.get(name).is_some()) {
                 li { (heading(name)) strong { (metric_mean(report, name)) }
-                    @if let Some(bounds) = interval(report, name) { span title="95% confidence interval" { (bounds) } } }
+                    @if let Some(bounds) = interval(report, name) { span title="95% confidence interval" { "CI " (bounds) } } }
             }
         }
     }

@@ -26,9 +26,6 @@ const MAX_CLASSES: usize = 10;
 /// Maximum number of input columns to choose from in a drop-down list.
 const MAX_LISTED_COLUMNS: usize = 200;
 
-/// Number of leading input columns that are shown if none identifies the rows.
-const FALLBACK_COLUMNS: usize = 3;
-
 /// Maximum number of rows, and of bytes, that are read for the preview of a file.
 const PREVIEW_ROWS: usize = 20;
 const PREVIEW_BYTES: usize = 64 << 10;
@@ -42,7 +39,8 @@ pub(super) struct InputColumns<'a> {
 }
 
 impl<'a> InputColumns<'a> {
-    /// Selects the column that the parameter `keep` names, and by default those that look like IDs or names.
+    /// Selects the column that the parameter `keep` names, and by default those that look like IDs or names, or else the
+    /// first one.
     pub(super) fn new(dataset: &'a DatasetView, query: &ListQuery) -> Self {
         let columns = &dataset.columns;
         let chosen = columns.iter().position(|column| Some(column.name.as_str()) == query.get("keep"));
@@ -53,7 +51,7 @@ impl<'a> InputColumns<'a> {
         let mut positions: Vec<usize> = key.into_iter().chain(named(&["name"])).collect();
         positions.dedup();
         if positions.is_empty() {
-            positions.extend(0..columns.len().min(FALLBACK_COLUMNS));
+            positions.push(0);
         }
         Self { dataset, positions, key: key.map(|position| columns[position].name.as_str()) }
     }

@@ -25,13 +25,13 @@ pub(super) fn cells(usage: Option<&NodeUsage>, window_ms: u64) -> Markup {
     let cpus = f64::from(usage.cpus);
     let disk_total = usage.samples.iter().rev().find_map(|sample| sample.disk).map(|disk| disk.total as f64);
     let cpu = Series { name: "CPU", limit: Some(cpus), value: |sample| Some(sample.cpu) };
-    let memory_limit = usage.memory_limit.map(|bytes| bytes as f64);
-    let memory = Series { name: "Memory", limit: memory_limit, value: |sample| Some(sample.memory as f64) };
+    // A process rarely comes near the limit, against which its history would be a flat line.
+    let memory = Series { name: "Memory", limit: None, value: |sample| Some(sample.memory as f64) };
     let disk = Series { name: "Disk", limit: disk_total, value: |sample| Some(sample.disk?.used as f64) };
     let cores = format::counted(usage.cpus.into(), "core");
     html! {
         (cpu.cell(usage, window_ms, |busy| format::percent((busy / cpus).min(1.0)), Some(cores)))
-        (memory.cell(usage, window_ms, size, memory.limit.map(size)))
+        (memory.cell(usage, window_ms, size, usage.memory_limit.map(format::size)))
         (disk.cell(usage, window_ms, size, disk.limit.map(size)))
     }
 }
@@ -39,7 +39,7 @@ pub(super) fn cells(usage: Option<&NodeUsage>, window_ms: u64) -> Markup {
 /// One quantity of the samples.
 struct Series {
     name: &'static str,
-    /// The value at the top of the chart. Without a limit, that is the peak.
+    /// The value at the top of the chart. Without a limit, that is a little above the peak.
     limit: Option<f64>,
     value: fn(&UsageSample) -> Option<f64>,
 }
@@ -63,12 +63,12 @@ impl Series {
             show(peak)
         );
         html! {
-            td.usage {
+            td.usage data-name=(self.name) {
                 @if age_ms <= MAX_CURRENT_AGE_MS { (show(latest)) } @else { span.muted { "was " (show(latest)) } }
                 @if let Some(capacity) = capacity { span.muted { " of " (capacity) } }
                 svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } width=(WIDTH) height=(HEIGHT) role="img" aria-label=(label) {
                     title { (label) }
-                    polygon points=(outline(&points, self.limit.unwrap_or(peak), window_ms)) {}
+                    polygon points=(outline(&points, self.limit.unwrap_or(1.25 * peak), window_ms)) {}
                 }
             }
         }
