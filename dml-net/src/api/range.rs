@@ -1,7 +1,8 @@
 //! Conditional and range requests (RFC 9110, sections 13 and 14), which let a client resume an interrupted download.
 //!
 //! Supports `Range` with one byte range, and `If-Match`, `If-Range` and `If-None-Match` with entity tags. A request for
-//! several ranges gets the whole body, as the standard allows.
+//! several ranges gets the whole body, as the standard allows. The compressed and the uncompressed form of a download
+//! have different entity tags, and a range refers to the bytes of the selected form.
 
 use std::{
     iter,
@@ -17,14 +18,58 @@ use axum::{
 use dml_core::Digest;
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
-use super::{download::StoredTable, state::ApiState};
-use crate::protocol::problem::Problem;
+use super::{
+    download::{Coding, StoredTable},
+    state::ApiState,
+};
+use crate::{protocol::problem::Problem, transport::gzip};
 
 /// A downloadable representation of a resource.
 pub(super) struct Download {
-    /// Strong entity tag, with its quotes. Equal tags imply equal bytes.
-    etag: String,
+    etags: EntityTags,
     headers: Vec<(HeaderName, String)>,
+}
+
+/// The strong entity tags, with their quotes, of the forms that a client accepts. Equal tags imply equal bytes.
+struct EntityTags {
+    identity: String,
+    /// Set if the response is compressed.
+    gzip: Option<String>,
+}
+
+impl EntityTags {
+    fn new(tag: &str) -> Self {
+        Self { identity: format!("\"{tag}\""), gzip: None }
+    }
+
+    fn select_gzip(&mut self) {
+        self.gzip = Some(gzip::etag(&self.identity));
+    }
+
+    fn selected(&self) -> &str {
+        self.gzip.as_ref().unwrap_or(&self.identity)
+    }
+
+    /// Returns the first tag that satisfies `predicate`.
+    fn find(&self, predicate: impl Fn(&ETag) -> bool) -> Option<&String> {
+        self.gzip.iter().chain([&self.identity]).find(|tag| predicate(&parse_etag(tag)))
+    }
+
+    /// Returns true if `If-Match` is absent or matches by strong comparison.
+    fn pass_if_match(&self, if_match: Option<&HeaderValue>) -> bool {
+        let Some(list) = if_match else { return true };
+        self.find(|etag| decode_list::<IfMatch>(list).any(|tag| tag.precondition_passes(etag))).is_some()
+    }
+
+    /// Returns the tag that `If-None-Match` matches by weak comparison.
+    fn cached(&self, if_none_match: Option<&HeaderValue>) -> Option<&String> {
+        let list = if_none_match?;
+        self.find(|etag| decode_list::<IfNoneMatch>(list).any(|tag| !tag.precondition_passes(etag)))
+    }
+}
+
+fn parse_etag(etag: &str) -> ETag {
+    etag.parse().expect("tags consist of IDs and format names")
 }
 
 /// The response that a request's conditional and range headers select.
@@ -32,29 +77,26 @@ enum Selection {
     Full,
     Partial(ByteRange),
     PreconditionFailed,
-    NotModified,
+    /// The client has the form with this entity tag.
+    NotModified(String),
 }
 
 impl Download {
     pub(super) fn new(tag: &str, headers: impl IntoIterator<Item = (HeaderName, String)>) -> Self {
-        Self { etag: format!("\"{tag}\""), headers: headers.into_iter().collect() }
+        Self { etags: EntityTags::new(tag), headers: headers.into_iter().collect() }
     }
 
     /// Serves a body that is in memory.
-    pub(super) fn bytes(self, request: &HeaderMap, bytes: &Bytes) -> Response {
-        let total = bytes.len() as u64;
-        match self.select(request) {
-            Selection::NotModified => self.not_modified(),
-            Selection::PreconditionFailed => precondition_failed().into_response(),
-            Selection::Full => self.respond(StatusCode::OK, bytes.clone()),
-            Selection::Partial(requested) => match requested.resolve(total) {
-                None => range_not_satisfiable(total),
-                Some(range) => {
-                    let part = bytes.slice(range.start as usize..range.end as usize);
-                    self.partial_content(&range, total, part)
-                }
-            },
-        }
+    pub(super) async fn bytes(mut self, request: &HeaderMap, bytes: Bytes) -> Result<Response, Problem> {
+        let is_large = bytes.len() as u64 >= gzip::MIN_BYTES;
+        let bytes = if is_large && self.negotiate_coding(request) == Coding::Gzip {
+            let compressed = tokio::task::spawn_blocking(move || gzip::parts::compress_whole(&bytes)).await;
+            compressed.map_err(|error| Problem::internal(error.to_string()))?
+        } else {
+            bytes
+        };
+        let read = |range: Range<u64>| bytes.slice(range.start as usize..range.end as usize).into();
+        Ok(self.stream(request, bytes.len() as u64, read))
     }
 
     /// Serves `total` bytes, of which `read` returns any range as a stream.
@@ -65,7 +107,7 @@ impl Download {
         read: impl FnOnce(Range<u64>) -> Body,
     ) -> Response {
         match self.select(request) {
-            Selection::NotModified => self.not_modified(),
+            Selection::NotModified(etag) => not_modified(etag),
             Selection::PreconditionFailed => precondition_failed().into_response(),
             Selection::Full => {
                 self.headers.push((header::CONTENT_LENGTH, total.to_string()));
@@ -80,47 +122,61 @@ impl Download {
 
     /// Streams the rows of a table. Their encoded length is computed only for a range request.
     pub(super) async fn rows(
-        self,
+        mut self,
         request: &HeaderMap,
         api: ApiState,
         table: StoredTable,
     ) -> Result<Response, Problem> {
         let table = Arc::new(table);
+        let coding = self.negotiate_coding(request);
         Ok(match self.select(request) {
-            Selection::NotModified => self.not_modified(),
+            Selection::NotModified(etag) => not_modified(etag),
             Selection::PreconditionFailed => precondition_failed().into_response(),
             Selection::Full => {
-                let rows = table.stream(api.worker.clone(), 0, 0..u64::MAX);
+                let rows = table.stream(api.worker.clone(), coding, &[], 0..u64::MAX);
                 self.respond(StatusCode::OK, Body::from_stream(rows))
             }
             Selection::Partial(requested) => {
-                let lengths = table.lengths(&api.worker, &api.encoded_lengths).await;
-                let lengths = lengths.map_err(|error| Problem::internal(error.to_string()))?;
-                let total = lengths.iter().sum();
+                let parts = table.summaries(&api.worker, coding, &api.encoded_lengths).await;
+                let parts = parts.map_err(|error| Problem::internal(error.to_string()))?;
+                let total = parts.iter().map(|part| part.length).sum();
                 let Some(range) = requested.resolve(total) else { return Ok(range_not_satisfiable(total)) };
                 // Skip the chunks before the range. The index stays in bounds because `range.start < total`.
                 let mut first = 0;
                 let mut offset = 0;
-                while offset + lengths[first] <= range.start {
-                    offset += lengths[first];
+                while offset + parts[first].length <= range.start {
+                    offset += parts[first].length;
                     first += 1;
                 }
                 let relative = range.start - offset..range.end - offset;
-                let rows = table.stream(api.worker.clone(), first, relative);
+                let rows = table.stream(api.worker.clone(), coding, &parts[..first], relative);
                 self.partial_content(&range, total, Body::from_stream(rows))
             }
         })
     }
 
+    /// Selects the compressed form if the content is text and the client accepts it.
+    fn negotiate_coding(&mut self, request: &HeaderMap) -> Coding {
+        let is_text = |(name, value): &(HeaderName, String)| {
+            name == header::CONTENT_TYPE && gzip::is_compressible(value)
+        };
+        if !self.headers.iter().any(is_text) || !gzip::is_accepted(request) {
+            return Coding::Identity;
+        }
+        self.etags.select_gzip();
+        self.headers.push((header::CONTENT_ENCODING, "gzip".into()));
+        Coding::Gzip
+    }
+
     /// Evaluates the request's headers in the order of RFC 9110, section 13.2.2.
     fn select(&self, request: &HeaderMap) -> Selection {
-        let etag = self.etag.parse().expect("tags consist of IDs and format names");
-        if !passes_if_match(request.get(header::IF_MATCH), &etag) {
+        if !self.etags.pass_if_match(request.get(header::IF_MATCH)) {
             return Selection::PreconditionFailed;
         }
-        if is_cached(request.get(header::IF_NONE_MATCH), &etag) {
-            return Selection::NotModified;
+        if let Some(etag) = self.etags.cached(request.get(header::IF_NONE_MATCH)) {
+            return Selection::NotModified(etag.clone());
         }
+        let etag = parse_etag(self.etags.selected());
         let text = |name| request.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         // A date or another tag means that the client's partial download may be of different bytes.
         let is_stale = text(header::IF_RANGE).is_some_and(|validator| {
@@ -135,7 +191,7 @@ impl Download {
     fn respond(self, status: StatusCode, body: impl Into<Body>) -> Response {
         let mut response = (status, body.into()).into_response();
         let headers = self.headers.into_iter().chain([
-            (header::ETAG, self.etag),
+            (header::ETAG, self.etags.selected().into()),
             (header::ACCEPT_RANGES, "bytes".into()),
             (header::VARY, "accept".into()),
         ]);
@@ -152,11 +208,10 @@ impl Download {
         self.headers.extend([(header::CONTENT_RANGE, content_range), (header::CONTENT_LENGTH, length)]);
         self.respond(StatusCode::PARTIAL_CONTENT, body)
     }
+}
 
-    fn not_modified(mut self) -> Response {
-        self.headers.clear();
-        self.respond(StatusCode::NOT_MODIFIED, Body::empty())
-    }
+fn not_modified(etag: String) -> Response {
+    (StatusCode::NOT_MODIFIED, [(header::ETAG, etag), (header::VARY, "accept".into())]).into_response()
 }
 
 fn range_not_satisfiable(total: u64) -> Response {
@@ -169,17 +224,6 @@ fn range_not_satisfiable(total: u64) -> Response {
 fn precondition_failed() -> Problem {
     let detail = "If-Match does not match the current ETag: the resource was changed, or replaced by another with the same name";
     Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail)
-}
-
-/// Returns true if `If-Match` is absent or matches `etag` by strong comparison.
-fn passes_if_match(if_match: Option<&HeaderValue>, etag: &ETag) -> bool {
-    if_match.is_none_or(|list| decode_list::<IfMatch>(list).any(|tag| tag.precondition_passes(etag)))
-}
-
-/// Returns true if `If-None-Match` matches `etag` by weak comparison.
-fn is_cached(if_none_match: Option<&HeaderValue>, etag: &ETag) -> bool {
-    if_none_match
-        .is_some_and(|list| decode_list::<IfNoneMatch>(list).any(|tag| !tag.precondition_passes(etag)))
 }
 
 /// Decodes the elements of a comma-separated list one by one, so that an invalid element does not affect the others.
@@ -198,10 +242,11 @@ fn decode<H: Header>(text: &str) -> Option<H> {
 }
 
 /// Adds an ETag, the digest of the body, to a buffered JSON response, and evaluates the request's `If-Match` and
-/// `If-None-Match` against it.
+/// `If-None-Match` against it. [`gzip::compress`] changes the ETag if it compresses the response.
 pub(super) async fn with_etag(
     response: Response,
     [if_match, if_none_match]: [Option<HeaderValue>; 2],
+    accepts_gzip: bool,
 ) -> Response {
     let is_json =
         response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == "application/json");
@@ -213,13 +258,16 @@ pub(super) async fn with_etag(
     let Ok(bytes) = axum::body::to_bytes(body, usize::MAX).await else {
         return Problem::internal("the response body ended unexpectedly").into_response();
     };
-    let etag: ETag = format!("\"{}\"", Digest::of(&bytes)).parse().expect("a digest is hexadecimal");
-    if !passes_if_match(if_match.as_ref(), &etag) {
+    let mut etags = EntityTags::new(&Digest::of(&bytes).to_string());
+    if accepts_gzip && bytes.len() as u64 >= gzip::MIN_BYTES {
+        etags.select_gzip();
+    }
+    if !etags.pass_if_match(if_match.as_ref()) {
         return precondition_failed().into_response();
     }
-    let is_cached = is_cached(if_none_match.as_ref(), &etag);
-    parts.headers.typed_insert(etag);
-    if is_cached {
+    let cached = etags.cached(if_none_match.as_ref());
+    parts.headers.typed_insert(parse_etag(cached.unwrap_or(&etags.identity)));
+    if cached.is_some() {
         parts.status = StatusCode::NOT_MODIFIED;
         parts.headers.remove(header::CONTENT_TYPE);
         return Response::from_parts(parts, Body::empty());
@@ -305,7 +353,7 @@ mod tests {
                 (name.clone(), HeaderValue::from_static(value)),
                 (header::RANGE, HeaderValue::from_static("bytes=1-")),
             ]);
-            let response = Download::new("a", []).bytes(&request, &Bytes::from_static(b"xyz"));
+            let response = Download::new("a", []).stream(&request, 3, |_| Body::empty());
             assert_eq!(response.status(), status, "{name}: {value}");
         }
     }
