@@ -1,11 +1,18 @@
-//! Loads a program's TLS identity from the `--identity` file.
+//! Loads and saves a program's TLS identity in the `--identity` file.
 
-use std::{net::SocketAddr, path::Path};
+pub mod renewal;
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    net::SocketAddr,
+    path::Path,
+};
 
 use dml_net::{
     transport::{
         handshake::ClusterId,
-        identity::{Credentials, Identity, IdentityError, Principal, Trust},
+        identity::{CertificateOptions, Credentials, Identity, IdentityError, Principal, SubjectName, Trust},
         peer::{self, Dialer},
     },
     view::Role,
@@ -15,7 +22,7 @@ use dml_net::{
 #[derive(Debug)]
 pub enum IdentityFileError {
     /// The file cannot be read.
-    Unreadable(std::io::Error),
+    Unreadable(io::Error),
     /// The file does not contain valid credentials.
     Invalid(IdentityError),
     /// The certificate was issued to another principal.
@@ -25,6 +32,8 @@ pub enum IdentityFileError {
         /// The principal that this program runs as.
         expected: Principal,
     },
+    /// The node's own certificate lacks a name from `--tls-name`.
+    MissingName(SubjectName),
 }
 
 impl std::error::Error for IdentityFileError {}
@@ -35,6 +44,10 @@ impl std::fmt::Display for IdentityFileError {
         match self {
             Self::Unreadable(error) => error.fmt(f),
             Self::Invalid(error) => error.fmt(f),
+            Self::MissingName(name) => write!(
+                f,
+                "its certificate is not valid for {name}: add the name with `dml cluster renew FILE --name {name}`"
+            ),
             Self::WrongPrincipal { actual, expected } => {
                 let expected = expected.name();
                 write!(
@@ -56,23 +69,59 @@ impl From<IdentityError> for IdentityFileError {
 
 /// Reads credentials from a PEM file.
 pub fn read(file: &Path) -> Result<Credentials, IdentityFileError> {
-    Ok(Credentials::from_pem(&std::fs::read(file).map_err(IdentityFileError::Unreadable)?)?)
+    Ok(Credentials::from_pem(&fs::read(file).map_err(IdentityFileError::Unreadable)?)?)
+}
+
+/// Replaces the content of an identity file atomically, keeping its permissions and its owner.
+pub fn save(file: &Path, identity: &Identity) -> io::Result<()> {
+    // Resolve symlinks so that the rename replaces the target and not the link.
+    let file = fs::canonicalize(file)?;
+    let original = fs::metadata(&file)?;
+    let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
+    let mut options = File::options();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut output = options.open(&temporary)?;
+    let mut replace = || {
+        // Root may renew the file of a node that runs as another user.
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::{MetadataExt, fchown};
+            fchown(&output, Some(original.uid()), Some(original.gid()))?;
+        }
+        output.write_all(identity.to_pem().as_bytes())?;
+        output.set_permissions(original.permissions())?;
+        output.sync_all()?;
+        fs::rename(&temporary, &file)
+    };
+    replace().inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Returns this node's identity. With the cluster key, the node issues itself a new certificate at each
-/// start. Otherwise the certificate must already match `party`; any worker certificate suits a worker.
+/// start. Otherwise the certificate must already match `party` and have the names in `options`; any worker
+/// certificate suits a worker.
 pub fn for_node(
     credentials: &Credentials,
     party: Principal,
     address: SocketAddr,
+    mut options: CertificateOptions,
 ) -> Result<Identity, IdentityFileError> {
-    match credentials {
-        Credentials::Key(key) => Ok(key.certify(party, &[address.ip()])?),
-        Credentials::Own(own) => match (own.principal(), party) {
-            (Principal::Worker(_), Principal::Worker(_)) => Ok(own.clone()),
-            (theirs, ours) if theirs == ours => Ok(own.clone()),
-            (theirs, _) => Err(IdentityFileError::WrongPrincipal { actual: theirs, expected: party }),
-        },
+    let own = match credentials {
+        Credentials::Key(key) => {
+            options.names.push(address.ip().into());
+            return Ok(key.certify_with(party, &options)?);
+        }
+        Credentials::Own(own) => own,
+    };
+    let actual = own.principal();
+    if actual != party && !matches!((actual, party), (Principal::Worker(_), Principal::Worker(_))) {
+        return Err(IdentityFileError::WrongPrincipal { actual, expected: party });
+    }
+    let names = own.options().names;
+    match options.names.into_iter().find(|wanted| !names.iter().any(|name| name.covers(wanted))) {
+        Some(missing) => Err(IdentityFileError::MissingName(missing)),
+        None => Ok(own.clone()),
     }
 }
 

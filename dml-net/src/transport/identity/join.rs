@@ -1,5 +1,5 @@
-//! Joining a cluster with a single-use token. The joining machine generates its own private key, which never
-//! leaves it. A db node that has the cluster key issues the certificate.
+//! Requesting a certificate from a db node that has the cluster key: the first with a single-use token, and later
+//! ones with the current certificate. The machine generates its own private key, which never leaves it.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -10,18 +10,26 @@ use std::{
 use axum::body::Body;
 use dml_core::Scope;
 use http_body_util::{BodyExt, Limited};
-use hyper::{Method, Request, header};
+use hyper::{Request, header};
 use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 
-use super::{Identity, IdentityError, Trust};
+use super::{
+    CertificateOptions, Identity, IdentityError, SubjectName, Trust,
+    key::{default_lifetime, pem_section},
+};
 use crate::{
     discovery::{ParseSeedAddressError, SeedAddress, dns},
-    protocol::{problem::Problem, routes::JOIN, secret::Secret, view::Role},
+    protocol::{
+        problem::Problem,
+        routes::{JOIN, RENEW},
+        secret::Secret,
+        view::Role,
+    },
     transport::{
         handshake::ClusterId,
-        peer::{self, PeerError},
+        peer::{self, Peer, PeerError},
     },
 };
 
@@ -94,16 +102,33 @@ pub(crate) struct JoinRequest {
     pub(crate) key: String,
     /// IP addresses to include in the certificate, for clients that verify them.
     pub(crate) addresses: Vec<IpAddr>,
+    /// DNS names to include. Release 0.1.0 rejects this field, before it consumes the token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) names: Vec<SubjectName>,
 }
 
-/// The response to a [`JoinRequest`].
+/// The query of a [`JoinRequest`], for the options that release 0.1.0 may ignore.
+#[derive(Deserialize)]
+pub(crate) struct JoinQuery {
+    /// The lifetime of the certificate, in seconds. A client that omits it does not renew its certificate.
+    pub(crate) lifetime: Option<u64>,
+}
+
+/// A node's request to extend its certificate.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RenewRequest {
+    /// The current certificate, in PEM format.
+    pub(crate) certificate: String,
+}
+
+/// The response to a [`JoinRequest`] or a [`RenewRequest`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JoinResponse {
     /// The new certificate and the CA certificate, in PEM format.
     pub(crate) certificates: String,
 }
 
-/// An error while joining a cluster.
+/// An error while joining a cluster or renewing a certificate.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
@@ -135,15 +160,25 @@ pub enum JoinError {
     Identity(#[from] IdentityError),
 }
 
-/// Timeout for the join request.
+/// Timeout for a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum size of the response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Requests a certificate from the db node at address `at`, which must have the cluster key. This consumes
+/// Requests a ten-year certificate from the db node at address `at`, which must have the cluster key. This consumes
 /// the token.
 pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<Identity, JoinError> {
+    join_with(token, at, &CertificateOptions::long_lived(addresses)).await
+}
+
+/// Like [`join`], with a choice of DNS names and lifetime. The db node's own certificate must be valid for the DNS names.
+pub async fn join_with(
+    token: &JoinToken,
+    at: &str,
+    options: &CertificateOptions,
+) -> Result<Identity, JoinError> {
+    options.check().map_err(IdentityError::from)?;
     let seed: SeedAddress = at.trim_start_matches("https://").parse()?;
     let socket_address = match seed {
         SeedAddress::Address(address) => address,
@@ -156,15 +191,36 @@ pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<I
     let digits = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
     let secret = token.secret.clone();
     let role = token.role;
-    let join_request = JoinRequest { secret, role, key: digits, addresses: addresses.to_vec() };
-    let body = serde_json::to_vec(&join_request).expect("serializable fields");
-    let trust = Trust::pinned(token.cluster)?;
-    let request = Request::builder().method(Method::POST).uri(JOIN);
-    let request = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
-    let peer = peer::https(&trust, Role::Db).of(token.cluster).peer(socket_address);
+    let addresses = options.names.iter().filter_map(SubjectName::address).collect();
+    let names = options.names.iter().filter(|name| name.address().is_none()).cloned().collect();
+    let request = JoinRequest { secret, role, key: digits, addresses, names };
+    let lifetime = options.lifetime.unwrap_or_else(|| default_lifetime(Some(role)));
+    let path = format!("{JOIN}?lifetime={}", lifetime.as_secs());
+    let peer = peer::https(&Trust::pinned(token.cluster)?, Role::Db).of(token.cluster).peer(socket_address);
+    let own = request_certificate(&peer, &path, &request, key.serialize_der().into()).await?;
+    if own.cluster() == token.cluster { Ok(own) } else { Err(JoinError::Garbled) }
+}
+
+/// Requests a certificate with the same key, names and lifetime as that of `identity`, which must not have expired.
+/// The db node at `at` must have the cluster key. Pass the result to [`Identity::replace`].
+pub async fn request_renewal(identity: &Identity, at: SocketAddr) -> Result<Identity, JoinError> {
+    let leaf = identity.leaf();
+    let request = RenewRequest { certificate: pem_section("CERTIFICATE", &leaf.certificate) };
+    request_certificate(&identity.dial(Role::Db)?.peer(at), RENEW, &request, leaf.key.clone_key()).await
+}
+
+/// Posts a request for a certificate, and combines the response with its private key.
+async fn request_certificate(
+    peer: &Peer,
+    path: &str,
+    body: &impl Serialize,
+    key: PrivatePkcs8KeyDer<'static>,
+) -> Result<Identity, JoinError> {
+    let body = serde_json::to_vec(body).expect("serializable fields");
+    let request = Request::post(path).header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
     let response = tokio::time::timeout(REQUEST_TIMEOUT, peer.call(request.expect("valid request"))).await;
     let timed_out = |_| PeerError::Silent {
-        address: at.into(),
+        address: peer.address().unwrap_or_default().trim_start_matches("http://").into(),
         why: format!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
     };
     let response = response.map_err(timed_out)??;
@@ -178,10 +234,7 @@ pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<I
     let certificates: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(joined.certificates.as_bytes()).collect();
     let [own, ca] = certificates.ok().and_then(|both| both.try_into().ok()).ok_or(JoinError::Garbled)?;
-    let own = Identity::new(own, ca, PrivatePkcs8KeyDer::from(key.serialize_der()))?;
-    // Building a TLS configuration verifies that the certificate matches the key.
-    own.accept()?;
-    if own.cluster() == token.cluster { Ok(own) } else { Err(JoinError::Garbled) }
+    Ok(Identity::new(own, ca, key)?)
 }
 
 /// Parses the public key of a [`JoinRequest`].

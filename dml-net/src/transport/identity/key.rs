@@ -1,7 +1,7 @@
 //! The cluster's certificate authority, which issues certificates.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    net::IpAddr,
     time::{Duration, SystemTime},
 };
 
@@ -9,19 +9,19 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, SignatureAlgorithm,
 };
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, pem::PemObject};
 
-use super::{Identity, IdentityError, Principal, name};
-use crate::{protocol::view::Role, transport::handshake::ClusterId};
+use super::{
+    Identity, IdentityError, Principal,
+    certificate::{BACKDATE, CertificateFields, CertificateOptions, SubjectName, YEAR},
+    check_principal, name, principal_of, verify,
+};
+use crate::{
+    protocol::{random::random, view::Role},
+    transport::handshake::ClusterId,
+};
 
-/// Certificates are backdated by one day to tolerate slow clocks.
-const BACKDATE: Duration = Duration::from_secs(24 * 3600);
-
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// Validity of the CA certificate and of the certificates that it issues, in years.
-const CA_VALIDITY_YEARS: u32 = 30;
-const LEAF_VALIDITY_YEARS: u32 = 10;
+const CA_LIFETIME: Duration = YEAR.saturating_mul(30);
 
 /// A cluster's CA certificate and private key. Its holder can impersonate any node or administrator.
 pub struct ClusterKey {
@@ -33,7 +33,7 @@ impl ClusterKey {
     /// Generates the key and the CA certificate of a new cluster.
     pub fn generate() -> Result<Self, IdentityError> {
         let key = KeyPair::generate()?;
-        let ca = params(CA_VALIDITY_YEARS).self_signed(&key)?.der().clone();
+        let ca = params(CA_LIFETIME).self_signed(&key)?.der().clone();
         Ok(Self { ca, key })
     }
 
@@ -59,13 +59,54 @@ impl ClusterKey {
         pem_section("CERTIFICATE", &self.ca)
     }
 
-    /// Generates a key and issues a certificate for `principal`. A node's certificate is also valid for
+    /// Generates a key and issues a ten-year certificate for `principal`. A node's certificate is also valid for
     /// `addresses` and the loopback addresses, for clients that verify them.
     pub fn certify(&self, principal: Principal, addresses: &[IpAddr]) -> Result<Identity, IdentityError> {
+        self.certify_with(principal, &CertificateOptions::long_lived(addresses))
+    }
+
+    /// Like [`Self::certify`], with a choice of DNS names and lifetime.
+    pub fn certify_with(
+        &self,
+        principal: Principal,
+        options: &CertificateOptions,
+    ) -> Result<Identity, IdentityError> {
         let key = KeyPair::generate()?;
-        let certificate = self.sign(principal, &key, addresses)?;
+        let certificate = self.sign(principal, &key, options)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         Identity::new(certificate, self.ca.clone(), key)
+    }
+
+    /// Issues a new certificate for the principal and the key of `identity`, which may have expired.
+    /// [`Identity::options`] returns the options that keep its names and lifetime.
+    pub fn renew(
+        &self,
+        identity: &Identity,
+        options: &CertificateOptions,
+    ) -> Result<Identity, IdentityError> {
+        let leaf = identity.leaf();
+        self.check_issued(&leaf.certificate, &leaf.fields)?;
+        let certificate = self.sign(identity.principal(), &RawPublicKey(&leaf.fields.public_key), options)?;
+        Identity::new(certificate, self.ca.clone(), leaf.key.clone_key())
+    }
+
+    /// Issues a certificate like `certificate`, which must be that of `principal`, with a later expiry. Returns it with
+    /// the CA certificate in PEM format.
+    pub(crate) fn extend(&self, principal: Principal, certificate: &str) -> Result<String, IdentityError> {
+        let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())?;
+        let fields = CertificateFields::parse(&certificate).ok_or(IdentityError::Nobody)?;
+        self.check_issued(&certificate, &fields)?;
+        check_principal(principal_of(&certificate).ok_or(IdentityError::Nobody)?, principal)?;
+        self.certify_key(principal, &fields.public_key, &fields.options())
+    }
+
+    /// Checks that this key has signed a certificate, whether or not that is still valid.
+    fn check_issued(
+        &self,
+        certificate: &CertificateDer<'_>,
+        fields: &CertificateFields,
+    ) -> Result<(), IdentityError> {
+        verify(&self.ca, certificate, fields.not_before).map_err(|_| IdentityError::OtherCluster)
     }
 
     /// Issues a certificate for a public key, which is an uncompressed P-256 point. Returns it with the CA
@@ -74,9 +115,9 @@ impl ClusterKey {
         &self,
         principal: Principal,
         key: &[u8],
-        addresses: &[IpAddr],
+        options: &CertificateOptions,
     ) -> Result<String, IdentityError> {
-        let certificate = self.sign(principal, &RawPublicKey(key), addresses)?;
+        let certificate = self.sign(principal, &RawPublicKey(key), options)?;
         Ok(pem_section("CERTIFICATE", &certificate) + &self.certificate_pem())
     }
 
@@ -84,38 +125,58 @@ impl ClusterKey {
         &self,
         principal: Principal,
         key: &impl PublicKeyData,
-        addresses: &[IpAddr],
+        options: &CertificateOptions,
     ) -> Result<CertificateDer<'static>, IdentityError> {
-        let mut params = params(LEAF_VALIDITY_YEARS);
+        let role = match principal {
+            Principal::Db(_) => Some(Role::Db),
+            Principal::Worker(_) => Some(Role::Worker),
+            Principal::Admin(_) => None,
+        };
+        let mut names = role.map(standard_names).unwrap_or_default();
+        let added = options.names.iter().filter(|name| !names.contains(name)).cloned();
+        let added = CertificateOptions::new(added, options.lifetime);
+        added.check()?;
+        names.extend(added.names);
+        let mut params = params(options.lifetime.unwrap_or_else(|| default_lifetime(role)));
+        // The default derives from the public key, and Firefox rejects a second certificate with the same serial number.
+        params.serial_number = Some([random(), random()].map(u64::to_be_bytes).concat().into());
         params.is_ca = IsCa::ExplicitNoCa;
         params.distinguished_name = common_name(&principal.to_string());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.subject_alt_names = vec![SanType::URI(principal.to_string().try_into()?)];
         params.use_authority_key_identifier_extension = true;
-        let role = match principal {
-            Principal::Db(_) => Some(Role::Db),
-            Principal::Worker(_) => Some(Role::Worker),
-            Principal::Admin(_) => None,
-        };
         if let Some(role) = role {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-            // The first label is the service name in Docker and Kubernetes.
-            let service = name(role).split('.').next().unwrap_or_default();
-            for name in [name(role), service, "localhost"] {
-                params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
+            params.subject_alt_names.push(SanType::DnsName(name(role).try_into()?));
+            for name in names {
+                let alternative = match name.address() {
+                    Some(address) => SanType::IpAddress(address),
+                    None => SanType::DnsName(String::from(name).try_into()?),
+                };
+                if !params.subject_alt_names.contains(&alternative) {
+                    params.subject_alt_names.push(alternative);
+                }
             }
-            let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-            params
-                .subject_alt_names
-                .extend(loopback.iter().chain(addresses).map(|ip| SanType::IpAddress(*ip)));
         }
-        let issuer = Issuer::new(self::params(CA_VALIDITY_YEARS), &self.key);
+        let issuer = Issuer::new(self::params(CA_LIFETIME), &self.key);
         Ok(params.signed_by(key, &issuer)?.der().clone())
     }
 }
 
-/// A P-256 public key received from a joining machine.
+/// Returns the lifetime of a certificate for a node with this role, or for an administrator.
+pub(super) fn default_lifetime(role: Option<Role>) -> Duration {
+    if role == Some(Role::Worker) { YEAR } else { CertificateOptions::MAX_LIFETIME }
+}
+
+/// Returns the names that the certificate of every node of a role has, besides that of the role itself.
+pub(crate) fn standard_names(role: Role) -> Vec<SubjectName> {
+    // The first label is the service name in Docker and Kubernetes.
+    let service = name(role).split('.').next().unwrap_or_default();
+    [service, "localhost", "127.0.0.1", "::1"].map(|name| name.parse().expect("valid names")).into()
+}
+
+/// A P-256 public key whose private key is elsewhere.
 struct RawPublicKey<'a>(&'a [u8]);
 
 impl PublicKeyData for RawPublicKey<'_> {
@@ -128,12 +189,12 @@ impl PublicKeyData for RawPublicKey<'_> {
     }
 }
 
-/// Returns the parameters of a CA certificate that is valid for `years`.
-fn params(years: u32) -> CertificateParams {
+/// Returns the parameters of a CA certificate that is valid for `lifetime`.
+fn params(lifetime: Duration) -> CertificateParams {
     let now = SystemTime::now();
     let mut params = CertificateParams::default();
     params.not_before = (now - BACKDATE).into();
-    params.not_after = (now + YEAR * years).into();
+    params.not_after = (now + lifetime).into();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.distinguished_name = common_name("DML cluster");
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];

@@ -6,45 +6,60 @@
 //!
 //! Node addresses change, so clients verify a role instead of a host name: a db node's certificate is valid
 //! for `db.dml.internal` and a worker's for `worker.dml.internal`, and the client requests one of the two.
-//! The rest is standard TLS verification.
+//! A proxy in front of the workers is verified by its host name. The rest is standard TLS verification.
 
 pub(crate) mod admin_proof;
+mod certificate;
 pub(crate) mod join;
 mod key;
-mod pinned;
 mod principal;
 mod revocation;
+mod slot;
 mod tls;
+mod verifier;
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use axum::http::StatusCode;
 use dml_core::NodeId;
 use tokio_rustls::rustls::{
-    self, ClientConfig, RootCertStore, ServerConfig,
+    self, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig,
+    client::WantsClientCert,
     crypto::CryptoProvider,
     pki_types::{
-        CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName,
+        CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime,
         pem::{self, PemObject},
     },
     server::{ClientCertVerifierBuilder, VerifierBuilderError, WebPkiClientVerifier},
+    sign::CertifiedKey,
     version::TLS13,
 };
 
-use self::{key::pem_section, pinned::PinnedVerifier};
+use self::{
+    certificate::CertificateFields,
+    key::pem_section,
+    slot::{CertificateSlot, Leaf},
+    verifier::ClusterVerifier,
+};
 use super::{
+    external::{self, RootCertificates},
     handshake::ClusterId,
     peer::{self, Dialer},
 };
 use crate::protocol::{problem::Problem, view::Role};
 
 pub use crate::protocol::secret::{ParseSecretError, Secret};
-pub use join::{JoinError, JoinToken, ParseJoinTokenError, join, scope};
+pub use certificate::{CertificateOptionError, CertificateOptions, SubjectName};
+pub use join::{JoinError, JoinToken, ParseJoinTokenError, join, join_with, request_renewal, scope};
 pub use key::ClusterKey;
+pub(crate) use key::standard_names;
 pub use principal::{Principal, PrincipalId};
 pub use revocation::RevocationList;
 pub(crate) use revocation::revoked_response;
-pub(crate) use tls::NodeTlsConnector;
+pub(crate) use tls::{NodeTlsConnector, UnknownAuthority};
 
 /// An error while loading, issuing or using a certificate.
 #[derive(Debug, thiserror::Error)]
@@ -77,17 +92,33 @@ pub enum IdentityError {
     /// The CA certificate cannot be used for TLS.
     #[error("the certificate of the cluster cannot be used: {0}")]
     Root(#[from] VerifierBuilderError),
+    /// A name or the lifetime of a new certificate is invalid.
+    #[error(transparent)]
+    Options(#[from] CertificateOptionError),
+    /// The certificate was not issued by this cluster.
+    #[error("the certificate was not issued with this cluster's key")]
+    OtherCluster,
+    /// The certificate names another principal than the one that it should replace.
+    #[error("the certificate belongs to {actual}, not to {expected}")]
+    OtherPrincipal {
+        /// The principal in the certificate.
+        actual: Principal,
+        /// The principal that was expected.
+        expected: Principal,
+    },
+    /// The system's certificate authorities could not be loaded.
+    #[error("cannot verify the server ({0}): specify its CA certificate with --ca FILE")]
+    SystemRoots(std::io::Error),
 }
 
-/// A principal's certificate and private key.
+/// A principal's certificate and private key. Clones share the certificate, which can be [replaced](Self::replace).
 #[derive(Clone)]
 pub struct Identity(Arc<IdentityInner>);
 
 struct IdentityInner {
     principal: Principal,
     ca: CertificateDer<'static>,
-    certificate: CertificateDer<'static>,
-    key: PrivatePkcs8KeyDer<'static>,
+    slot: Arc<CertificateSlot>,
     revoked: RevocationList,
 }
 
@@ -133,13 +164,52 @@ impl Identity {
         key: PrivatePkcs8KeyDer<'static>,
     ) -> Result<Self, IdentityError> {
         let principal = principal_of(&certificate).ok_or(IdentityError::Nobody)?;
-        Ok(Self(Arc::new(IdentityInner {
-            principal,
-            ca,
-            certificate,
-            key,
-            revoked: RevocationList::default(),
-        })))
+        let fields = CertificateFields::parse(&certificate).ok_or(IdentityError::Nobody)?;
+        // This also verifies that the certificate matches the key.
+        let chain = vec![certificate.clone(), ca.clone()];
+        let certified = Arc::new(CertifiedKey::from_der(chain, key.clone_key().into(), &provider())?);
+        let slot = Arc::new(CertificateSlot::new(Leaf { certificate, key, fields, certified }));
+        Ok(Self(Arc::new(IdentityInner { principal, ca, slot, revoked: RevocationList::default() })))
+    }
+
+    fn leaf(&self) -> Arc<Leaf> {
+        self.0.slot.get()
+    }
+
+    /// Returns the time at which the certificate expires.
+    pub fn expires(&self) -> SystemTime {
+        self.leaf().fields.not_after
+    }
+
+    /// Returns the time from the certificate's issue to its expiry.
+    pub fn lifetime(&self) -> Duration {
+        self.leaf().fields.lifetime()
+    }
+
+    /// Returns the certificate's names and lifetime.
+    pub fn options(&self) -> CertificateOptions {
+        self.leaf().fields.options()
+    }
+
+    /// Returns true if half of the certificate's lifetime has passed, or if it was issued by a clock that was far ahead.
+    pub fn needs_renewal(&self) -> bool {
+        let fields = &self.leaf().fields;
+        !(fields.not_before..fields.not_after - fields.lifetime() / 2).contains(&SystemTime::now())
+    }
+
+    /// Switches to the certificate and key of `renewed`. Servers and dialers that were created from this identity use
+    /// them for new connections, and open connections continue.
+    ///
+    /// Fails and changes nothing unless `renewed` is valid now, for the same principal and in the same cluster.
+    pub fn replace(&self, renewed: &Self) -> Result<(), IdentityError> {
+        if renewed.cluster() != self.cluster() {
+            return Err(IdentityError::OtherCluster);
+        }
+        check_principal(renewed.principal(), self.principal())?;
+        let leaf = renewed.leaf();
+        verify(&self.0.ca, &leaf.certificate, SystemTime::now())?;
+        self.0.slot.set(leaf);
+        Ok(())
     }
 
     /// Returns the principal that the certificate names.
@@ -159,8 +229,8 @@ impl Identity {
 
     /// Returns the principal's certificate, the CA certificate and the private key in PEM format.
     pub fn to_pem(&self) -> String {
-        let IdentityInner { certificate, ca, key, .. } = &*self.0;
-        let certificates = pem_section("CERTIFICATE", certificate) + &pem_section("CERTIFICATE", ca);
+        let Leaf { certificate, key, .. } = &*self.leaf();
+        let certificates = pem_section("CERTIFICATE", certificate) + &pem_section("CERTIFICATE", &self.0.ca);
         certificates + &pem_section("PRIVATE KEY", key.secret_pkcs8_der())
     }
 
@@ -175,22 +245,9 @@ impl Identity {
     pub fn accept(&self) -> Result<Arc<ServerConfig>, IdentityError> {
         let config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(self.clients()?.allow_unauthenticated().build()?)
-            .with_single_cert(self.chain(), self.key())?;
+            .with_client_cert_verifier(client_verifier(&self.0.ca)?.allow_unauthenticated().build()?)
+            .with_cert_resolver(self.0.slot.clone());
         Ok(Arc::new(config))
-    }
-
-    /// Returns a builder for a verifier that accepts this cluster's client certificates.
-    fn clients(&self) -> Result<ClientCertVerifierBuilder, IdentityError> {
-        Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots(&self.0.ca)?), provider()))
-    }
-
-    fn chain(&self) -> Vec<CertificateDer<'static>> {
-        vec![self.0.certificate.clone(), self.0.ca.clone()]
-    }
-
-    fn key(&self) -> PrivateKeyDer<'static> {
-        PrivateKeyDer::Pkcs8(self.0.key.clone_key())
     }
 
     #[doc(hidden)]
@@ -206,26 +263,34 @@ pub struct Trust {
     config: Arc<ClientConfig>,
     revoked: RevocationList,
     administrator: Option<Identity>,
+    /// True if the authorities are the system's, and so do not include the cluster's.
+    is_system: bool,
 }
 
 impl Trust {
-    /// Trusts the cluster with this CA certificate (PEM), and presents no client certificate.
+    /// Trusts these CA certificates (PEM), and presents no client certificate. They are the cluster's, or those that
+    /// issued the certificate of a proxy in front of it.
     pub fn cluster(ca: &[u8]) -> Result<Self, IdentityError> {
-        let roots = roots(&CertificateDer::from_pem_slice(ca)?)?;
-        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-        Ok(Self::new(config.with_root_certificates(roots).with_no_client_auth()))
+        let mut store = roots(&CertificateDer::from_pem_slice(ca)?)?;
+        store.add_parsable_certificates(CertificateDer::pem_slice_iter(ca).skip(1).flatten());
+        Ok(Self::new(client_config(ClusterVerifier::with_roots(store)?)?.with_no_client_auth()))
+    }
+
+    /// Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`, for a proxy in front of the cluster.
+    pub fn system() -> Result<Self, IdentityError> {
+        let config =
+            external::tls_config(Some(&RootCertificates::default())).map_err(IdentityError::SystemRoots)?;
+        Ok(Self { is_system: true, ..Self::new(config) })
     }
 
     /// Trusts the cluster whose CA certificate has this digest, and presents no client certificate.
     pub(crate) fn pinned(cluster: ClusterId) -> Result<Self, IdentityError> {
-        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-        let config =
-            config.dangerous().with_custom_certificate_verifier(Arc::new(PinnedVerifier::new(cluster)));
-        Ok(Self::new(config.with_no_client_auth()))
+        Ok(Self::new(client_config(ClusterVerifier::pinned(cluster))?.with_no_client_auth()))
     }
 
     fn new(config: ClientConfig) -> Self {
-        Self { config: Arc::new(config), revoked: RevocationList::default(), administrator: None }
+        let revoked = RevocationList::default();
+        Self { config: Arc::new(config), revoked, administrator: None, is_system: false }
     }
 
     /// Returns the revocation list.
@@ -240,10 +305,8 @@ impl Trust {
 
     /// Trusts the cluster of `identity`, and presents its certificate.
     pub fn identified(identity: &Identity) -> Result<Self, IdentityError> {
-        let roots = roots(&identity.0.ca)?;
-        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
-        let config = config.with_root_certificates(roots);
-        let config = config.with_client_auth_cert(identity.chain(), identity.key())?;
+        let config = client_config(ClusterVerifier::with_roots(roots(&identity.0.ca)?)?)?;
+        let config = config.with_client_cert_resolver(identity.0.slot.clone());
         let administrator = matches!(identity.principal(), Principal::Admin(_)).then(|| identity.clone());
         Ok(Self { revoked: identity.revoked(), administrator, ..Self::new(config) })
     }
@@ -271,6 +334,34 @@ fn roots(ca: &CertificateDer<'static>) -> Result<RootCertStore, IdentityError> {
     let mut roots = RootCertStore::empty();
     roots.add(ca.clone())?;
     Ok(roots)
+}
+
+/// Starts a client's configuration. It allows TLS 1.2 for proxies; nodes accept only TLS 1.3.
+fn client_config(
+    verifier: ClusterVerifier,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, IdentityError> {
+    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
+    Ok(config.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+/// Returns a builder for a verifier that accepts the client certificates that `ca` has issued.
+fn client_verifier(ca: &CertificateDer<'static>) -> Result<ClientCertVerifierBuilder, IdentityError> {
+    Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider()))
+}
+
+/// Checks that `ca` has issued a principal's certificate, and that it is valid at `time`.
+fn verify(
+    ca: &CertificateDer<'static>,
+    certificate: &CertificateDer<'_>,
+    time: SystemTime,
+) -> Result<(), IdentityError> {
+    let time = UnixTime::since_unix_epoch(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+    client_verifier(ca)?.build()?.verify_client_cert(certificate, &[], time)?;
+    Ok(())
+}
+
+fn check_principal(actual: Principal, expected: Principal) -> Result<(), IdentityError> {
+    if actual == expected { Ok(()) } else { Err(IdentityError::OtherPrincipal { actual, expected }) }
 }
 
 /// Returns the principal that a certificate names.

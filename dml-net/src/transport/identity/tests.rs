@@ -95,7 +95,7 @@ async fn only_members_of_the_same_cluster_authenticate_each_other() {
     );
     // A client that trusts this cluster but has a foreign certificate is rejected.
     let IdentityInner { ca, .. } = &*db.0;
-    let IdentityInner { certificate, key, .. } = &*foreigner.0;
+    let Leaf { certificate, key, .. } = &*foreigner.leaf();
     let stranger =
         Identity::new(certificate.clone(), ca.clone(), key.clone_key()).expect("a well-formed identity");
     refused(stranger.dial(Role::Db).expect("a certificate")).await;
@@ -165,7 +165,7 @@ fn certificates_are_valid_for_the_service_name() {
     for (principal, service, other) in
         [(Principal::worker(), "worker", "db"), (Principal::db(), "db", "worker")]
     {
-        let certificate = certified(&key, principal).chain().remove(0);
+        let certificate = certified(&key, principal).leaf().certificate.clone();
         let certificate = webpki::EndEntityCert::try_from(&certificate).unwrap();
         let is_valid_for = |name| {
             let name = ServerName::try_from(name).unwrap();
@@ -173,4 +173,26 @@ fn certificates_are_valid_for_the_service_name() {
         };
         assert!(is_valid_for(service) && !is_valid_for(other), "{service}");
     }
+}
+
+#[test]
+fn only_a_genuine_certificate_of_the_caller_is_extended() {
+    let ours = key();
+    let worker = certified(&ours, Principal::worker());
+    assert!(ours.extend(worker.principal(), &worker.to_pem()).is_ok());
+    let of_another = ours.extend(Principal::worker(), &worker.to_pem());
+    assert!(matches!(of_another, Err(IdentityError::OtherPrincipal { .. })));
+    let forged = ours.extend(worker.principal(), &certified(&key(), worker.principal()).to_pem());
+    assert!(matches!(forged, Err(IdentityError::OtherCluster)));
+}
+
+#[test]
+fn an_expired_certificate_can_be_renewed_but_not_installed() {
+    let key = key();
+    let current = certified(&key, Principal::db());
+    let expired = expiring_identity(&key, current.principal(), SystemTime::now() - Duration::from_secs(60));
+    assert!(expired.needs_renewal() && current.replace(&expired).is_err());
+    let renewed = key.renew(&expired, &CertificateOptions::default()).unwrap();
+    assert!(!renewed.needs_renewal() && current.replace(&renewed).is_ok());
+    assert_eq!(current.to_pem(), renewed.to_pem());
 }

@@ -1,4 +1,4 @@
-//! Outgoing TLS connections to the nodes of one role.
+//! Outgoing TLS connections to nodes, and to proxies in front of them.
 
 use std::{
     io,
@@ -27,21 +27,28 @@ use tower::{BoxError, Service};
 use super::{RevocationList, Trust, name, principal_of, server_name};
 use crate::{discovery::dns::Resolver, protocol::view::Role};
 
-/// A connector for the nodes of one role in a cluster.
+/// A connector for the nodes of one role in a cluster, or for the host that a user named.
 #[derive(Clone)]
 pub(crate) struct NodeTlsConnector {
     tcp: HttpConnector<Resolver>,
     tls: TlsConnector,
-    name: ServerName<'static>,
+    /// The role that the server must have. Without one, it may be a worker or a proxy with the URI's host name.
+    role: Option<Role>,
     revoked: RevocationList,
+    has_system_roots: bool,
     /// Timeout for the TLS handshake.
     timeout: Duration,
 }
 
 impl NodeTlsConnector {
-    pub(crate) fn new(tcp: HttpConnector<Resolver>, trust: &Trust, to: Role, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        tcp: HttpConnector<Resolver>,
+        trust: &Trust,
+        role: Option<Role>,
+        timeout: Duration,
+    ) -> Self {
         let tls = TlsConnector::from(Arc::clone(&trust.config));
-        Self { tcp, tls, name: server_name(to), revoked: trust.revoked.clone(), timeout }
+        Self { tcp, tls, role, revoked: trust.revoked.clone(), has_system_roots: trust.is_system, timeout }
     }
 }
 
@@ -55,9 +62,10 @@ impl Service<Uri> for NodeTlsConnector {
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
+        let name = self.role.map_or_else(|| host_name(&to), server_name);
         let connecting = self.tcp.call(to);
         let tls = self.tls.clone();
-        let name = self.name.clone();
+        let has_system_roots = self.has_system_roots;
         let revoked = self.revoked.clone();
         let timeout = self.timeout;
         Box::pin(async move {
@@ -65,7 +73,7 @@ impl Service<Uri> for NodeTlsConnector {
             let handshake = tokio::time::timeout(timeout, tls.connect(name, stream)).await;
             let handshake =
                 handshake.map_err(|_| "the TLS handshake timed out: is it a node without --identity?")?;
-            let stream = handshake.map_err(explain)?;
+            let stream = handshake.map_err(|error| explain(error, has_system_roots))?;
             let server =
                 stream.get_ref().1.peer_certificates().and_then(|chain| principal_of(chain.first()?));
             let server = server.map(|principal| principal.name());
@@ -76,18 +84,36 @@ impl Service<Uri> for NodeTlsConnector {
     }
 }
 
+/// Returns the name to send in SNI, by which a proxy chooses its certificate or its upstream server.
+fn host_name(uri: &Uri) -> ServerName<'static> {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    ServerName::try_from(host.to_string()).unwrap_or_else(|_| server_name(Role::Worker))
+}
+
+/// The error for a certificate that the system's authorities have not issued, such as a node's own.
+#[derive(Debug, thiserror::Error)]
+#[error("the system does not trust its certificate")]
+pub(crate) struct UnknownAuthority;
+
 /// Converts a handshake failure to a user-facing error.
-fn explain(error: io::Error) -> BoxError {
+fn explain(error: io::Error, has_system_roots: bool) -> BoxError {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     if let Some(rustls::Error::InvalidCertificate(why)) = cause {
-        if let CertificateError::NotValidForNameContext { presented, .. } = why {
+        if has_system_roots && *why == CertificateError::UnknownIssuer {
+            return UnknownAuthority.into();
+        }
+        if let CertificateError::NotValidForNameContext { presented, expected } = why {
             let has_role = |role| presented.iter().any(|dns_name| dns_name.contains(name(role)));
             if has_role(Role::Db) {
                 return "it is a db node: connect to a worker".into();
             }
-            if has_role(Role::Worker) {
+            if has_role(Role::Worker) && *expected == server_name(Role::Db) {
                 return "it is a worker, not a db node".into();
             }
+            return why.to_string().into();
+        }
+        if matches!(why, CertificateError::ExpiredContext { .. }) {
+            return why.to_string().into();
         }
         return format!("its certificate is not valid for this role in this cluster ({why})").into();
     }
