@@ -87,6 +87,7 @@ impl ConnectOptions {
         let data = (writes || self.data.exists()).then(|| self.data.clone());
         let logs = Some(self.logs.clone());
         let mut resources = Resources::default();
+        resources.storage = program::storage::StorageArgs::from_env().storage().map_err(CliError::usage)?;
         resources.onnx = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
         // This cluster stops with the command, so it must not begin work that the command does not wait for.
         match runs_steps {
@@ -137,9 +138,10 @@ impl ConnectOptions {
             (None, Some(file)) => {
                 Trust::cluster(&std::fs::read(file).map_err(|error| CliError::file(file, &error))?)?
             }
+            (None, None) if addresses.contains("https://") => Trust::system()?,
             (None, None) if token.is_some() => {
-                let message =
-                    "tokens are only sent over TLS: pass the cluster's CA certificate with --ca FILE";
+                let message = "tokens are only sent over TLS: use an https:// address, with --ca FILE unless the \
+                               system trusts the server's certificate";
                 return Err(CliError::usage(message));
             }
             (None, None) => return Ok(Client::http(addresses)?),

@@ -1,6 +1,6 @@
 //! `dml up`: serves an embedded cluster until the process is signaled to stop.
 
-use std::path::PathBuf;
+use std::{sync::Arc, time::Duration};
 
 use dml_net::{
     cluster,
@@ -8,7 +8,7 @@ use dml_net::{
     transport::{identity::Principal, server::Server},
 };
 use program::{
-    identity,
+    identity::{self, renewal},
     listen::{self, ListenError},
 };
 use serde_json::json;
@@ -19,6 +19,9 @@ use crate::{
     console::{Console, counted},
     error::CliError,
 };
+
+/// Time allowed for shutting down after standard input has ended.
+const STDIN_GRACE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(
     console: &Console,
@@ -42,21 +45,21 @@ pub(crate) async fn run(
     // The address for the certificate and the printed URL. Without a network, fall back to the listen
     // address.
     let address = listen::advertised_address(None, local_addr, &[]).await.unwrap_or(local_addr);
-    let node_identity =
-        |file: &PathBuf| identity::for_node(&identity::read(file)?, Principal::worker(), address);
-    let tls = connection
-        .identity
-        .as_ref()
-        .map(node_identity)
-        .transpose()?
-        .map(|identity| identity.accept())
-        .transpose()?;
+    let mut tls = None;
+    if let Some(file) = &connection.identity {
+        let credentials = identity::read(file)?;
+        let identity =
+            identity::for_node(&credentials, Principal::worker(), address, options.server.certificate())?;
+        tls = Some(identity.accept()?);
+        renewal::spawn(identity, file.clone(), credentials.into_key().map(Arc::new), Vec::new());
+    }
     let workers = usize::from(options.workers);
     let cores = std::thread::available_parallelism().map_or(1, Into::into);
     let slots = options.slots.map_or((cores / workers).max(1), usize::from);
     let resources = options.resources.resources().map_err(CliError::usage)?;
+    let data = (!options.in_memory).then(|| connection.data.clone());
     let settings = cluster::Options {
-        data: Some(connection.data.clone()),
+        data: data.clone(),
         dbs: options.dbs.into(),
         workers,
         slots,
@@ -65,13 +68,14 @@ pub(crate) async fn run(
         ..Default::default()
     };
     let cluster = connect::start(settings, resources, Default::default())?;
-    let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
+    let proxy = options.server.proxy();
+    let url = format!("{}://{address}{}", if tls.is_some() { "https" } else { "http" }, proxy.path_prefix);
     connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
-    let server = Server { origins: options.origins.allow_origin, tls, ..Default::default() };
+    let server = Server { origins: options.server.allow_origin, tls, ..Default::default() };
     console.show(
-        &json!({ "url": url, "data": connection.data, "dbs": options.dbs, "workers": workers, "slots": slots }),
+        &json!({ "url": url, "data": data, "dbs": options.dbs, "workers": workers, "slots": slots }),
         || {
-            let data = connection.data.display();
+            let data = data.as_ref().map_or("memory".into(), |directory| directory.display().to_string());
             format!(
                 "serving {url} with {} and {}: open it in a browser; data is stored in {data}; press Ctrl-C to stop\n\n{}",
                 counted(options.dbs.into(), "db node"),
@@ -81,12 +85,15 @@ pub(crate) async fn run(
         },
     )?;
     let shutdown = async {
-        program::signal::shutdown().await;
+        tokio::select! {
+            () = program::signal::shutdown() => {}
+            () = program::signal::stdin_closed(STDIN_GRACE), if options.exit_with_stdin => {}
+        }
         // Stopping the workers ends long polls immediately, so they do not delay the server's shutdown.
         cluster.stop_workers().await;
     };
     let result = tokio::select! {
-        () = server.serve(listener, cluster.workers()[0].router(), shutdown) => Ok(()),
+        () = server.serve_with(proxy, listener, cluster.workers()[0].router(), shutdown) => Ok(()),
         error = cluster.failed() => Err(CliError::failed(error.to_string())),
     };
     if result.is_err() {

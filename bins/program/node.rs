@@ -1,11 +1,17 @@
 //! Command-line options shared by db nodes and workers.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use tracing_subscriber::filter::LevelFilter;
 
-use dml_net::transport::server::Origin;
+use dml_net::{
+    protocol::format::parse_duration,
+    transport::{
+        identity::{CertificateOptions, SubjectName},
+        server::{Origin, PathPrefix, ProxyOptions},
+    },
+};
 
 use crate::{advertise::Advertise, log::Format};
 
@@ -30,9 +36,9 @@ pub struct NodeArgs {
         default_value = "dml"
     )]
     pub cluster_name: String,
-    /// Origins allowed to make cross-origin requests.
+    /// Options for browsers and proxies.
     #[command(flatten)]
-    pub origins: CorsArgs,
+    pub server: ServerArgs,
     /// The log level: off, error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", env = "DML_LOG", hide_env_values = true, default_value = "info")]
     pub log: LevelFilter,
@@ -54,9 +60,9 @@ pub struct NodeArgs {
     pub config: Option<PathBuf>,
 }
 
-/// Cross-origin resource sharing (CORS) options.
+/// Options that fit a node's server to the browsers and proxies that use it.
 #[derive(Debug, Args)]
-pub struct CorsArgs {
+pub struct ServerArgs {
     /// Allow CORS requests from `http(s)://HOST[:PORT]` (repeatable)
     #[arg(
         long,
@@ -66,4 +72,46 @@ pub struct CorsArgs {
         value_delimiter = ','
     )]
     pub allow_origin: Vec<Origin>,
+    /// Serve under this path, such as /dml, behind a proxy that may or may not strip it
+    #[arg(long, value_name = "PATH", env = "DML_PATH_PREFIX", hide_env_values = true)]
+    path_prefix: Option<PathPrefix>,
+    /// Close idle connections after this time, which should exceed that of a load balancer [default: 10s]
+    #[arg(long, value_name = "TIME", env = "DML_IDLE_TIMEOUT", hide_env_values = true, value_parser = parse_idle_timeout)]
+    idle_timeout: Option<Duration>,
+    /// Add this DNS name or IP address to the certificate that the node issues itself with the cluster key (repeatable)
+    #[arg(long, value_name = "NAME", env = "DML_TLS_NAME", hide_env_values = true, value_delimiter = ',')]
+    tls_name: Vec<SubjectName>,
+    /// The lifetime of that certificate, which is renewed when half has passed [default: 365d; 3650d on a db node]
+    #[arg(long, value_name = "TIME", env = "DML_TLS_LIFETIME", hide_env_values = true, value_parser = parse_lifetime)]
+    tls_lifetime: Option<Duration>,
+}
+
+impl ServerArgs {
+    /// Returns the path prefix and the idle timeout.
+    pub fn proxy(&self) -> ProxyOptions {
+        let mut options = ProxyOptions::default();
+        options.path_prefix = self.path_prefix.clone().unwrap_or_default();
+        options.idle_timeout = self.idle_timeout;
+        options
+    }
+
+    /// Returns the names and the lifetime of the node's certificate.
+    pub fn certificate(&self) -> CertificateOptions {
+        CertificateOptions::new(self.tls_name.clone(), self.tls_lifetime)
+    }
+}
+
+fn parse_idle_timeout(text: &str) -> Result<Duration, &'static str> {
+    // DML's own clients reuse a connection for up to 8 s.
+    let allowed = Duration::from_secs(10)..=Duration::from_secs(24 * 3600);
+    parse_duration(text)
+        .filter(|time| allowed.contains(time))
+        .ok_or("expected a time from 10s to 24h, such as 75s")
+}
+
+/// Parses the lifetime of a certificate.
+pub fn parse_lifetime(text: &str) -> Result<Duration, String> {
+    let lifetime = parse_duration(text).ok_or("expected a time such as 90d or 12h")?;
+    CertificateOptions::new([], Some(lifetime)).check().map_err(|error| error.to_string())?;
+    Ok(lifetime)
 }

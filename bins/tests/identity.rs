@@ -1,9 +1,11 @@
 //! Authentication and authorization in a cluster of real processes with certificates.
 
+mod cluster_changes;
 mod deployments;
 mod feature_sets;
 mod lineage;
 mod owners;
+mod renewal;
 mod workflows;
 
 use std::{

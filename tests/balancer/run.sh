@@ -62,6 +62,11 @@ for n in 1 2 3; do
     [[ $count -ge 15 ]] || fail "worker $n had $count of 60 requests"
 done
 
+step "refused uploads get their error, and disturb no other request"
+"$python" tests/balancer/refused_uploads.py "http://127.0.0.1:$main"
+"$python" tests/balancer/refused_uploads.py http://127.0.0.1:7461
+if grep '\[error\]' "$work/main.log"; then fail "nginx took a refusal for a failure of the worker"; fi
+
 step "a worker is killed: nobody notices, and the log tells"
 kills worker1
 for _ in $(seq 10); do all $main "without worker 1"; done

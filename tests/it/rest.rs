@@ -16,23 +16,23 @@ use serde_json::{Value, json};
 
 use crate::common::{TestCluster, cluster, penguins, training, upload, upload_whole};
 
-struct TestResponse {
-    status: u16,
+pub(crate) struct TestResponse {
+    pub(crate) status: u16,
     headers: HeaderMap,
-    body: Bytes,
+    pub(crate) body: Bytes,
 }
 
 impl TestResponse {
-    fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 
-    fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap()
     }
 }
 
-async fn call(
+pub(crate) async fn call(
     api: &Peer,
     method: &str,
     path: &str,
@@ -47,7 +47,7 @@ async fn call(
     TestResponse { status: head.status.as_u16(), headers: head.headers, body }
 }
 
-async fn get(api: &Peer, path: &str, headers: &[(&str, &str)]) -> TestResponse {
+pub(crate) async fn get(api: &Peer, path: &str, headers: &[(&str, &str)]) -> TestResponse {
     call(api, "GET", path, headers, Body::empty()).await
 }
 
@@ -57,7 +57,7 @@ async fn post_json(api: &Peer, path: &str, key: &str, body: Value) -> TestRespon
 }
 
 /// Starts a cluster with the penguins dataset, a logistic regression model and a batch prediction.
-async fn trained() -> TestCluster {
+pub(crate) async fn trained() -> TestCluster {
     let cluster = cluster(1, 2);
     let client = &cluster.client;
     upload(client, "penguins", penguins()).await;
@@ -193,16 +193,6 @@ async fn text_is_gzipped_when_accepted() {
     let mut plain = Vec::new();
     flate2::read::GzDecoder::new(&*compressed.body).read_to_end(&mut plain).unwrap();
     assert_eq!(plain, whole.body);
-    // The ETag is weak: it identifies the content, not the encoding.
-    assert_eq!(compressed.header("etag"), format!("W/{}", whole.header("etag")));
-    let again = [("accept-encoding", "gzip"), ("if-none-match", compressed.header("etag"))];
-    assert_eq!(get(&cluster.api, path, &again).await.status, 304);
-    let part = [("accept-encoding", "gzip"), ("range", "bytes=10-"), ("if-range", compressed.header("etag"))];
-    assert_eq!(
-        get(&cluster.api, path, &part).await.body,
-        whole.body,
-        "an uncompressed range must not continue a compressed download"
-    );
 
     for (path, encodings, accept) in [
         (path, "gzip;q=0, br", "*/*"),

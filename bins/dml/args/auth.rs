@@ -1,10 +1,12 @@
 //! Arguments of `dml token` and `dml cluster`, which manage access tokens, certificates and the ledger.
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
-use clap::{Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 
 use dml_core::ledger::DEFAULT_OWNER;
+use dml_net::transport::identity::{CertificateOptions, SubjectName};
+use program::node::parse_lifetime;
 
 use super::ListArgs;
 
@@ -50,6 +52,8 @@ pub(crate) enum ScopeArg {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    #[command(flatten)]
+    Change(super::ChangeCommand),
     /// Create a cluster key, a CA certificate and an administrator certificate
     Init {
         /// The output directory, created if missing
@@ -63,12 +67,23 @@ pub(crate) enum ClusterCommand {
         /// Sign with this cluster key
         #[arg(long, value_name = "FILE", default_value = "cluster.pem")]
         key: PathBuf,
-        /// Add an IP address to the certificate, for clients that verify it (repeatable)
-        #[arg(long, value_name = "ADDRESS")]
-        address: Vec<IpAddr>,
+        #[command(flatten)]
+        certificate: CertificateArgs,
         /// Write the certificate and its key to this file, which must not exist
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
+    },
+    /// Extend a certificate or change its names; a running node loads the file within seconds
+    ///
+    /// The certificate keeps its holder and its key, and its names unless --name or --address is given.
+    Renew {
+        /// The certificate and key of a node or an administrator, which is rewritten in place
+        file: PathBuf,
+        /// Sign with this cluster key
+        #[arg(long, value_name = "FILE", default_value = "cluster.pem")]
+        key: PathBuf,
+        #[command(flatten)]
+        certificate: CertificateArgs,
     },
     /// Create a single-use join token for a node; it is shown only once
     #[command(after_help = "Example:
@@ -93,9 +108,8 @@ pub(crate) enum ClusterCommand {
         /// The address of a db node that has the cluster key
         #[arg(long, value_name = "HOST:PORT")]
         at: String,
-        /// Add an IP address to the certificate, for clients that verify it (repeatable)
-        #[arg(long, value_name = "ADDRESS")]
-        address: Vec<IpAddr>,
+        #[command(flatten)]
+        certificate: CertificateArgs,
         /// Write the certificate and its key to this file, which must not exist
         #[arg(long, value_name = "FILE", default_value = "node.pem")]
         out: PathBuf,
@@ -118,6 +132,29 @@ pub(crate) enum ClusterCommand {
         #[arg(long, value_name = "LEDGER")]
         keep: Option<String>,
     },
+}
+
+/// The names and the lifetime of a certificate.
+#[derive(Debug, Args)]
+pub(crate) struct CertificateArgs {
+    /// Add an IP address to the certificate, for clients that verify it (repeatable)
+    #[arg(long, value_name = "ADDRESS")]
+    address: Vec<IpAddr>,
+    /// Add a DNS name to the certificate, such as dml.example.com or *.example.com (repeatable)
+    #[arg(long, value_name = "NAME")]
+    name: Vec<SubjectName>,
+    /// Expire after this time, such as 90d [default: 365d for a worker, otherwise 3650d]
+    #[arg(long, value_name = "TIME", value_parser = parse_lifetime)]
+    lifetime: Option<Duration>,
+}
+
+impl CertificateArgs {
+    pub(crate) fn options(self) -> CertificateOptions {
+        CertificateOptions::new(
+            self.name.into_iter().chain(self.address.into_iter().map(Into::into)),
+            self.lifetime,
+        )
+    }
 }
 
 /// The role of a new certificate's holder.

@@ -10,8 +10,10 @@ use axum::{
     http::{HeaderMap, header},
     response::Response as HttpResponse,
 };
-use dml_compute::{Algorithm, metrics::Report, model::PredictError, onnx::OnnxError, table::InputColumn};
-use dml_core::{Digest, record::RecordKind};
+use dml_compute::{
+    Algorithm, Model, metrics::Report, model::PredictError, onnx::OnnxError, table::InputColumn,
+};
+use dml_core::{ColumnType, Digest, record::RecordKind};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 
@@ -26,6 +28,7 @@ use super::{
     model_resolution::{self, resolve, resolve_native},
     pagination::{PageResponse, fetch_page},
     range::Download,
+    record_annotations::PageAnnotations,
     resolved_model::{ModelSource, ResolvedModel},
     rows_body::{RowsBody, request_format},
     scan::{self, check_columns},
@@ -38,7 +41,9 @@ use crate::{
         json::Json,
         problem::Problem,
         routes::escape,
-        view::{FeatureView, Lineage, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging},
+        view::{
+            Annotated, FeatureView, Lineage, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging,
+        },
     },
     sql::FeatureTransform,
 };
@@ -48,6 +53,15 @@ pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> 
 }
 
 impl ResolvedModel {
+    /// Returns `TRAINING/ALGORITHM`, or `NAME@NUMBER` for a registered version.
+    pub(super) fn name(&self) -> String {
+        let ModelSource::Training { snapshot, index, .. } = &self.source else {
+            return self.version().unwrap_or_default();
+        };
+        let training = snapshot.name.clone().unwrap_or_else(|| snapshot.id.short());
+        format!("{training}/{}", snapshot.training.spec.model_names()[*index])
+    }
+
     async fn view(&self, api: &ApiState) -> Result<ModelView, Problem> {
         match &self.source {
             ModelSource::Training { snapshot, index, .. } => self.trained_view(api, snapshot, *index).await,
@@ -58,7 +72,7 @@ impl ResolvedModel {
                     if self.is_onnx() { None } else { load(api, self.digest).await?.importance() };
                 Ok(ModelView {
                     id: self.id,
-                    name: format!("{}@{}", version.name, version.version),
+                    name: self.name(),
                     // A model that was registered from a file has neither.
                     training: training.unwrap_or(Digest::MIN),
                     dataset: dataset.unwrap_or(Digest::MIN),
@@ -88,10 +102,9 @@ impl ResolvedModel {
         let spec = &snapshot.training.spec;
         let leaderboard = snapshot.leaderboard(api).await?;
         let report = leaderboard.reports[index].as_deref();
-        let name = &spec.model_names()[index];
         Ok(ModelView {
             id: self.id,
-            name: format!("{}/{name}", snapshot.name.clone().unwrap_or_else(|| snapshot.id.short())),
+            name: self.name(),
             training: snapshot.id,
             dataset: spec.problem.dataset,
             task: spec.problem.task,
@@ -113,8 +126,9 @@ impl ResolvedModel {
 pub(super) async fn list(
     State(api): State<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<ModelView>, Problem> {
+) -> Result<PageResponse<Annotated<ModelView>>, Problem> {
     let (entries, next) = fetch_page(&api, RecordKind::Model, &paging).await?;
+    let annotations = &PageAnnotations::of(&entries);
     let models: Vec<(Digest, Digest)> =
         entries.into_iter().filter_map(|entry| Some((entry.id, entry.record.body?.parent_id()?))).collect();
     // Fetch each training once, however many of its models are on the page.
@@ -138,7 +152,7 @@ pub(super) async fn list(
         .filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
     let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
         let api = api.clone();
-        async move { resolved.view(&api).await }
+        async move { resolved.view(&api).await.map(|view| annotations.attach(resolved.id, view)) }
     });
     let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
     Ok(PageResponse::new(items, next, paging))
@@ -176,7 +190,10 @@ pub(super) async fn show(
         view.features = Some(match api.worker.serving.feature_sets().of(&[model]).await {
             Ok(Some(feature_set)) => raw_features(&feature_set, &model.target),
             Err(problem) if problem.status >= 500 => return Err(problem),
-            Ok(None) | Err(_) => features.collect(),
+            Ok(None) | Err(_) => {
+                details.categories = categories(model);
+                features.collect()
+            }
         });
         view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
         details.threshold = model.threshold().map(|threshold| threshold.probability);
@@ -185,6 +202,25 @@ pub(super) async fn show(
     // The evaluation may still be running, but the cache entry expires within a second.
     let is_shared = resolved.is_final && !model_resolution::may_be_registered(&id_or_name);
     Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &details, is_shared, epoch))
+}
+
+/// Maximum number of categories that are listed for one feature, and for all features.
+const MAX_FEATURE_CATEGORIES: usize = 256;
+const MAX_CATEGORIES: usize = 10_000;
+
+/// Returns the categories of the text features, leaving out the features that would exceed a limit.
+fn categories(model: &Model) -> BTreeMap<String, Vec<String>> {
+    let mut listed = BTreeMap::new();
+    let mut remaining = MAX_CATEGORIES;
+    for (index, column) in model.pipeline.columns().iter().enumerate() {
+        let categories = model.pipeline.categories(index);
+        let fits = (1..=MAX_FEATURE_CATEGORIES.min(remaining)).contains(&categories.len());
+        if column.r#type == ColumnType::Text && fits {
+            remaining -= categories.len();
+            listed.insert(column.name.clone(), categories.to_vec());
+        }
+    }
+    listed
 }
 
 fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView> {
@@ -270,7 +306,7 @@ pub(super) async fn download(
     };
     let response_headers =
         [(header::CONTENT_TYPE, content_type.to_string()), (header::CONTENT_DISPOSITION, disposition)];
-    Ok(Download::new(&digest.to_string(), response_headers).bytes(&headers, &body))
+    Download::new(&digest.to_string(), response_headers).bytes(&headers, body).await
 }
 
 impl From<OnnxError> for Problem {

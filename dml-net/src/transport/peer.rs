@@ -1,6 +1,9 @@
 //! HTTP clients for nodes. An in-process axum `Router` and a network address have the same interface, so an
 //! embedded cluster runs the same code as a distributed one.
 
+mod base_url;
+mod default_ports;
+
 use std::{
     collections::BTreeMap,
     io,
@@ -11,10 +14,10 @@ use std::{
 
 use axum::{Router, body::Body};
 use hyper::{
-    HeaderMap, Request, Response, Uri,
+    HeaderMap, Request, Response,
     body::Incoming,
     header::{HeaderValue, IntoHeaderName},
-    http::uri,
+    http::uri::{self, Scheme},
 };
 use hyper_util::{
     client::legacy::{
@@ -26,9 +29,10 @@ use hyper_util::{
 use tokio::sync::watch;
 use tower::{Service, ServiceExt, service_fn, util::BoxCloneSyncService};
 
+use self::{base_url::BaseUrl, default_ports::DefaultPorts};
 use super::{
     handshake::{self, ClusterId},
-    identity::{Identity, NodeTlsConnector, RevocationList, Trust, admin_proof},
+    identity::{Identity, NodeTlsConnector, RevocationList, Trust, UnknownAuthority, admin_proof},
 };
 use crate::{
     discovery::dns::Resolver,
@@ -39,12 +43,12 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerError {
-    /// The address is not of the form `http://HOST:PORT`.
+    /// The address is not of the form `http://HOST[:PORT][/PREFIX]`.
     #[error(
         "'{0}' is not a valid node address: use http://HOST:PORT, or https:// if the cluster has certificates"
     )]
     Address(String),
-    /// The address requires TLS, but no trusted cluster was specified.
+    /// The address requires TLS, but neither the system nor a specified cluster vouches for the server.
     #[error("'{0}' uses TLS: specify the cluster to trust with --ca FILE or --identity FILE")]
     Untrusted(String),
     /// A secret would be sent unencrypted.
@@ -94,44 +98,48 @@ impl Peer {
         Self::new(None, service)
     }
 
-    /// Creates a peer for the node at `http://HOST:PORT` or `HOST:PORT`.
+    /// Creates a peer for the node at `[http://]HOST[:PORT][/PREFIX]`.
+    ///
+    /// The default port is 7300. If that is closed, a URL with a scheme also reaches a DML server on port 80.
     pub fn http(address: &str) -> Result<Self, PeerError> {
         if address.starts_with("https://") {
             return Err(PeerError::Untrusted(address.into()));
         }
-        Self::with_connector(address, connector(CONNECT_TIMEOUT))
+        Self::with_default_ports(address, Scheme::HTTP, connector(CONNECT_TIMEOUT))
     }
 
-    /// Creates a peer for the worker at `https://HOST:PORT` or `HOST:PORT`.
+    /// Creates a peer for the worker, or the proxy in front of it, at `[https://]HOST[:PORT][/PREFIX]`.
+    ///
+    /// The default port is 7300. If that is closed, a URL with a scheme also reaches a DML server on port 443.
     pub fn https(address: &str, trust: &Trust) -> Result<Self, PeerError> {
         if address.starts_with("http://") {
             return Err(PeerError::Open(address.into()));
         }
-        let plain = format!("http://{}", address.trim_start_matches("https://"));
-        let peer = Self::with_connector(
-            &plain,
-            NodeTlsConnector::new(connector(CONNECT_TIMEOUT), trust, Role::Worker, CONNECT_TIMEOUT),
-        )?;
-        let address = Some(plain.replacen("http", "https", 1));
-        Ok(Self { address, administrator: trust.administrator().cloned(), ..peer })
+        let tls = NodeTlsConnector::new(connector(CONNECT_TIMEOUT), trust, None, CONNECT_TIMEOUT);
+        let peer = Self::with_default_ports(address, Scheme::HTTPS, tls)?;
+        Ok(Self { administrator: trust.administrator().cloned(), ..peer })
     }
 
-    /// Creates a peer for the node at `http://HOST:PORT`, using a custom connector.
+    /// Creates a peer for the node at `[http://]HOST[:PORT][/PREFIX]`, using a custom connector. The default port is 7300.
     pub fn with_connector<C>(address: &str, connector: C) -> Result<Self, PeerError>
     where
         C: Connect + Clone + Send + Sync + 'static,
     {
-        let invalid = || PeerError::Address(address.into());
-        let full = if address.contains("://") { address.to_string() } else { format!("http://{address}") };
-        let base: Uri = full.trim_end_matches('/').parse().map_err(|_| invalid())?;
-        let plain =
-            base.scheme_str() == Some("http") && matches!(base.path(), "" | "/") && base.query().is_none();
-        let authority = base.authority().filter(|_| plain).ok_or_else(invalid)?.clone();
-        let authority = match authority.port() {
-            Some(_) => authority,
-            None => format!("{authority}:7300").parse().map_err(|_| invalid())?,
-        };
-        Ok(Self::new(Some(full), HttpService { client: client(connector), authority }))
+        let parsed =
+            base_url::parse(address, Scheme::HTTP).ok_or_else(|| PeerError::Address(address.into()))?;
+        Ok(Self::new(Some(parsed.text), HttpService { client: client(connector), base: parsed.base }))
+    }
+
+    fn with_default_ports<C>(address: &str, scheme: Scheme, connector: C) -> Result<Self, PeerError>
+    where
+        C: Connect + Clone + Send + Sync + 'static,
+    {
+        let parsed = base_url::parse(address, scheme).ok_or_else(|| PeerError::Address(address.into()))?;
+        let native = HttpService { client: client(connector), base: parsed.base };
+        let Some(base) = parsed.fallback else { return Ok(Self::new(Some(parsed.text), native)) };
+        let standard = HttpService { client: native.client.clone(), base };
+        let ports = Arc::new(DefaultPorts::new(native, standard));
+        Ok(Self::new(Some(parsed.text), service_fn(move |request| ports.clone().call(request))))
     }
 
     fn new<S>(address: Option<String>, service: S) -> Self
@@ -222,8 +230,12 @@ pub fn http() -> Dialer {
 
 /// Returns a dialer that connects to the nodes of role `to` over TLS.
 pub fn https(trust: &Trust, to: Role) -> Dialer {
-    let dial =
-        over(NodeTlsConnector::new(connector(FAILOVER_CONNECT_TIMEOUT), trust, to, FAILOVER_CONNECT_TIMEOUT));
+    let dial = over(NodeTlsConnector::new(
+        connector(FAILOVER_CONNECT_TIMEOUT),
+        trust,
+        Some(to),
+        FAILOVER_CONNECT_TIMEOUT,
+    ));
     Dialer { revoked: Some(trust.revoked().clone()), ..dial }
 }
 
@@ -234,8 +246,8 @@ where
 {
     let client = client(connector);
     Dialer::new(move |address| {
-        let authority = authority(address);
-        Peer::new(Some(format!("http://{address}")), HttpService { client: client.clone(), authority })
+        let base = BaseUrl::root(authority(address));
+        Peer::new(Some(format!("http://{address}")), HttpService { client: client.clone(), base })
     })
 }
 
@@ -327,6 +339,7 @@ const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 fn connector(timeout: Duration) -> HttpConnector<Resolver> {
     let mut connector = HttpConnector::new_with_resolver(Resolver);
     connector.set_connect_timeout(Some(timeout));
+    connector.enforce_http(false);
     connector.set_nodelay(true);
     connector.set_keepalive(Some(Duration::from_secs(3)));
     connector.set_keepalive_interval(Some(Duration::from_secs(1)));
@@ -347,7 +360,7 @@ fn client<C: Connect + Clone>(connector: C) -> Client<C, Body> {
 #[derive(Clone)]
 struct HttpService<C> {
     client: Client<C, Body>,
-    authority: uri::Authority,
+    base: BaseUrl,
 }
 
 impl<C: Connect + Clone + Send + Sync + 'static> Service<Request<Body>> for HttpService<C> {
@@ -360,14 +373,11 @@ impl<C: Connect + Clone + Send + Sync + 'static> Service<Request<Body>> for Http
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let path =
-            request.uri().path_and_query().cloned().unwrap_or_else(|| uri::PathAndQuery::from_static("/"));
-        let uri =
-            Uri::builder().scheme("http").authority(self.authority.clone()).path_and_query(path).build();
-        *request.uri_mut() = uri.expect("scheme, authority and path make a URI");
+        let uri = self.base.join(request.uri());
         let client = self.client.clone();
-        let address = self.authority.to_string();
+        let address = self.base.authority.to_string();
         Box::pin(async move {
+            *request.uri_mut() = uri.ok_or_else(|| PeerError::Address(address.clone()))?;
             let response: Result<Response<Incoming>, _> = client.request(request).await;
             response.map(|response| response.map(Body::new)).map_err(|error| to_peer_error(address, &error))
         })
@@ -383,6 +393,9 @@ fn to_peer_error(address: String, error: &hyper_util::client::legacy::Error) -> 
     if error.is_connect() && causes.clone().any(refused) {
         return PeerError::Refused { address };
     }
+    if causes.clone().any(|cause| cause.is::<UnknownAuthority>()) {
+        return PeerError::Untrusted(format!("https://{address}"));
+    }
     let why = causes.last().map(ToString::to_string).unwrap_or_default();
     PeerError::Silent { address, why }
 }
@@ -397,10 +410,12 @@ mod tests {
 
     #[test]
     fn addresses_are_checked() {
-        for good in ["http://127.0.0.1:7300", "127.0.0.1:7300", "http://localhost/", "[::1]:7300"] {
+        for good in
+            ["http://127.0.0.1:7300", "127.0.0.1:7300", "http://localhost/", "[::1]:7300", "http://a/dml/"]
+        {
             assert!(Peer::http(good).is_ok(), "{good}");
         }
-        for invalid in ["", "https://a:1", "ftp://a", "http://", "http://a/path", "a b", "http://a:1?x=1"] {
+        for invalid in ["", "https://a:1", "ftp://a", "http://", "http://a:65536", "a b", "http://a:1?x=1"] {
             assert!(Peer::http(invalid).is_err(), "{invalid}");
         }
     }

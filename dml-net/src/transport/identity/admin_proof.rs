@@ -1,11 +1,11 @@
 //! Signed proofs that a request comes from an administrator.
 //!
 //! Workers forward users' requests to db nodes, but cannot present a user's certificate. An administrator who
-//! creates a token or a revocation, or searches the logs, therefore signs the path and the current time with the
-//! certificate's key. The worker forwards this proof, and the db node verifies it. Without it, a worker could make
+//! creates a token or a revocation, searches the logs or changes the cluster therefore signs the path and the
+//! current time with the certificate's key. The worker forwards this proof, and the db node verifies it. Without it, a worker could make
 //! itself an administrator.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dml_core::RecordKind;
@@ -13,13 +13,10 @@ use hyper::{
     HeaderMap, Method,
     header::{self, HeaderValue},
 };
-use tokio_rustls::rustls::{
-    SignatureScheme,
-    pki_types::{CertificateDer, UnixTime},
-};
+use tokio_rustls::rustls::{SignatureScheme, pki_types::CertificateDer};
 
-use super::{Identity, Principal, principal_of, provider};
-use crate::protocol::routes::LOG_SEARCH;
+use super::{Identity, Principal, principal_of, verify};
+use crate::protocol::routes::{LOG_SEARCH, REBALANCE, REMOVE_NODE};
 
 /// The header in which a client sends the proof to a worker.
 pub(crate) const HEADER: &str = "dml-administrator";
@@ -31,7 +28,8 @@ const VALIDITY: Duration = Duration::from_secs(5 * 60);
 pub(crate) fn is_required(method: &Method, path: &str) -> bool {
     let creation_paths = || [RecordKind::Token, RecordKind::Revocation].map(creation_path);
     method == Method::POST
-        && (path == LOG_SEARCH || creation_paths().iter().any(|protected| protected == path))
+        && ([LOG_SEARCH, REMOVE_NODE, REBALANCE].contains(&path)
+            || creation_paths().iter().any(|protected| protected == path))
 }
 
 /// Returns the path at which records of this kind are created. A proof is valid for one path, so a worker
@@ -48,11 +46,11 @@ pub(crate) fn credential(headers: &HeaderMap) -> Option<HeaderValue> {
 impl Identity {
     /// Signs a proof that the holder of this identity requests `path` at time `now`.
     pub(crate) fn sign_admin_proof(&self, path: &str, now: Duration) -> Option<HeaderValue> {
-        let key = provider().key_provider.load_private_key(self.key()).ok()?;
-        let signer = key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])?;
+        let leaf = self.leaf();
+        let signer = leaf.certified.key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])?;
         let at = now.as_millis() as u64;
         let signature = BASE64_STANDARD.encode(signer.sign(&signed_message(path, at)).ok()?);
-        let certificate = BASE64_STANDARD.encode(&self.0.certificate);
+        let certificate = BASE64_STANDARD.encode(&leaf.certificate);
         let mut proof = HeaderValue::try_from(format!("{at}.{certificate}.{signature}")).ok()?;
         proof.set_sensitive(true);
         Some(proof)
@@ -69,8 +67,7 @@ impl Identity {
         }
         let certificate = CertificateDer::from(BASE64_STANDARD.decode(certificate).ok()?);
         let signature = BASE64_STANDARD.decode(signature).ok()?;
-        let verifier = self.clients().ok()?.build().ok()?;
-        verifier.verify_client_cert(&certificate, &[], UnixTime::since_unix_epoch(now)).ok()?;
+        verify(&self.0.ca, &certificate, UNIX_EPOCH + now).ok()?;
         let holder = webpki::EndEntityCert::try_from(&certificate).ok()?;
         holder
             .verify_signature(webpki::ring::ECDSA_P256_SHA256, &signed_message(path, at), &signature)

@@ -20,6 +20,7 @@ use hyper::{
 };
 use tokio::time::{Instant, Sleep, sleep};
 
+use super::linger::UnreadBody;
 use crate::protocol::problem::Problem;
 
 /// Minimum transfer rate. A body that sustains it never times out.
@@ -39,6 +40,7 @@ pub(super) struct TimeoutBody {
     /// Start of the current wait for data, and the timer that ends it.
     waiting: Option<(Instant, Pin<Box<Sleep>>)>,
     timed_out: TimeoutFlag,
+    unread: UnreadBody,
 }
 
 /// A flag that is set when a body times out.
@@ -60,7 +62,7 @@ impl TimeoutFlag {
 }
 
 impl TimeoutBody {
-    pub(super) fn new(body: Incoming, timeout: Duration) -> (Self, TimeoutFlag) {
+    pub(super) fn new(body: Incoming, timeout: Duration, unread: UnreadBody) -> (Self, TimeoutFlag) {
         let timed_out = TimeoutFlag::default();
         (
             Self {
@@ -69,6 +71,7 @@ impl TimeoutBody {
                 allowance: timeout,
                 waiting: None,
                 timed_out: timed_out.clone(),
+                unread,
             },
             timed_out,
         )
@@ -95,6 +98,9 @@ impl HttpBody for TimeoutBody {
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
             let bytes = data.map_or(0, Bytes::len);
             self.record_progress(bytes);
+            if frame.is_none() || self.body.is_end_stream() {
+                self.unread.set(false);
+            }
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
         let allowance = self.allowance;

@@ -1,34 +1,43 @@
 //! The HTTP server's accept loop.
 //!
 //! It applies timeouts to request headers, request bodies and unread responses, limits the connections per
-//! address, and rejects cross-origin browser requests ([`Origin`]).
+//! address, rejects cross-origin browser requests ([`Origin`]), and removes a proxy's [`PathPrefix`].
 
 mod body_budget;
 mod body_timeout;
 mod connection_limit;
+mod idle_timeout;
+mod linger;
 mod origin;
-mod write_timeout;
+mod prefix;
+mod stream;
 
 use std::{
     convert::Infallible,
-    future::poll_fn,
-    net::{IpAddr, SocketAddr},
+    net::IpAddr,
     sync::{Arc, LazyLock},
     time::Duration,
 };
 
 use axum::{
     Extension, Router,
-    body::Body,
+    body::{Body, HttpBody},
     response::{IntoResponse, Response},
 };
-use hyper::{Request, StatusCode, body::Incoming, header, server::conn::http1, service::service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::{
+    Request, StatusCode,
+    body::Incoming,
+    header::{self, HeaderValue},
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     sync::watch,
     task::JoinSet,
+    time::{Instant, timeout_at},
 };
 use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 use tower::ServiceExt;
@@ -36,7 +45,9 @@ use tower::ServiceExt;
 use self::{
     body_timeout::TimeoutBody,
     connection_limit::{ConnectionLimiter, ConnectionPermit},
-    write_timeout::WriteTimeoutStream,
+    idle_timeout::{HeaderTimer, ReadActivity},
+    linger::UnreadBody,
+    stream::TimedStream,
 };
 use super::identity::Caller;
 use crate::{
@@ -47,11 +58,13 @@ use crate::{
 pub(crate) use body_budget::BodyBudget;
 pub(crate) use body_timeout::is_too_slow;
 pub use origin::{Origin, ParseOriginError};
+pub(crate) use prefix::MountPath;
+pub use prefix::{ParsePathPrefixError, PathPrefix};
 
 /// Timeouts and connection limits for clients.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Timeout for receiving a request's headers. It is also the timeout for idle connections.
+    /// Timeout for receiving a request's headers. It is also the default of [`ProxyOptions::idle_timeout`].
     pub head: Duration,
     /// Time allowance for waiting on a request body. Each kilobyte received restores one second.
     pub body: Duration,
@@ -73,6 +86,17 @@ impl Default for Limits {
             per_address: 1024,
         }
     }
+}
+
+/// The settings of a server behind a reverse proxy or a load balancer.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ProxyOptions {
+    /// The path under which the proxy publishes the server. Requests may arrive with or without it.
+    pub path_prefix: PathPrefix,
+    /// Time after which a connection without a request is closed. It should exceed the proxy's, or the proxy may send a
+    /// request on a connection that is closing.
+    pub idle_timeout: Option<Duration>,
 }
 
 /// Time that requests have to finish after shutdown starts.
@@ -144,8 +168,19 @@ pub struct Server {
 impl Server {
     /// Serves a router until `end` completes, then drains the requests in progress.
     pub async fn serve(self, listener: TcpListener, router: Router, end: impl Future<Output = ()>) {
+        self.serve_with(ProxyOptions::default(), listener, router, end).await;
+    }
+
+    /// Like [`Self::serve`], for a server behind a proxy.
+    pub async fn serve_with(
+        self,
+        proxy: ProxyOptions,
+        listener: TcpListener,
+        router: Router,
+        end: impl Future<Output = ()>,
+    ) {
         let limiter = ConnectionLimiter::new(self.limits.connections, self.limits.per_address);
-        let server = Arc::new(self);
+        let shared = Arc::new(Shared { server: self, proxy });
         let (shutdown_sender, shutdown) = watch::channel(());
         let mut connections = JoinSet::new();
         let mut end = std::pin::pin!(end);
@@ -158,16 +193,17 @@ impl Server {
             match accepted {
                 Ok((stream, from)) => match limiter.try_acquire(from.ip(), is_local(&stream, from.ip())) {
                     Some(permit) => {
-                        let server = server.clone();
-                        let router = router.clone();
-                        let shutdown = shutdown.clone();
-                        connections
-                            .spawn(async move { server.connection(stream, router, shutdown, permit).await });
+                        connections.spawn(shared.clone().connection(
+                            stream,
+                            router.clone(),
+                            shutdown.clone(),
+                            permit,
+                        ));
                     }
                     None => {
                         tracing::debug!(%from, "connection limit reached; rejecting a connection");
                         // With TLS, responding would need a handshake, which is too costly here.
-                        if server.tls.is_none() {
+                        if shared.server.tls.is_none() {
                             let _ = stream.try_write(&TOO_MANY_CONNECTIONS);
                         }
                     }
@@ -186,27 +222,36 @@ impl Server {
             tracing::warn!("some requests did not finish before the shutdown timeout");
         }
     }
+}
 
+/// The state that the connections of one server share.
+struct Shared {
+    server: Server,
+    proxy: ProxyOptions,
+}
+
+impl Shared {
     /// Serves one connection until it closes.
     async fn connection(
         self: Arc<Self>,
-        stream: TcpStream,
+        mut stream: TcpStream,
         router: Router,
         shutdown: watch::Receiver<()>,
         _permit: ConnectionPermit,
     ) {
         let _ = stream.set_nodelay(true);
-        let Ok(to) = stream.local_addr() else { return };
-        let Some(tls) = self.tls.clone() else { return self.http(stream, to, router, shutdown).await };
-        let handshake = async {
-            // If the first byte does not start a TLS handshake, explain the error in plain HTTP.
-            let mut first = [0];
-            if stream.peek(&mut first).await? == 1 && first != [TLS_HANDSHAKE_BYTE] {
-                let _ = stream.try_write(&TLS_REQUIRED);
-            }
-            TlsAcceptor::from(tls).accept(stream).await
-        };
-        match tokio::time::timeout(self.limits.head, handshake).await {
+        let Ok(to) = stream.local_addr().map(|address| address.ip()) else { return };
+        let Some(tls) = self.server.tls.clone() else { return self.http(stream, to, router, shutdown).await };
+        let deadline = Instant::now() + self.server.limits.head;
+        let mut first = [0];
+        if let Ok(Ok(1)) = timeout_at(deadline, stream.peek(&mut first)).await
+            && first != [TLS_HANDSHAKE_BYTE]
+        {
+            // The client does not use TLS, so explain the error in plain HTTP.
+            let _ = stream.write_all(&TLS_REQUIRED).await;
+            return linger::close(stream).await;
+        }
+        match timeout_at(deadline, TlsAcceptor::from(tls).accept(stream)).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::of(stream.get_ref().1);
                 self.http(stream, to, router.layer(Extension(caller)), shutdown).await;
@@ -219,46 +264,72 @@ impl Server {
     async fn http<S>(
         self: Arc<Self>,
         stream: S,
-        to: SocketAddr,
+        to: IpAddr,
         router: Router,
         mut shutdown: watch::Receiver<()>,
     ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let stream = WriteTimeoutStream::new(stream, self.limits.unread);
-        let head = self.limits.head;
-        let service = service_fn(move |request: Request<Incoming>| {
-            let server = self.clone();
+        let limits = &self.server.limits;
+        let activity = ReadActivity::default();
+        let stream = TimedStream::new(stream, limits.unread, activity.clone());
+        let unread = UnreadBody::default();
+        let service = service_fn(|request: Request<Incoming>| {
+            let shared = self.clone();
             let router = router.clone();
-            async move { Ok::<_, Infallible>(server.handle(router, request, to.ip()).await) }
+            let unread = unread.clone();
+            async move {
+                unread.set(!request.body().is_end_stream());
+                let mut response = shared.handle(router, request, to, unread.clone()).await;
+                if unread.is_set() {
+                    // Without this header, a proxy would reuse the connection, and another user's request would fail.
+                    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+                }
+                Ok::<_, Infallible>(response)
+            }
         });
         let mut connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(head)
+            .timer(HeaderTimer { activity, header_timeout: limits.head })
+            .header_read_timeout(self.proxy.idle_timeout.unwrap_or(limits.head))
             .max_header_size(MAX_HEADER_BYTES)
             .max_buf_size(MAX_HEADER_BYTES)
             .serve_connection(TokioIo::new(stream), service);
         let outcome = tokio::select! {
-            outcome = poll_fn(|context| Pin::new(&mut connection).poll(context)) => outcome,
+            outcome = &mut connection => outcome,
             _ = shutdown.changed() => {
-                Pin::new(&mut connection).graceful_shutdown();
-                poll_fn(|context| Pin::new(&mut connection).poll(context)).await
+                std::pin::Pin::new(&mut connection).graceful_shutdown();
+                (&mut connection).await
             }
         };
-        let Err(error) = outcome else { return };
-        tracing::debug!(%error, "connection closed with an error");
         let parts = connection.into_parts();
-        if error.is_timeout() && !parts.read_buf.is_empty() {
-            // Respond only to a partially received request. An idle connection closes silently.
-            let mut stream = parts.io.into_inner();
-            let _ = stream.write_all(&HEADER_TIMEOUT).await;
-            let _ = stream.shutdown().await;
+        let mut stream = parts.io.into_inner();
+        let has_unread_input = match outcome {
+            Ok(()) => unread.is_set(),
+            Err(error) => {
+                tracing::debug!(%error, "connection closed with an error");
+                if error.is_timeout() && !parts.read_buf.is_empty() {
+                    // Respond only to a partially received request. An idle connection closes silently.
+                    let _ = stream.write_all(&HEADER_TIMEOUT).await;
+                    let _ = stream.shutdown().await;
+                }
+                // hyper has responded to malformed or oversized headers, and left the rest of the request.
+                error.is_parse()
+            }
+        };
+        if has_unread_input {
+            linger::close(stream).await;
         }
     }
 
     /// Handles a request that arrived at the local address `to`.
-    async fn handle(&self, router: Router, request: Request<Incoming>, to: IpAddr) -> Response<Body> {
-        let (head, body) = request.into_parts();
+    async fn handle(
+        &self,
+        router: Router,
+        request: Request<Incoming>,
+        to: IpAddr,
+        unread: UnreadBody,
+    ) -> Response<Body> {
+        let (mut head, body) = request.into_parts();
         if head.uri.path_and_query().is_some_and(|path| path.as_str().len() > MAX_PATH_BYTES) {
             let detail =
                 format!("the path and the query are longer than {MAX_PATH_BYTES} bytes: shorten them");
@@ -270,7 +341,8 @@ impl Server {
                 "the path is not valid UTF-8: encode names as UTF-8",
             ));
         }
-        let allowed_origin = match origin::check(&self.origins, &head, to) {
+        let is_rebindable = origin::is_rebindable(to, self.server.tls.is_some());
+        let allowed_origin = match origin::check(&self.server.origins, &head, is_rebindable) {
             Ok(allowed_origin) => allowed_origin,
             Err(problem) => return rejection(problem),
         };
@@ -279,12 +351,12 @@ impl Server {
         {
             return preflight;
         }
-        let (body, timed_out) = TimeoutBody::new(body, self.limits.body);
+        self.proxy.path_prefix.apply(&mut head);
+        let (body, timed_out) = TimeoutBody::new(body, self.server.limits.body, unread);
         let routed = router.oneshot(Request::from_parts(head, Body::new(body)));
         let mut response = routed.await.unwrap_or_else(|never: Infallible| match never {});
         if timed_out.is_set() {
             response = timed_out.problem().into_response();
-            response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
         }
         if let Some(allowed_origin) = allowed_origin {
             allowed_origin.add_cors_headers(&mut response);

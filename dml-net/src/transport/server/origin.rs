@@ -40,18 +40,24 @@ impl FromStr for Origin {
     }
 }
 
-/// Checks the `Host` and `Origin` of a request that arrived at the local address `to`. Returns the matching
-/// allowed origin for a cross-origin request, and `None` for any other acceptable request.
+/// Returns true if a foreign `Host` on a connection to the local address `to` indicates DNS rebinding. Over TLS it
+/// does not, because the browser has verified the name against the certificate.
+pub(super) fn is_rebindable(to: IpAddr, is_tls: bool) -> bool {
+    // An IPv6 listener sees IPv4 addresses in their mapped form.
+    to.to_canonical().is_loopback() && !is_tls
+}
+
+/// Checks the `Host` and `Origin` of a request. Returns the matching allowed origin for a cross-origin request, and
+/// `None` for any other acceptable request.
 pub(super) fn check<'a>(
     allowed: &'a [Origin],
     request: &Parts,
-    to: IpAddr,
+    is_rebindable: bool,
 ) -> Result<Option<&'a Origin>, Problem> {
     let host = host(&request.headers);
     let name = name(host);
     let known = is_this_machine(name) || allowed.iter().any(|origin| origin.host == name);
-    // An IPv6 listener sees IPv4 addresses in their mapped form.
-    if to.to_canonical().is_loopback() && !host.is_empty() && !known {
+    if is_rebindable && !host.is_empty() && !known {
         let detail = format!(
             "'{name}' is not a name of this machine: use localhost, or start with --allow-origin \
              http://{host} if it is yours"
@@ -139,7 +145,7 @@ mod tests {
             request = request.header(header::ORIGIN, origin);
         }
         let (head, ()) = request.body(()).expect("valid headers").into_parts();
-        let checked = check(origins, &head, to.parse().expect("an address"));
+        let checked = check(origins, &head, is_rebindable(to.parse().expect("an address"), false));
         checked.map(|page| page.is_some()).map_err(|problem| problem.code)
     }
 

@@ -1,4 +1,4 @@
-//! A stream with a write timeout, which closes connections whose client stops reading. Reads are not limited
+//! A stream with a write timeout, which closes connections whose client stops reading. Reads are only recorded
 //! here, because request headers and bodies have their own timeouts.
 
 use std::{
@@ -13,16 +13,19 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-pub(super) struct WriteTimeoutStream<S> {
+use super::idle_timeout::ReadActivity;
+
+pub(super) struct TimedStream<S> {
     stream: S,
+    activity: ReadActivity,
     timeout: Duration,
     /// Timer that runs while writes are blocked.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> WriteTimeoutStream<S> {
-    pub(super) fn new(stream: S, timeout: Duration) -> Self {
-        Self { stream, timeout, stalled: None }
+impl<S> TimedStream<S> {
+    pub(super) fn new(stream: S, timeout: Duration, activity: ReadActivity) -> Self {
+        Self { stream, activity, timeout, stalled: None }
     }
 
     /// Passes on the outcome of a write, or returns an error if writes have been blocked for longer than the
@@ -45,17 +48,21 @@ impl<S> WriteTimeoutStream<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TimedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let outcome = Pin::new(&mut self.stream).poll_read(context, buffer);
+        if outcome.is_ready() {
+            self.activity.record();
+        }
+        outcome
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TimedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
