@@ -39,6 +39,7 @@ without_rust full/bin/pip install --constraint <(grep -v '\[' "$root/.ci/require
 [[ -x full/bin/dml && ! -e full/bin/db && ! -e full/bin/worker ]]
 without_rust full/bin/python "$root/tests/wheel/check_wheel.py"
 assert_no_process full 0
+echo "== kill an interpreter that has an embedded cluster"
 status=0
 without_rust full/bin/python -c 'import dml, os; dml.local(); os.kill(os.getpid(), 9)' || status=$?
 [[ $status == 137 ]]

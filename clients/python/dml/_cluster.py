@@ -16,7 +16,7 @@ from ._download import save
 from ._frames import Frame
 from ._http import Answer, Problem, Workers, left, segment, with_query
 from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
-from ._upload import Table, encode_table, in_batches, json_rows, json_value
+from ._upload import Table, encode_frame, encode_table, in_batches, json_rows, json_value
 
 
 class TrainingFailed(Exception):
@@ -57,9 +57,9 @@ class Cluster:
     def upload(self, table: Table, name: str | None = None) -> Dataset:
         """Uploads a table. The same table is the same dataset."""
         frame = as_frame(table)
-        body, kind, called = encode_table(table) if frame is None else (frame.chunks, frame.media_type, None)
+        body, kind, called = encode_table(table) if frame is None else encode_frame(frame)
         name = name or called
-        options = [] if frame is None else frame.read_options() + frame.type_options()
+        options = [] if frame is None else frame.read_options()
         path = with_query("/v1/datasets", [("name", name), *options])
         try:
             with self._workers.send("POST", path, body, kind, "application/json") as answer:

@@ -74,9 +74,9 @@ class CsvFrame(Frame):
     def read_options(self) -> list[tuple[str, str]]:
         return [("delimiter", ","), ("header", "true"), ("skip_rows", "0"), ("skip_footer", "0")]
 
-    def type_options(self) -> list[tuple[str, str]]:
+    def declared_types(self) -> dict[str, str]:
         text = [column for column in self._columns if column.is_categorical or column.write is _write_text]
-        return [("type", f"{column.name}=text") for column in text]
+        return {column.name: "text" for column in text}
 
     def chunks(self) -> Iterator[bytes]:
         yield (",".join(map(_write_text, self.names)) + "\n").encode()

@@ -51,9 +51,9 @@ class Frame(ABC):
         """Returns the query parameters with which the cluster reads the chunks exactly."""
         return []
 
-    def type_options(self) -> list[tuple[str, str]]:
-        """Returns further parameters for an upload, where no model determines the types."""
-        return []
+    def declared_types(self) -> dict[str, str]:
+        """Returns the column types that the chunks do not state. Only an upload needs them."""
+        return {}
 
     def decode_categories(self, name: str) -> Frame | None:
         """Turns a categorical column of numbers or booleans into a plain one. Returns None for any other."""

@@ -7,8 +7,7 @@ import json
 import pathlib
 import subprocess
 import tempfile
-import uuid
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import numpy as np
@@ -16,8 +15,8 @@ import numpy as np
 from . import _program
 from ._cluster import Cluster, _most_rows
 from ._frames import ARROW_STREAM, Frame, has_pyarrow
-from ._http import Problem, with_query
-from ._upload import in_batches
+from ._http import Body, Problem, with_query
+from ._upload import in_batches, multipart
 
 
 def predict_with_program(program: str, model: bytes, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
@@ -43,32 +42,21 @@ def predict_on_cluster(
 ) -> np.ndarray:
     """Returns the numeric columns `outputs`. `model` is a model file, or the ID of a model in the cluster."""
     accept = ARROW_STREAM if has_pyarrow() else "application/x-ndjson"
-    boundary = uuid.uuid4().hex
 
     def predict(batch: Frame) -> np.ndarray:
+        body: Body
         if isinstance(model, str):
-            path, body, media_type = f"/v1/models/{model}/predict", batch.chunks, batch.media_type
+            path = f"/v1/models/{model}/predict"
+            body, media_type = batch.chunks, batch.media_type
         else:
-            path, media_type = "/v1/model-files/predict", f"multipart/form-data; boundary={boundary}"
-
-            def body() -> Iterator[bytes]:
-                yield from _field(boundary, "model", "application/octet-stream", [model])
-                yield from _field(boundary, "rows", batch.media_type, batch.chunks())
-                yield f"--{boundary}--\r\n".encode()
-
+            path = "/v1/model-files/predict"
+            file = ("model", "application/octet-stream", model)
+            body, media_type = multipart([file, ("rows", batch.media_type, batch.chunks)])
         path = with_query(path, batch.read_options())
         with cluster._workers.send("POST", path, body, media_type, accept) as answer:
             return _columns(answer.read(), outputs)
 
     return np.concatenate(in_batches(rows, _most_rows(len(rows.names)), predict))
-
-
-def _field(boundary: str, name: str, media_type: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Encodes a field of a multipart form (RFC 7578)."""
-    disposition = f'content-disposition: form-data; name="{name}"'
-    yield f"--{boundary}\r\n{disposition}\r\ncontent-type: {media_type}\r\n\r\n".encode()
-    yield from chunks
-    yield b"\r\n"
 
 
 def _flag(name: str, value: str) -> str:

@@ -37,7 +37,8 @@ class Downloadable(ABC):
 
 def library_of(table: DataFrame) -> Library | None:
     """Returns the library of a data frame, or None for any other value."""
-    if is_instance(table, "pandas", "DataFrame"):
+    # Not a test of the class, so that libraries with pandas' interface work too.
+    if hasattr(table, "to_csv") and hasattr(table, "columns"):
         return "pandas"
     if is_instance(table, "polars", "DataFrame") or is_instance(table, "polars", "LazyFrame"):
         return "polars"

@@ -1,19 +1,23 @@
-"""Files, bytes and lists of rows as request bodies."""
+"""Tables and forms as request bodies."""
 
 from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable, Iterable, Mapping
+import uuid
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
-from ._frames import ARROW_STREAM
+from ._frames import ARROW_STREAM, Frame
 from ._http import Body, Problem, encoded
 from ._types import ArrayLike, Scalar
 
 Row: TypeAlias = Mapping[str, Any]
 Table: TypeAlias = str | os.PathLike[str] | bytes | Iterable[Row] | Any
 """A file's path, CSV or Arrow as bytes, rows as dictionaries, or a data frame."""
+
+FormField: TypeAlias = tuple[str, str, bytes | Callable[[], Iterable[bytes]]]
+"""A name, a media type and the content."""
 
 
 def encode_table(table: Table) -> tuple[Body, str, str | None]:
@@ -31,6 +35,31 @@ def encode_table(table: Table) -> tuple[Body, str, str | None]:
         stem = "".join(char for char in stem if char.isalnum() or char in " -_.,+()=#@").lstrip(". ")[:66]
         return open(table, "rb"), media_type, stem or "table"
     return b"\n".join(map(encoded, json_rows(table))), "application/x-ndjson", None
+
+
+def encode_frame(frame: Frame) -> tuple[Body, str, None]:
+    """Like `encode_table`. Declared types go into a form, which has more space than a query."""
+    types = frame.declared_types()
+    if not types:
+        return frame.chunks, frame.media_type, None
+    declarations = "\n".join(f"{name}={type_name}" for name, type_name in types.items()).encode()
+    form = multipart([("read.type", "text/plain", declarations), ("file", frame.media_type, frame.chunks)])
+    return *form, None
+
+
+def multipart(fields: Sequence[FormField]) -> tuple[Body, str]:
+    """Returns the body and media type of a form (RFC 7578)."""
+    boundary = uuid.uuid4().hex
+
+    def chunks() -> Iterator[bytes]:
+        for name, media_type, content in fields:
+            disposition = f'content-disposition: form-data; name="{name}"'
+            yield f"--{boundary}\r\n{disposition}\r\ncontent-type: {media_type}\r\n\r\n".encode()
+            yield from content() if callable(content) else [content]
+            yield b"\r\n"
+        yield f"--{boundary}--\r\n".encode()
+
+    return chunks, f"multipart/form-data; boundary={boundary}"
 
 
 def json_rows(rows: Iterable[Row]) -> list[dict[str, Any]]:

@@ -48,6 +48,16 @@ def test_polars_and_pyarrow_round_trips(remote, typed):
         assert remote.upload(same).id == dataset.id
 
 
+def test_many_text_columns(remote, encoding):
+    frame = pd.DataFrame({f"text column {n}": ["1.1", "1.10"] for n in range(1000)})
+    assert remote.upload(frame).rows()[1] == frame.iloc[1].to_dict()
+
+
+def test_a_frame_that_is_too_large_for_one_request(remote):
+    model = remote.train(pd.DataFrame({"long": cycle("a", "b"), "y": ROWS}), "y", "linear").wait(120).best
+    assert len(model.predict(pd.DataFrame({"long": ["x" * 1_000_000] * 40}))) == 40
+
+
 def test_types_that_the_cluster_converts(remote, encoding):
     frame = pd.DataFrame(
         {
