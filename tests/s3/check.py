@@ -10,7 +10,7 @@ import boto3
 dml, *endpoints = sys.argv[1:]
 training = "our birds, 2026 #1"
 environment = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "DML_"))}
-policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "s3:*", "Resource": "*"}]}
+environment |= {"AWS_EC2_METADATA_DISABLED": "true", "HOME": os.getcwd()}
 
 
 def run(expected, *arguments, **variables):
@@ -20,21 +20,14 @@ def run(expected, *arguments, **variables):
     return told.stdout if expected == 0 else told.stderr
 
 
+boto3.client("s3").create_bucket(Bucket="models")
 for endpoint in endpoints:
     store = {"endpoint_url": endpoint, "region_name": "us-east-1", "verify": "ca.pem"}
-    nobody = store | {"aws_access_key_id": "nobody", "aws_secret_access_key": "nothing"}
-    # Four requests: see run.sh.
-    boto3.client("s3", **nobody).create_bucket(Bucket="models")
-    users = boto3.client("iam", **nobody)
-    users.create_user(UserName="ann")
-    key = users.create_access_key(UserName="ann")["AccessKey"]
-    users.put_user_policy(UserName="ann", PolicyName="all", PolicyDocument=json.dumps(policy))
-    ann = store | {"aws_access_key_id": key["AccessKeyId"], "aws_secret_access_key": key["SecretAccessKey"]}
-    s3 = boto3.client("s3", **ann)
+    s3 = boto3.client("s3", **store)
     known = {
         "AWS_ENDPOINT_URL": endpoint,
-        "AWS_ACCESS_KEY_ID": key["AccessKeyId"],
-        "AWS_SECRET_ACCESS_KEY": key["SecretAccessKey"],
+        "AWS_ACCESS_KEY_ID": os.environ["AWS_ACCESS_KEY_ID"],
+        "AWS_SECRET_ACCESS_KEY": os.environ["AWS_SECRET_ACCESS_KEY"],
         "SSL_CERT_FILE": "ca.pem",
     }
 
@@ -74,7 +67,7 @@ for endpoint in endpoints:
     with open("version.dml", "rb") as pulled:
         assert pulled.read() == whole
 
-    assert "bucket 'other' not found" in run(3, "model", "push", training, "s3://other", **known)
+    assert "bucket 'other' not found" in run(3, "model", "pull", "s3://other/birds", **known)
     wrong = known | {"AWS_SECRET_ACCESS_KEY": "not-the-secret"}
     assert "AWS_SECRET_ACCESS_KEY" in run(1, "model", "push", training, to, **wrong)
     assert "AWS_ACCESS_KEY_ID" in run(1, "model", "pull", to, **known | {"AWS_ACCESS_KEY_ID": "bob"})
@@ -84,5 +77,8 @@ for endpoint in endpoints:
         stranger = known | {"SSL_CERT_FILE": "store.pem"}
         assert "certificate" in run(5, "model", "pull", to, **stranger)
         open_door = known | {"AWS_ENDPOINT_URL": endpoint.replace("https", "http")}
-        run(5, "model", "pull", to, **open_door)
+        assert "HTTPS port" in run(1, "model", "pull", to, **open_door)
+    # Both endpoints lead to the same store.
+    for thing in s3.list_objects_v2(Bucket="models")["Contents"]:
+        s3.delete_object(Bucket="models", Key=thing["Key"])
     print(f"{endpoint}: 7 files pushed, pulled, damaged, mended; blake3 {index['models'][0]['digest'][:12]}")

@@ -47,12 +47,10 @@ fn open_with_progress(
     url: TableUrl,
     options: ReadOptions,
 ) -> BoxFuture<'static, Result<Chunks, SourceError>> {
-    let name = sanitize(&url.to_string());
-    let bar = progress::download(console, &name, 0);
-    let spinner = progress::spinner(console, format!("opening {name}"));
+    let bar = progress::download(console, &sanitize(&url.to_string()), 0);
+    bar.tick();
     Box::pin(async move {
         let source = TableSource::open(&url, &options).await?;
-        drop(spinner);
         match source.size() {
             Some(bytes) => bar.set_length(bytes),
             None => progress::keep_spinning(&bar, "downloading {msg} {bytes} {bytes_per_sec}"),

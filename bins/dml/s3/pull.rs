@@ -17,6 +17,7 @@ use crate::{
     console::{Console, size},
     error::CliError,
     model::file_name,
+    progress,
 };
 
 /// Maximum number of trainings to suggest when the URL does not select one.
@@ -40,8 +41,10 @@ struct Card {
 pub(crate) async fn pull(console: &Console, source: &str, output: Option<PathBuf>) -> Result<(), CliError> {
     let url = S3Url::parse(source)?;
     let bucket = Bucket::open(&url)?;
+    let spinner = progress::spinner(console, format!("pulling {url}"));
     let remote = find(&bucket, &url).await?;
     let bytes = bucket.get(&remote.url).await?.ok_or_else(|| missing(&bucket, &remote))?;
+    drop(spinner);
     verify(&remote, &bytes)?;
     let path = output.unwrap_or_else(|| format!("{}.dml", file_name(&remote.name)).into());
     if path.as_os_str() == "-" {

@@ -226,6 +226,9 @@ async fn an_embedding_program_uploads_a_prefix() {
     let dataset = cluster.client().upload_source(&options, "application/octet-stream", open).await.unwrap();
     assert_eq!(dataset.rows, 4);
     assert!(dataset.notes.iter().any(|note| note.message.contains("README.md")), "{:?}", dataset.notes);
+    let web = Mock::start(serve_files);
+    let same = cluster.client().upload_url(&format!("{}/sales/", web.url), &options).await.unwrap();
+    assert_eq!(same.id, dataset.id);
     cluster.stop().await;
 }
 
