@@ -11,7 +11,7 @@ use axum::{
 use dml_core::{
     Body, Digest, Job, JobRequirements,
     node::{RecordEntry, Request, Response},
-    record::RecordKind,
+    record::{Names, RecordKind},
     training::State,
 };
 use futures_util::{StreamExt, stream};
@@ -24,12 +24,13 @@ use super::{
     lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
     negotiation::negotiate,
     pagination::{PageResponse, fetch_page},
+    record_annotations::PageAnnotations,
     state::ApiState,
 };
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{Created, Note, Paging, WithNotes},
+    view::{Annotated, Created, Note, Paging, WithNotes},
 };
 
 /// A resource and its jobs, as reported by a db node.
@@ -37,6 +38,8 @@ pub(super) struct RecordSnapshot {
     pub(super) id: Digest,
     pub(super) version: u64,
     pub(super) name: Option<String>,
+    /// All names, which include the annotations.
+    pub(super) names: Names,
     pub(super) created_ms: u64,
     pub(super) body: Body,
     /// Number of leased work units, if the resource is itself a job.
@@ -61,6 +64,7 @@ impl RecordSnapshot {
             version,
             name: root.record.names.latest().map(Into::into),
             created_ms: root.record.names.created_ms(),
+            names: root.record.names,
             body: root.record.body?,
             leased: root.leased,
             jobs: jobs.collect(),
@@ -192,11 +196,15 @@ pub(super) fn accepted(kind: RecordKind, id: Digest, body: impl Serialize) -> Ht
 pub(super) async fn list<W: LongRunning>(
     Extract(api): Extract<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<W::View>, Problem> {
+) -> Result<PageResponse<Annotated<W::View>>, Problem> {
     let (entries, next) = fetch_page(&api, W::KIND, &paging).await?;
+    let annotations = &PageAnnotations::of(&entries);
     let views = stream::iter(entries).map(|entry| {
         let api = api.clone();
-        async move { W::fetch(&api, entry.id, 0, 0).await?.view(&api).await }
+        async move {
+            let view = W::fetch(&api, entry.id, 0, 0).await?.view(&api).await;
+            view.map(|view| annotations.attach(entry.id, view))
+        }
     });
     let mut views = views.buffered(FETCH_CONCURRENCY);
     let mut items = Vec::new();

@@ -96,7 +96,7 @@ async fn waiting_classes(api: &ApiState, root: Digest) -> Option<Vec<Requirement
 }
 
 /// Resolves a name or ID prefix of any resource kind. A full ID, including a job's, is returned unchecked.
-async fn resolve_any_id(api: &ApiState, id_or_name: &str) -> Result<Digest, Problem> {
+pub(super) async fn resolve_any_id(api: &ApiState, id_or_name: &str) -> Result<Digest, Problem> {
     if let Ok(id) = id_or_name.parse() {
         return Ok(id);
     }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::WorkerState;
-use crate::telemetry::metrics::{
-    Counter, DurationHistogram, MetricsPage, RequestMetrics, add_process_metrics,
+use crate::telemetry::{
+    activity::SpanRecorder,
+    metrics::{Counter, DurationHistogram, MetricsPage, RequestMetrics, add_process_metrics},
 };
 
 /// The counters and histograms of a worker's requests and work units.
@@ -17,6 +18,7 @@ pub(crate) struct WorkerMetrics {
     pub(super) cancelled: Counter,
     /// Duration of work units, regardless of their outcome.
     pub(super) took: DurationHistogram,
+    pub(super) spans: SpanRecorder,
 }
 
 /// Builds the response to `GET /metrics`.
