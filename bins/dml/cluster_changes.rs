@@ -1,6 +1,9 @@
 //! `dml cluster remove`, `rebalance` and `wait`.
 
-use std::{cell::RefCell, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    time::Duration,
+};
 
 use dml_net::{
     ClientError,
@@ -83,7 +86,7 @@ async fn follow(
         });
         false
     };
-    poll::until(paced(step), has_ended, interrupted).await
+    repeat_until(step, has_ended, interrupted).await
 }
 
 async fn wait(session: &Session<'_>, nodes: usize, limit: Duration) -> Result<(), CliError> {
@@ -100,25 +103,34 @@ async fn wait(session: &Session<'_>, nodes: usize, limit: Duration) -> Result<()
         status.set(format!("waiting: {reason}"));
         false
     };
-    let fetch = paced(async || session.client.replication().await);
-    let outcome = timeout(limit, poll::until(fetch, is_ready, "stopped waiting".into())).await;
+    let fetch = async || session.client.replication().await;
+    let outcome = timeout(limit, repeat_until(fetch, is_ready, "stopped waiting".into())).await;
     drop(status);
     let view = outcome.map_err(|_| CliError::failed(format!("timed out: {reason}")))??;
     let active = counted(view.active_nodes as u64, "db node");
     session.console.show(&view, || format!("nothing is under-replicated on {active}"))
 }
 
-/// Adapts a request that returns at once to [`poll::until`], by pausing before each call after the first.
-fn paced<T>(
+/// Like [`poll::until`], for a request that returns at once. It fails immediately if db nodes must be upgraded.
+async fn repeat_until<T>(
     request: impl AsyncFn() -> Result<T, ClientError>,
-) -> impl AsyncFn(Duration) -> Result<T, ClientError> {
-    let is_first = std::cell::Cell::new(true);
-    async move |pause| {
+    mut is_done: impl FnMut(&T) -> bool,
+    interrupted: String,
+) -> Result<T, CliError> {
+    let is_first = Cell::new(true);
+    let fetch = async |pause| {
         if !is_first.replace(false) {
             sleep(pause).await;
         }
-        request().await
-    }
+        match request().await {
+            Err(ClientError::Problem(problem)) if problem.code == "upgrade-incomplete" => {
+                Ok(Err(ClientError::Problem(problem)))
+            }
+            response => response.map(Ok),
+        }
+    };
+    let has_ended = |response: &Result<T, ClientError>| response.as_ref().ok().is_none_or(&mut is_done);
+    Ok(poll::until(fetch, has_ended, interrupted).await??)
 }
 
 /// The current state of a long command: a spinner on a terminal, and occasional lines otherwise.

@@ -40,7 +40,8 @@ impl Link {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed report")),
             // A db node without the route responds with an empty 404, after which `call` has tried all the others.
             Err(LinkError::Garbled(_)) => {
-                let detail = "no reachable db node can check or change the cluster: upgrade the db nodes";
+                let detail =
+                    "some db nodes run a version that cannot check or change the cluster: upgrade them";
                 Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail).into())
             }
             Err(error) => Err(error),

@@ -78,7 +78,7 @@ async fn evaluate(db: &Db) -> Result<(Survey, Result<(), String>), Problem> {
         .await?
         .and_then(|()| survey.require_agreement())
         .and_then(|()| require_members(&survey))
-        .and_then(|()| survey.require_repaired())
+        .and_then(|()| survey.require_synchronized())
         .and_then(|()| require_ledger(&ledger, &survey));
     Ok((survey, verdict))
 }

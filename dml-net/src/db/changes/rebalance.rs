@@ -40,7 +40,8 @@ async fn advance(db: &Db) -> Result<ChangeView, Problem> {
         return Ok(ChangeView::moving(handoffs, survey.total(|report| report.handoff_bytes)));
     }
     // A plan from an unsettled cluster would be safe, but would move more than necessary.
-    let is_settled = |survey: &Survey| survey.require_agreement().and_then(|()| survey.require_repaired());
+    let is_settled =
+        |survey: &Survey| survey.require_agreement().and_then(|()| survey.require_synchronized());
     if let Err(reason) = require_peers(db, &survey).await?.and_then(|()| is_settled(&survey)) {
         return Ok(ChangeView::waiting(reason));
     }

@@ -101,13 +101,21 @@ impl Survey {
         }
     }
 
-    /// Fails unless every resource has as many equal replicas as the active nodes allow.
+    /// Fails unless every resource has as many replicas as the active nodes allow.
     pub(super) fn require_repaired(&self) -> Result<(), String> {
         match self.total(|report| report.under_replicated) {
-            0 if self.replicas().all(|report| report.is_synchronized) => Ok(()),
-            0 => Err("the db nodes are comparing their replicas".into()),
+            0 => Ok(()),
             1 => Err("1 resource is under-replicated".into()),
             count => Err(format!("{count} resources are under-replicated")),
+        }
+    }
+
+    /// Like [`Self::require_repaired`], and the replicas must also have been found equal.
+    pub(super) fn require_synchronized(&self) -> Result<(), String> {
+        self.require_repaired()?;
+        match self.replicas().all(|report| report.is_synchronized) {
+            true => Ok(()),
+            false => Err("the db nodes are comparing their replicas".into()),
         }
     }
 }
