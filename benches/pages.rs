@@ -55,6 +55,9 @@ const PAGES: [&str; 17] = [
     "/v1/trainings?limit=50",
 ];
 
+/// Pages that read a whole collection, and so have no limit.
+const SORTED_PAGES: [&str; 2] = ["/trainings?sort=accuracy", "/models?sort=accuracy"];
+
 /// A worker connected to its own db node.
 struct Deployment {
     worker: Worker,
@@ -113,12 +116,12 @@ async fn main() -> Result<(), BoxError> {
     }
     println!("{:40} {:>10} {:>22} {:>10}", "", "1 model", format!("{models} models"), "KiB");
     let mut slow = Vec::new();
-    for page in PAGES {
+    for page in PAGES.into_iter().chain(SORTED_PAGES) {
         let (small_time, _) = small.time(page).await?;
         let (large_time, bytes) = large.time(page).await?;
         let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1e3);
         println!("{page:40} {:>10} {:>22} {:>10}", ms(small_time), ms(large_time), bytes >> 10);
-        slow.extend((large_time > LIMIT).then_some(page));
+        slow.extend((large_time > LIMIT && PAGES.contains(&page)).then_some(page));
     }
     if slow.is_empty() { Ok(()) } else { Err(format!("above {LIMIT:?}: {}", slow.join(", ")).into()) }
 }

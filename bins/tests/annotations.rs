@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     checks::until,
-    cluster::{DML, DbCluster, program, responds_ok, upload},
+    cluster::{DML, Process, program, responds_ok, upload},
     http,
 };
 
@@ -28,8 +28,11 @@ fn dml(worker: SocketAddr, arguments: &[&str]) {
 
 #[test]
 fn a_snapshot_keeps_descriptions_and_tags() {
-    let clusters = [(); 2].map(|()| DbCluster::<1>::allocate().started());
-    let [(_old, old), (_new, new)] = clusters.each_ref().map(|cluster| cluster.worker(0));
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_string();
+    let [(_old, old), (_new, new)] = ["old", "new"].map(|name| {
+        Process::serve(DML, &["--data", &path(name), "up", "--listen", "127.0.0.1:0"], path("log").as_ref())
+    });
     for worker in [old, new] {
         until(LIMIT, "the ledger is ready", || responds_ok(worker, "/v1/workflows"));
     }
@@ -42,7 +45,10 @@ fn a_snapshot_keeps_descriptions_and_tags() {
     dml(old, &["train", "t0", "--target", "class", "--model", "logistic", "--name", "parity"]);
     dml(old, &["deploy", "parity", "--name", "live"]);
     call(old, "POST", "/v1/workflows", &json!({ "source": "name = 'nightly'\n[steps]\na.set = { b = 1 }" }));
-    dml(old, &["restore", "bins/tests/fixtures/annotations-snapshot-1"]);
+    dml(
+        old,
+        &["restore", concat!(env!("CARGO_MANIFEST_DIR"), "/bins/tests/fixtures/annotations-snapshot-1")],
+    );
     assert_eq!(
         read(old, "workflows/nightly"),
         json!({ "description": "Runs at night", "tags": { "team": "risk" } })
@@ -58,8 +64,7 @@ fn a_snapshot_keeps_descriptions_and_tags() {
     for path in paths {
         describe(old, path, "Saved");
     }
-    let backup = clusters[0].path("backup");
-    let backup = backup.to_str().unwrap();
+    let backup = &path("backup");
     dml(old, &["snapshot", backup]);
     dml(new, &["restore", backup]);
     for path in paths {

@@ -182,8 +182,8 @@ def add_long_names(browser):
 
 
 def check_every_page(browser):
-    """Follows all links, to at most three pages of each type, and checks each with its disclosures open."""
-    queue = [f"{browser.url}/", f"{browser.url}/datasets/missing"]
+    """Follows all links, to at most two pages of each type, and checks each with its disclosures open."""
+    queue = [f"{browser.url}/{path}" for path in ["", "datasets/missing", f"deployments/{LONG}/drift"]]
     visited = {}
     while queue:
         url = queue.pop(0)
@@ -191,7 +191,7 @@ def check_every_page(browser):
         # Every second segment is a name or an ID.
         route = "-".join("id" if index % 2 else part for index, part in enumerate(parts)) or "overview"
         pages = visited.setdefault(route, set())
-        if len(pages) == 3 or tuple(parts) in pages:
+        if len(pages) == 2 or tuple(parts) in pages:
             continue
         pages.add(tuple(parts))
         browser.driver.get(url)

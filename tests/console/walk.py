@@ -174,7 +174,7 @@ seen("drift")
 page.get(deployment)
 click(By.XPATH, "//form[@id='submit']//option[.='penguins']")
 click(By.CSS_SELECTOR, "#submit button")
-until(lambda: "344 of 344\nqueries done" in text() and "Adelie," in text())
+until(lambda: "344 of 344\nqueries done" in text() and "Adelie" in page.find_element(By.ID, "results").text)
 assert urllib.request.urlopen(page.find_element(By.LINK_TEXT, "Download").get_attribute("href")).read().count(b"\n") == 345
 seen("task")
 

@@ -90,7 +90,12 @@ async fn a_task_is_submitted_downloaded_and_removed() {
     let page = browser.wait_for(&path, "badge good\">success").await;
     assert_shows(
         &page,
-        &["344 of 344", "1 query failed", "island,sex,file,row,prediction", "&lt;script&gt;"],
+        &[
+            "344 of 344",
+            "1 query failed",
+            "<th>island</th><th>sex</th><th>file</th><th>row</th><th>prediction</th>",
+            "&lt;script&gt;",
+        ],
     );
     assert_hides(&page, &["<script>", "data-live", "Cancel task"]);
     assert_eq!(browser.get(&link(&page, "v1/files/")).await.text.lines().count(), 345);

@@ -4,8 +4,9 @@ use dml::{
     Client,
     core::Value,
     net::protocol::format::utc_time,
-    view::{Collection, NewModel, NewTraining, TrainingView},
+    view::{Collection, NewModel, NewModelVersion, NewTraining, TrainingView},
 };
+use futures_util::{StreamExt, stream};
 use serde_json::json;
 
 use crate::{
@@ -46,10 +47,12 @@ async fn sorting_and_filters_span_all_pages() {
     let parts = cluster(0, 1);
     let browser = Browser(parts.api.clone());
     // More than one response of the API holds.
-    for number in 0..1003 {
+    let client = &parts.client;
+    let puts = stream::iter(0..1003).map(|number| async move {
         let size = if number == 1001 { 2048 } else { 1 + number % 7 };
-        parts.client.put_file(&format!("f{number:04}"), "x".repeat(size), None).await.unwrap();
-    }
+        client.put_file(&format!("f{number:04}"), "x".repeat(size), None).await.unwrap();
+    });
+    puts.buffer_unordered(16).count().await;
     let get = async |query: &str| browser.get(&format!("/files?{query}")).await;
     let first = get("limit=2").await;
     assert_eq!(names(&first), ["f0000", "f0001"]);
@@ -57,10 +60,13 @@ async fn sorting_and_filters_span_all_pages() {
     assert_eq!(names(&largest), ["f1001", "f0006"]);
     assert_shows(&largest, &["aria-sort=\"descending\"", "1–2 of 1,003"]);
     assert_eq!(names(&browser.get(&link(&largest, "files?page=2")).await), ["f0013", "f0020"]);
-    assert_eq!(names(&browser.get(&link(&largest, "files?sort=Size")).await), ["f0000", "f0007"]);
+    assert_eq!(
+        names(&browser.get(&link(&largest, "files?sort=Size&amp;order=asc")).await),
+        ["f0000", "f0007"]
+    );
     assert_eq!(names(&get("limit=1000&page=2").await), ["f1000", "f1001", "f1002"]);
 
-    let created = parts.client.file_versions("f1002", &Default::default()).await.unwrap().items[0].created_ms;
+    let created = client.file_versions("f1002", &Default::default()).await.unwrap().items[0].created_ms;
     let day = &utc_time(created)[..10];
     let last = filter("Name", ">", "F1000");
     for (query, expected) in [
@@ -100,7 +106,7 @@ async fn trainings_and_models_are_sorted_and_filtered_by_metrics_hyperparameters
     let list = browser.get("/trainings").await;
     let best_first = browser.get(&link(&list, "trainings?sort=rmse")).await;
     assert_eq!(names(&best_first), ["depth4", "depth2", "depth1", "birds"]);
-    let reversed = browser.get(&link(&best_first, "trainings?sort=rmse")).await;
+    let reversed = browser.get(&link(&best_first, "trainings?sort=rmse&amp;order=desc")).await;
     assert_eq!(names(&reversed), ["depth1", "depth2", "depth4", "birds"]);
     for (query, expected) in [
         (filter("rmse", "<", &rmse[0].to_string()), &["depth4"][..]),
@@ -112,6 +118,13 @@ async fn trainings_and_models_are_sorted_and_filtered_by_metrics_hyperparameters
         ("search=depth&sort=tag.cost".into(), &["depth2", "depth1", "depth4"]),
     ] {
         assert_eq!(names(&browser.get(&format!("/trainings?{query}")).await), expected, "{query}");
+    }
+    for depth in [2, 2, 2, 2, 2, 2, 2, 2, 4, 1] {
+        client.register("price", &NewModelVersion::new(format!("depth{depth}"))).await.unwrap();
+    }
+    for (query, first) in [("sort=rmse", "9"), ("sort=Name&order=desc", "10")] {
+        let page = browser.get(&format!("/registry/price?{query}&limit=1")).await;
+        assert_eq!(link(&page, "registry/price/versions/"), format!("/registry/price/versions/{first}"));
     }
     assert_hides(&list, &["sort=mae"]);
     let chosen = browser.get("/trainings?show=mae").await;

@@ -216,10 +216,10 @@ async fn the_page_of_a_version_works_without_its_training() {
         assert_shows(&page, &[&format!("name=\"model\" value=\"prod #1@{number}\"")]);
         assert_hides(&page, &["href=\"trainings/", "href=\"datasets/"]);
         assert_eq!(browser.get(&link(&page, "v1/models/")).await.status, 200);
-        let form = action(&page, "#try");
+        let form = action(&page, "#result");
         let predicted =
-            browser.post(form.trim_end_matches("#try"), "bill_length_mm=39&flipper_length_mm=181").await;
-        assert_shows(&predicted, &["<td>Adelie</td>"]);
+            browser.post(form.trim_end_matches("#result"), "bill_length_mm=39&flipper_length_mm=181").await;
+        assert_shows(&predicted, &[">Adelie</td>"]);
     }
 }
 
@@ -385,6 +385,6 @@ async fn the_cluster_page_does_not_depend_on_the_ledger() {
         let engine = Arc::new(Engine::new(Registry::default()));
         let worker = Worker::new(Link::new([Peer::router(router)]), engine, worker::Options::default());
         let page = Browser(Peer::router(worker.router())).wait_for("/cluster", expected).await;
-        assert_shows(&page, &["<td>db node</td>"]);
+        assert_shows(&page, &["<small>db node, "]);
     }
 }

@@ -100,7 +100,7 @@ fn hyperparameters(trainings: &[TrainingDetails]) -> Markup {
     let metric = trainings[0].ranked_by();
     let column = |(training, model): &(&TrainingDetails, &TrainedView)| {
         let heading = html! {
-            (link(training)) br; (model.name)
+            (link(training)) @if model.name != model.kind { br; (model.name) }
             @if let Some(report) = validation_report(training, model) { br; (metric) " " (format::metric(&report, metric)) }
         };
         let params = model.params.hyperparameters().0.into_iter();

@@ -74,11 +74,13 @@ function setUpSelection() {
   });
 }
 
-// Closes an open drop-down menu on Escape or on a click elsewhere.
+// Closes an open menu on Escape or on a click elsewhere.
 function setUpDropdowns() {
   const openMenu = () => document.querySelector(".dropdown[open]");
   document.addEventListener("click", (event) => {
     if (!event.target.closest(".dropdown")) openMenu()?.removeAttribute("open");
+    // A link within the current page would leave the navigation open on top of its target.
+    event.target.closest("#menu:popover-open a")?.closest("#menu").hidePopover();
   });
   document.addEventListener("keydown", (event) => {
     if (event.key !== "Escape") return;

@@ -136,7 +136,7 @@ fn summary(newest: &FileView) -> Markup {
 fn versions(files: &[FileView], cursor: Option<&str>, stale: bool) -> Markup {
     let cursor = cursor.map(|cursor| format!("&cursor={}", escape(cursor))).unwrap_or_default();
     html! {
-        div.wide { table {
+        div.wide { table.full {
             thead { tr { th.number { "Version" } th.number { "Size" } th { "Digest" } th { "Author" } th { "Created" } th { span.hidden { "Actions" } } } }
             tbody {
                 @for file in files {

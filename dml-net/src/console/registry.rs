@@ -5,14 +5,12 @@ use axum::{
     extract::{Path, State as Extract},
     routing::{get, post},
 };
-use dml_compute::metrics::primary;
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
     annotations::{self, AnnotationForm},
     deployments::forms::deploy_this,
-    extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult, redirect},
     list::{List, ListQuery, Row},
@@ -29,9 +27,6 @@ use crate::{
         },
     },
 };
-
-/// Maximum number of characters of a description in a table.
-const SUMMARY_CHARS: usize = 80;
 
 pub(super) fn router() -> Router<Client> {
     Router::new()
@@ -61,43 +56,49 @@ fn row(model: &RegisteredModelView) -> Row {
     let latest = &model.latest;
     let aliases: Vec<String> =
         model.aliases.iter().map(|(alias, version)| format!("{alias} → {version}")).collect();
-    let badges = html! { @for alias in &aliases { (format::badge(alias, "good")) " " } };
     let row = Row::new(&model.name, &model.name, model_path(&model.name))
         .decorate_name(|link| names::mark_if_shared(link, &model.readers))
-        .number("Latest", latest.version as f64, version_link(&model.name, latest.version))
+        .number("Latest", latest.version as f64, version_link(&model.name, latest.version));
+    version_cells(row, latest, &aliases).annotations(&model.description, &model.tags)
+}
+
+fn version_cells(row: Row, version: &ModelVersionView, aliases: &[String]) -> Row {
+    let Lineage { target, kind, metrics, params, .. } = &version.lineage;
+    let badges = html! { @for alias in aliases { (format::badge(alias, "good")) " " } };
+    let mut row = row
         .cell("Aliases", aliases.join("\n"), badges)
-        .time("Registered", latest.created_ms)
-        .text("Target", &latest.lineage.target)
-        .text("Algorithm", &latest.lineage.kind);
-    let row = match report(latest.lineage.metrics.as_ref()) {
-        Some(report) => row.metrics(&report),
-        None => row,
-    };
-    row.params(&latest.lineage.params)
-        .optional(|row| row.text("Author", &latest.author).bytes("Size", latest.bytes))
-        .annotations(&model.description, &model.tags)
+        .time("Registered", version.created_ms)
+        .text("Author", &version.author)
+        .text("Target", target)
+        .text("Algorithm", kind);
+    if let Some(report) = report(metrics.as_ref()) {
+        row = row.metrics(&report);
+    }
+    row.params(params).optional(|row| row.bytes("Size", version.bytes))
 }
 
 fn version_link(name: &str, version: u64) -> Markup {
     html! { a href=(version_path(name, version)) { "version " (version) } }
 }
 
-/// Returns the start of a description's first line.
-fn summary(description: &str) -> String {
-    let start: String = description.trim().chars().take_while(|c| *c != '\n').take(SUMMARY_CHARS).collect();
-    if start == description.trim() { start } else { start + " …" }
-}
-
 async fn page(
     Extract(client): Extract<Client>,
     layout: Layout,
     Path(name): Path<String>,
-    LenientQuery(query): LenientQuery<NameQuery>,
+    query: ListQuery,
 ) -> PageResult {
-    let read = |stale| read_model(&client, &name, NameQuery { stale, ..query.clone() });
-    let ((model, aliases, versions), is_stale) =
-        names::read_or_stale(read).await.map_err(layout.error_page())?;
+    let read = |stale| read_model(&client, &name, stale);
+    let ((model, aliases), is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
     let path = model_path(&model.name);
+    let read_versions = |limit, cursor, stale| {
+        let query =
+            NameQuery { limit: Some(limit), cursor, stale: stale || is_stale, ..NameQuery::default() };
+        let client = &client;
+        let name = &name;
+        async move { client.model_versions(name, &query).await }
+    };
+    let versions = List::from_rows(&query, &path, "versions", Vec::new());
+    let versions = versions.read(read_versions, version_row).await.map_err(layout.error_page())?;
     let is_own = names::is_own(&model.name);
     let main = html! {
         h1 { (model.name) }
@@ -106,8 +107,7 @@ async fn page(
             a href={ "models/" (escape(&format!("{}@latest", model.name))) } { code { (model.name) "@latest" } } ", a version number or an alias." }
         (annotations::section(&model.description, &model.tags, is_own.then_some(path.as_str())))
         h2 { "Versions" }
-        (version_table(&versions.items))
-        (names::next_page_link(&path, query, versions.next_cursor))
+        (versions.render(html! {}))
         (deploy_this(&format!("{}@latest", model.name), &model.name, "model's latest version"))
         h2 { "Aliases" }
         @if aliases.is_empty() { p.muted { "No aliases. An alias is a name for a version, which you can move and roll back." } } @else { (alias_table(&aliases, is_own)) }
@@ -129,36 +129,19 @@ async fn page(
 async fn read_model(
     client: &Client,
     name: &str,
-    query: NameQuery,
-) -> Result<(RegisteredModelView, Vec<AliasView>, Page<ModelVersionView>), ClientError> {
-    let (model, aliases, versions) = tokio::try_join!(
-        client.read_registry(name, "", query.stale),
-        client.read_registry::<Page<AliasView>>(name, "/aliases", query.stale),
-        client.model_versions(name, &query),
+    stale: bool,
+) -> Result<(RegisteredModelView, Vec<AliasView>), ClientError> {
+    let (model, aliases) = tokio::try_join!(
+        client.read_registry(name, "", stale),
+        client.read_registry::<Page<AliasView>>(name, "/aliases", stale),
     )?;
-    Ok((model, aliases.items, versions))
+    Ok((model, aliases.items))
 }
 
-fn version_table(versions: &[ModelVersionView]) -> Markup {
-    html! {
-        div.wide { table {
-            thead { tr { th { "Version" } th { "Aliases" } th { "Algorithm" } th { "Score" } th { "Notes" } th { "Author" } th { "Registered" } } }
-            tbody {
-                @for version in versions {
-                    @let Lineage { kind, task, metrics, .. } = &version.lineage;
-                    tr {
-                        td.number { (version_link(&version.name, version.version)) }
-                        td { @for alias in &version.aliases { (format::badge(alias, "good")) " " } }
-                        td { (kind) }
-                        td { @if let Some(report) = report(metrics.as_ref()) { (primary(*task)) " " (format::metric(&report, primary(*task))) } }
-                        td { (summary(&version.description)) " " (annotations::tag_badges(&version.tags)) }
-                        td { (version.author) }
-                        td { (format::ago(version.created_ms)) }
-                    }
-                }
-            }
-        } }
-    }
+fn version_row(version: &ModelVersionView) -> Row {
+    let name = format!("version {}", version.version);
+    let row = Row::new(&name, &name, version_path(&version.name, version.version));
+    version_cells(row, version, &version.aliases).annotations(&version.description, &version.tags)
 }
 
 fn alias_table(aliases: &[AliasView], is_own: bool) -> Markup {

@@ -15,7 +15,7 @@ use super::{
     layout::{self, Layout, PageResult, redirect},
     list::{List, ListQuery, Row},
     names::{deployment_path, file_path, model_link},
-    predictions,
+    prediction_results,
 };
 use crate::{
     client::Client,
@@ -79,7 +79,7 @@ fn status(task: &TaskView) -> Markup {
 
 async fn page(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
     let task = client.task(&id, Duration::ZERO).await.map_err(layout.error_page())?;
-    let preview = preview(&client, &task).await.unwrap_or_default();
+    let preview = preview(&client, &task).await;
     let path = task_path(&task.id);
     let is_final = task.state.is_final();
     let title = format!("Task {}", task.id);
@@ -98,7 +98,7 @@ async fn page(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<S
             }
             @if !task.workers.is_empty() { p.muted { "Running on " (task.workers.join(", ")) "." } }
             @if let Some(error) = &task.error { div.alert role="alert" { strong { "The task failed" } p.text { (error) } } }
-            @if !task.outputs.is_empty() { (output(&task, &preview)) }
+            @if !task.outputs.is_empty() { (output(&task, preview.as_ref())) }
         }
         div #controls.actions data-live[!is_final] {
             @if is_final {
@@ -111,17 +111,17 @@ async fn page(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<S
     Ok(layout.page(&title, main))
 }
 
-/// Returns the first lines of a task's output, unless it is binary or has been deleted.
-async fn preview(client: &Client, task: &TaskView) -> Option<Vec<String>> {
+/// Renders the first rows of a task's output, unless it is binary or has been deleted.
+async fn preview(client: &Client, task: &TaskView) -> Option<Markup> {
     let name = task
         .outputs
         .first()
         .filter(|name| TEXT_EXTENSIONS.iter().any(|extension| name.ends_with(extension)))?;
     let file = client.get_file(name, &FileQuery::default()).await.ok()?;
-    Some(predictions::first_lines(file.body).await)
+    Some(prediction_results::file_preview(file.body).await)
 }
 
-fn output(task: &TaskView, preview: &[String]) -> Markup {
+fn output(task: &TaskView, preview: Option<&Markup>) -> Markup {
     html! {
         h2 { "Output" }
         @if task.queries_failed > 0 {
@@ -130,7 +130,7 @@ fn output(task: &TaskView, preview: &[String]) -> Markup {
         @for name in &task.outputs {
             p.inline { a.button href={ "v1/" (file_path(name)) } download { "Download" } a href=(file_path(name)) { (name) } }
         }
-        @if !preview.is_empty() { p.muted { "The first lines:" } pre tabindex="0" { (preview.join("\n")) } }
+        @if let Some(preview) = preview { p.muted { "The first rows:" } (preview) }
     }
 }
 

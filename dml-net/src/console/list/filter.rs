@@ -97,7 +97,7 @@ impl Filter {
         match value {
             Value::Text(text) => Some(text.cmp(&self.lowercase)),
             // A number equals the rounded form in which it is shown.
-            Value::Number(value) if number(*value) == self.operand => Some(Ordering::Equal),
+            Value::Number(value) if number(*value) == number(self.number?) => Some(Ordering::Equal),
             Value::Number(value) => value.partial_cmp(&self.number?),
             Value::Time(time) => {
                 let period = self.period.as_ref()?;

@@ -14,7 +14,7 @@ pub(super) use self::{query::ListQuery, row::Row};
 use super::names;
 use crate::{
     client::{Client, ClientError},
-    protocol::view::{Annotated, Collection},
+    protocol::view::{Annotated, Collection, Page},
 };
 
 /// Maximum number of items that are read for one page.
@@ -68,35 +68,45 @@ impl<'a> List<'a> {
         let mut list = Self::from_rows(query, &collection.to_string(), noun, Vec::new());
         list.collection = Some(collection);
         list.is_searched = forwarded.contains(&"search");
+        let read_page = |limit: usize, cursor: Option<String>, stale: bool| async move {
+            let limit = limit.to_string();
+            let mut parameters: Vec<_> =
+                forwarded.iter().filter_map(|name| Some((*name, query.get(name)?))).collect();
+            parameters.push(("limit", &limit));
+            parameters.extend(cursor.as_deref().map(|cursor| ("cursor", cursor)));
+            // Only the ledger's leader knows the state of tasks.
+            parameters.extend((stale && collection != Collection::Tasks).then_some(("stale", "true")));
+            client.annotated_page::<T>(collection, &parameters).await
+        };
+        let annotated_row = |item: &Annotated<T>| {
+            to_row(item).annotations(&item.annotations.description, &item.annotations.tags)
+        };
+        list.read(read_page, annotated_row).await
+    }
+
+    /// Adds as many rows as the query needs. `read_page` gets a limit, a cursor, and `true` if it may read stale data.
+    pub(super) async fn read<T, F: Future<Output = Result<Page<T>, ClientError>>>(
+        mut self,
+        read_page: impl Fn(usize, Option<String>, bool) -> F,
+        mut to_row: impl FnMut(&T) -> Row,
+    ) -> Result<Self, ClientError> {
+        let query = self.query;
         let needs_all = query.sort().is_some()
             || !query.filters().is_empty()
-            || (query.get("search").is_some() && !list.is_searched);
+            || (query.get("search").is_some() && !self.is_searched);
         let needed = if needs_all { MAX_ROWS } else { query.page_range().end.min(MAX_ROWS) };
-        let forwarded: Vec<_> = forwarded.iter().filter_map(|name| Some((*name, query.get(name)?))).collect();
-
-        let mut cursor: Option<String> = None;
+        let mut cursor = None;
         loop {
-            let limit = (needed - list.rows.len()).min(MAX_PAGE_SIZE).to_string();
-            let read = |stale: bool| {
-                let mut parameters = forwarded.clone();
-                parameters.push(("limit", &limit));
-                parameters.extend(cursor.as_deref().map(|cursor| ("cursor", cursor)));
-                parameters.extend(stale.then_some(("stale", "true")));
-                async move { client.annotated_page::<T>(collection, &parameters).await }
-            };
-            // Only the ledger's leader knows the state of tasks.
-            let (page, is_stale) = match collection == Collection::Tasks {
-                true => (read(false).await?, false),
-                false => names::read_or_stale(read).await?,
-            };
-            list.is_stale |= is_stale;
-            for Annotated { view, annotations } in page.items {
-                list.rows.push(to_row(&view).annotations(&annotations.description, &annotations.tags));
-            }
+            let limit = (needed - self.rows.len()).min(MAX_PAGE_SIZE);
+            let was_stale = self.is_stale;
+            let (page, is_stale) =
+                names::read_or_stale(|stale| read_page(limit, cursor.clone(), stale || was_stale)).await?;
+            self.is_stale |= is_stale;
+            self.rows.extend(page.items.iter().map(&mut to_row));
             cursor = page.next_cursor;
-            list.has_more = cursor.is_some();
-            if !list.has_more || list.rows.len() >= needed {
-                return Ok(list);
+            self.has_more = cursor.is_some();
+            if !self.has_more || self.rows.len() >= needed {
+                return Ok(self);
             }
         }
     }

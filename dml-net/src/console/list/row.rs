@@ -40,10 +40,16 @@ impl Value {
         match (self, other) {
             (Self::Number(a), Self::Number(b)) => a.total_cmp(b),
             (Self::Time(a), Self::Time(b)) => a.cmp(b),
-            (Self::Text(a), Self::Text(b)) => a.cmp(b),
+            (Self::Text(a), Self::Text(b)) => split_number(a).cmp(&split_number(b)).then_with(|| a.cmp(b)),
             _ => rank(self).cmp(&rank(other)),
         }
     }
+}
+
+/// Splits off the number at the end of a text, so that `run-9` sorts before `run-10`.
+fn split_number(text: &str) -> (&str, Option<u64>) {
+    let stem = text.trim_end_matches(|c: char| c.is_ascii_digit());
+    (stem, text[stem.len()..].parse().ok())
 }
 
 pub(super) struct Cell {
@@ -68,7 +74,7 @@ impl Row {
     /// Creates a row whose first cell links to `href`.
     pub(in crate::console) fn new(id: impl Into<String>, name: impl Into<String>, href: impl Render) -> Self {
         let name = name.into();
-        let link = html! { a href=(href) { (name) } };
+        let link = html! { a href=(href) title=(name) { (name) } };
         Self { id: id.into(), name: name.clone(), cells: Vec::new() }.cell(NAME, name, link)
     }
 
@@ -148,6 +154,8 @@ impl Row {
     /// Adds a column for each metric. All but the main ones are optional.
     pub(in crate::console) fn metrics(self, report: &Report) -> Self {
         let add = |row: Self, name: &str| match report.get(name) {
+            // A perfect fit would otherwise widen the column by a dozen zeros.
+            Some(value) if value.abs() < 1e-4 => row.score(name, name, value, format::number(value)),
             Some(value) => row.score(name, name, value, metric_mean(report, name)),
             None => row,
         };
