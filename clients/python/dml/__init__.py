@@ -1,22 +1,40 @@
 """A client of DML, the machine-learning cluster with no head. See :func:`connect`, :func:`local` and :class:`Cluster`."""
 
+from ._api import OperationFailed
 from ._cluster import Cluster, Dataset, Model, Prediction, Study, Training, TrainingFailed
+from ._deployments import Deployment, Task
+from ._display import Listing, Plot
+from ._files import File
 from ._http import NoAnswer, Problem
 from ._local import LocalCluster, connect, local
 from ._program import ProgramError
+from ._registry import ModelVersion, RegisteredModel
+from ._runs import AppliedWorkflow, Run
+from .workflow import Workflow
 
 __all__ = [
+    "AppliedWorkflow",
     "Cluster",
     "Dataset",
+    "Deployment",
+    "File",
+    "Listing",
     "LocalCluster",
     "Model",
+    "ModelVersion",
     "NoAnswer",
+    "OperationFailed",
+    "Plot",
     "Prediction",
     "Problem",
     "ProgramError",
+    "RegisteredModel",
+    "Run",
     "Study",
+    "Task",
     "Training",
     "TrainingFailed",
+    "Workflow",
     "connect",
     "local",
 ]

@@ -5,18 +5,27 @@ from __future__ import annotations
 import functools
 import io
 import json
-import math
 import os
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from . import _display
 from ._address import default_address
+from ._api import Annotated, poll
+from ._deployments import Deployments, Tasks
+from ._display import Listing, Plot
 from ._download import save
-from ._frames import Frame
+from ._files import Files
 from ._http import Answer, Problem, Workers, left, segment, with_query
-from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
-from ._upload import Table, encode_frame, encode_table, in_batches, json_rows, json_value
+from ._operations import Admin, Logs
+from ._predict import batch_size as _most_rows, predict
+from ._progress import Progress
+from ._registry import Registry
+from ._runs import Runs, Workflows
+from ._tables import Downloadable, Library, as_frame, infer_type, read_frame
+from ._training_request import read_options, recipe_options, with_task
+from ._upload import Table, encode_frame, encode_table, json_rows, tracked
 
 
 class TrainingFailed(Exception):
@@ -41,6 +50,14 @@ class Cluster:
         identity: str | None = None,
     ):
         self._workers = Workers(default_address() if addresses is None else addresses, token, ca, timeout, identity)
+        self.files = Files(self)
+        self.registry = Registry(self)
+        self.deployments = Deployments(self)
+        self.tasks = Tasks(self)
+        self.workflows = Workflows(self)
+        self.runs = Runs(self)
+        self.logs = Logs(self)
+        self.admin = Admin(self)
 
     def close(self) -> None:
         """Does nothing, so that a script can treat a remote cluster like an embedded one."""
@@ -54,16 +71,19 @@ class Cluster:
     def __repr__(self) -> str:
         return f"<Cluster {','.join(self._workers.addresses)}>"
 
-    def upload(self, table: Table, name: str | None = None) -> Dataset:
-        """Uploads a table. The same table is the same dataset."""
+    def upload(self, table: Table, name: str | None = None, **reading: Any) -> Dataset:
+        """Uploads a table. The same table is the same dataset.
+
+        ``reading`` has options for a file, such as ``delimiter=";"``, ``sheet="2026"`` or ``type={"zip": "category"}``."""
         frame = as_frame(table)
         body, kind, called = encode_table(table) if frame is None else encode_frame(frame)
         name = name or called
         options = [] if frame is None else frame.read_options()
-        path = with_query("/v1/datasets", [("name", name), *options])
+        path = with_query("/v1/datasets", [("name", name), *options, *read_options(reading)])
         try:
-            with self._workers.send("POST", path, body, kind, "application/json") as answer:
-                return Dataset(self, json.loads(answer.read()))
+            with Progress(f"uploading {name or 'a table'}") as bar:
+                with self._workers.send("POST", path, tracked(body, bar), kind, "application/json") as answer:
+                    return Dataset(self, json.loads(answer.read()))
         finally:
             if isinstance(body, io.IOBase):
                 body.close()
@@ -98,6 +118,8 @@ class Cluster:
         threshold: float | str | None = None,
         positive: str | float | None = None,
         recipe: int | None = None,
+        priority: int | None = None,
+        requires: Mapping[str, Any] | None = None,
     ) -> Training:
         """Starts a training. An identical request returns the same training.
 
@@ -109,10 +131,10 @@ class Cluster:
         probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see Training.predict.
         ``recipe=1`` selects the procedure of release 0.1.0."""
-        dataset, task = _with_task(dataset, target, task)
+        dataset, task = with_task(dataset, target, task)
         new = _asked(self, dataset, target, models, features, holdout, folds, group)
-        new |= {"task": task, "seed": seed, "name": name, "metric": metric}
-        new |= {"effort": effort, **_recipe_options(weight, time, threshold, positive, recipe)}
+        new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
+        new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         return Training(self, self._workers.json("POST", "/v1/trainings", _given(new)))
 
@@ -148,17 +170,19 @@ class Cluster:
         threshold: float | str | None = None,
         positive: str | float | None = None,
         recipe: int | None = None,
+        priority: int | None = None,
+        requires: Mapping[str, Any] | None = None,
     ) -> Study:
         """Searches for the parameters with which a model is best (by default of gradient boosting).
 
         A model is a kind, or ``{"kind": …, "params": {what is fixed}, "space": {what is looked for}}``: for each parameter a
         list of values or ``{"low": …, "high": …, "log": True}``. ``strategy`` is tpe, random, latin_hypercube, grid or
         halving. The other arguments are those of :meth:`train`."""
-        dataset, task = _with_task(dataset, target, task)
+        dataset, task = with_task(dataset, target, task)
         new = _asked(self, dataset, target, models, features, holdout, folds, group)
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
-        new |= {"reduction": reduction, "task": task, "seed": seed, "name": name}
-        new |= _recipe_options(weight, time, threshold, positive, recipe)
+        new |= {"reduction": reduction, "task": task, "seed": seed, "name": name, "priority": priority, "requires": requires}
+        new |= recipe_options(weight, time, threshold, positive, recipe)
         return Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
 
     def study(self, id: str) -> Study:
@@ -171,11 +195,25 @@ class Cluster:
 
     def model(self, id: str) -> Model:
         """A model by id or name, or the best one of a training."""
-        return Model(self, self._workers.json("GET", f"/v1/models/{segment(id)}"))
+        version = self.registry._resolve(id)
+        view = self._workers.json("GET", f"/v1/models/{segment(version or id)}")
+        return Model(self, view | _given({"model_version": version}))
 
     def models(self, search: str = "") -> Iterator[Model]:
         """All finished models, newest first; those alone that have `search` in their name."""
         return (Model(self, view) for view in self._all("models", search))
+
+    def prediction(self, id: str) -> Prediction:
+        """Returns a batch prediction by ID or name."""
+        return Prediction(self, self._workers.json("GET", f"/v1/predictions/{segment(id)}"))
+
+    def predictions(self, search: str = "") -> Iterator[Prediction]:
+        """Yields the batch predictions whose name contains `search`, newest first."""
+        return (Prediction(self, view) for view in self._all("predictions", search))
+
+    def request(self, method: str, path: str, body: Any = None) -> Any:
+        """Sends JSON to any route of the REST API, with failover, and returns the response."""
+        return self._workers.json(method, path, body)
 
     def kinds(self) -> list[dict[str, Any]]:
         """Every kind of model with its parameters."""
@@ -183,7 +221,10 @@ class Cluster:
 
     def nodes(self) -> list[dict[str, Any]]:
         """Every node ever seen, with its state."""
-        return self._workers.json("GET", "/v1/nodes")["items"]
+        return Listing(self._workers.json("GET", "/v1/nodes")["items"], ("id", "role", "address", "state", "slots", "busy"))
+
+    def _allow_scripts(self, scripts: Iterable[str]) -> None:
+        """Permits the scripts of function steps on an embedded cluster. On any other, its operator decides."""
 
     def _reference(self, dataset: Dataset | Table) -> str:
         """Returns the name or ID of a dataset, and uploads a table first. A name takes precedence over a file."""
@@ -209,7 +250,7 @@ class Cluster:
             cursor = f"&cursor={segment(page['next_cursor'])}"
 
 
-class _Thing:
+class _Thing(Annotated):
     """Something in a cluster, as it was when it was asked for."""
 
     _kind: str
@@ -234,15 +275,31 @@ class _Thing:
 
     def _until_over(self, timeout: float | None) -> None:
         """Waits until it is over; a TimeoutError if it takes longer."""
-        deadline = None if timeout is None else time.monotonic() + timeout
-        while True:
-            step = min(20.0, left(deadline))
-            path = f"/v1/{self._kind}/{self.id}?wait={math.ceil(step * 1000)}ms"
-            self.view = self._cluster._workers.json("GET", path, timeout=step + 60)
-            if self.state in ("succeeded", "failed", "cancelled"):
-                return
-            if left(deadline) == 0.0:
-                raise TimeoutError(f"{self!r} is {self.state} after {timeout} s: {self.view['progress']:.0%}")
+        views = poll(
+            self._cluster._workers,
+            f"/v1/{self._kind}/{self.id}",
+            repr(self),
+            timeout,
+            lambda view: view["state"] in ("succeeded", "failed", "cancelled"),
+            lambda view: (view["progress"], view["state"]),
+        )
+        for view in views:
+            self.view = view
+
+    @property
+    def _reference(self) -> str:
+        """Identifies it in requests. A registered model outlives the training that its ID belongs to."""
+        return self.view.get("model_version") or self.id
+
+    def _annotations_path(self) -> str:
+        return f"/v1/annotations/{self._kind}/{self.id}"
+
+    def _plot(self) -> Plot:
+        with self._cluster._workers.send("GET", f"/{self._kind}/{segment(self._reference)}/plot.svg") as answer:
+            return Plot(answer.read().decode())
+
+    def _repr_html_(self) -> str:
+        return _display.resource(f"{type(self).__name__} {self.name or self.id[:12]}", self._kind, self.view)
 
     def delete(self) -> None:
         """Deletes it on all nodes."""
@@ -268,7 +325,7 @@ class Dataset(_Thing, Downloadable):
     def rows(self, offset: int = 0, limit: int = 20) -> list[dict[str, Any]]:
         """Some rows."""
         path = f"/v1/datasets/{self.id}/rows?offset={offset}&limit={limit}"
-        return self._cluster._workers.json("GET", path)["rows"]
+        return Listing(self._cluster._workers.json("GET", path)["rows"])
 
     def _types(self) -> dict[str, str]:
         return {column["name"]: column["type"] for column in self.view["columns"]}
@@ -289,7 +346,7 @@ class Training(_Thing):
     @property
     def models(self) -> list[dict[str, Any]]:
         """What is known of each model, the best first."""
-        return self.view["models"]
+        return Listing(self.view["models"], ("place", "name", "state", "metrics"))
 
     @property
     def best(self) -> Model:
@@ -372,7 +429,11 @@ class Study(_Thing):
 
     def trials(self) -> list[dict[str, Any]]:
         """All trials so far, best first."""
-        return self._cluster._workers.json("GET", f"/v1/studies/{self.id}/trials")["items"]
+        return Listing(self._cluster._workers.json("GET", f"/v1/studies/{self.id}/trials")["items"], ("kind", "params", "score"))
+
+    def plot(self) -> Plot:
+        """Plots the scores of the trials and the importance of the hyperparameters."""
+        return self._plot()
 
     def cancel(self) -> Study:
         """Cancels what is left of it."""
@@ -406,32 +467,21 @@ class Model(_Thing):
         class) if its probability is at least that.
         """
         options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
-        path = with_query(f"/v1/models/{self.id}/predict", options.items())
-        library = library_of(table)
-        frame = as_frame(table)
-        if library is not None and frame is not None:
-            path = with_query(path, frame.read_options())
-            fetch = functools.partial(self._predict_frame, path, frame)
-            predictions = read_frame(library, fetch, self._output_types)
-            if library == "pandas":
-                predictions.index = table.index  # type: ignore[union-attr]
-            return predictions
-        if isinstance(table, (str, bytes, os.PathLike)):
-            body, kind, _ = encode_table(table)
-            with self._cluster._workers.send("POST", path, body, kind, "application/json") as answer:
-                return json.loads(answer.read())["predictions"]
-        rows = json_rows(table)
-        parts = in_batches(
-            rows, _most_rows(max(map(len, rows), default=0)), lambda part: self._predict_rows(path, part)
-        )
-        return [row for part in parts for row in part]
+        path = with_query(f"/v1/models/{segment(self._reference)}/predict", options.items())
+        return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
 
-    def _predict_frame(self, path: str, frame: Frame, accept: str) -> list[bytes]:
-        def predict(part: Frame) -> bytes:
-            with self._cluster._workers.send("POST", path, part.chunks, part.media_type, accept) as answer:
-                return answer.read()
+    def explain(self, table: Table) -> Any:
+        """Returns the predictions with each feature's contribution: see :meth:`predict`."""
+        return self.predict(table, explain=True)
 
-        return in_batches(frame, _most_rows(len(frame.names)), predict)
+    def evaluate(self, dataset: Dataset | Table) -> dict[str, Any]:
+        """Evaluates the model on all rows of a table that contains the target."""
+        body = {"dataset": self._cluster._reference(dataset)}
+        return self._cluster._workers.json("POST", f"/v1/models/{segment(self._reference)}/evaluate", body)
+
+    def plot(self) -> Plot:
+        """Plots the evaluation, such as ROC curves or predicted against actual values."""
+        return self._plot()
 
     @functools.cached_property
     def _output_types(self) -> dict[str, str]:
@@ -450,15 +500,12 @@ class Model(_Thing):
     def _classes(self) -> list[str]:
         """What it tells apart, which lists of models leave out."""
         if self.view["task"] == "classification" and "classes" not in self.view:
-            self.view = self._cluster.model(self.id).view
+            self.view = self._cluster.model(self._reference).view
         return self.view.get("classes") or []
-
-    def _predict_rows(self, path: str, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        return self._cluster._workers.json("POST", path, {"rows": rows})["predictions"]
 
     def predict_dataset(self, dataset: Dataset | Table, name: str | None = None) -> Prediction:
         """Predicts a whole dataset, as a job of the cluster."""
-        new = {"model": self.id, "dataset": self._cluster._reference(dataset)}
+        new = {"model": self._reference, "dataset": self._cluster._reference(dataset)}
         view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
         return Prediction(self._cluster, view, self)
 
@@ -466,7 +513,7 @@ class Model(_Thing):
         """Writes the model into a file: ``native``, ``onnx`` or ``json``, by default as the file's name ends."""
         ending = os.path.splitext(path)[1]
         format = format or {".onnx": "onnx", ".json": "json"}.get(ending, "native")
-        with self._cluster._workers.send("GET", f"/v1/models/{self.id}/download?format={format}") as answer:
+        with self._cluster._workers.send("GET", f"/v1/models/{segment(self._reference)}/download?format={format}") as answer:
             save(answer, path)
 
     def delete(self) -> None:
@@ -512,15 +559,6 @@ class Prediction(_Thing, Downloadable):
         return read_frame(library, fetch, self._model._output_types if self._model else {})
 
 
-def _with_task(dataset: Dataset | Table, target: str, task: str | None) -> tuple[Dataset | Table, str | None]:
-    """Makes a categorical target of numbers a classification whose classes are those numbers, not strings."""
-    frame = as_frame(dataset)
-    decoded = None if frame is None else frame.decode_categories(str(target))
-    if decoded is not None:
-        return decoded, task or "classification"
-    return dataset if frame is None else frame, task
-
-
 def _asked(
     cluster: Cluster,
     dataset: Dataset | Table,
@@ -547,29 +585,5 @@ def _asked(
     }
 
 
-def _recipe_options(
-    weight: str | None,
-    time: str | None,
-    threshold: float | str | None,
-    positive: str | float | None,
-    recipe: int | None,
-) -> dict[str, Any]:
-    """Returns the options of a recipe that trainings and studies have in common."""
-    # The cluster matches class labels such as True and 1.0 in any spelling.
-    label = None if positive is None else str(positive)
-    return {
-        "weight": weight,
-        "time": time,
-        "threshold": json_value(threshold),
-        "positive": label,
-        "recipe": recipe,
-    }
-
-
 def _given(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {field: value for field, value in fields.items() if value is not None}
-
-
-def _most_rows(columns: int) -> int:
-    """How many rows are predicted by one request: a worker takes 32 MiB."""
-    return max(1, 500_000 // max(1, columns))

@@ -7,6 +7,7 @@ import pathlib
 import uuid
 
 from ._http import Answer
+from ._progress import Progress
 
 
 def save(answer: Answer, path: str | os.PathLike[str]) -> None:
@@ -20,8 +21,8 @@ def save(answer: Answer, path: str | os.PathLike[str]) -> None:
     target = target.resolve()
     partial = target.with_name(f".dml-{uuid.uuid4().hex}.part")
     try:
-        with partial.open("xb") as file:
-            file.writelines(answer.pieces())
+        with partial.open("xb") as file, Progress(f"downloading {target.name}") as bar:
+            file.writelines(bar.track(answer.pieces(), int(answer.headers.get("content-length", 0))))
         if target.exists():
             partial.chmod(target.stat().st_mode)
         partial.replace(target)

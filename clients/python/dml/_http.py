@@ -95,10 +95,11 @@ class Workers:
         content_type: str | None = None,
         accept: str = "*/*",
         timeout: float | None = None,
+        extra_headers: dict[str, str] | None = None,
     ) -> Answer:
         """Asks the workers in turn until one answers. What one does not find another may: those of a split network know things of
         their own."""
-        headers = {"accept": accept}
+        headers = {"accept": accept, **(extra_headers or {})}
         if body is not None and content_type:
             headers["content-type"] = content_type
         timeout = timeout or self._timeout

@@ -12,12 +12,13 @@ import os
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import IO
 
 from . import _address, _program
 from ._cluster import Cluster
 from ._http import NoAnswer, Problem
+from ._launcher import Launcher
 from ._program import ProgramError
 from ._types import Scalar
 
@@ -47,9 +48,19 @@ class LocalCluster(Cluster):
             raise ProgramError(f"cannot start an embedded cluster, because {_program.NOT_INSTALLED}")
         self._owner = os.getpid()
         self._users = 1
+        self._launcher = Launcher()
+        # A later --allow-exec of the same name replaces the launcher.
+        command = [
+            program,
+            "up",
+            "--json",
+            "--exit-with-stdin",
+            f"--allow-exec={self._launcher.path}",
+            *options,
+        ]
         with tempfile.TemporaryFile() as errors:
             with _lock:
-                self._process = _spawn([program, "up", "--json", "--exit-with-stdin", *options], errors)
+                self._process = _spawn(command, errors)
                 _running.append(self)
             try:
                 self.url = self._read_url(errors)
@@ -76,6 +87,7 @@ class LocalCluster(Cluster):
         except subprocess.TimeoutExpired:
             self._process.kill()
             self._process.wait()
+        self._launcher.close()
 
     def __enter__(self) -> LocalCluster:
         return self
@@ -92,6 +104,9 @@ class LocalCluster(Cluster):
 
     def __repr__(self) -> str:
         return f"<LocalCluster {self.url}{'' if self._is_running() else ' (stopped)'}>"
+
+    def _allow_scripts(self, scripts: Iterable[str]) -> None:
+        self._launcher.allow(scripts)
 
     def _is_running(self) -> bool:
         # Only the parent can poll a process.

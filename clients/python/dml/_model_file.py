@@ -13,9 +13,10 @@ from typing import Any
 import numpy as np
 
 from . import _program
-from ._cluster import Cluster, _most_rows
+from ._cluster import Cluster
 from ._frames import ARROW_STREAM, Frame, has_pyarrow
 from ._http import Body, Problem, with_query
+from ._predict import batch_size
 from ._upload import in_batches, multipart
 
 
@@ -56,7 +57,7 @@ def predict_on_cluster(
         with cluster._workers.send("POST", path, body, media_type, accept) as answer:
             return _columns(answer.read(), outputs)
 
-    return np.concatenate(in_batches(rows, _most_rows(len(rows.names)), predict))
+    return np.concatenate(in_batches(rows, batch_size(len(rows.names)), predict))
 
 
 def _flag(name: str, value: str) -> str:

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ._frames import ARROW_STREAM, Frame
-from ._http import Body, Problem, encoded
+from ._http import PIECE, Body, Problem, encoded
+from ._progress import Progress
 from ._types import ArrayLike, Scalar
 
 Row: TypeAlias = Mapping[str, Any]
@@ -60,6 +61,21 @@ def multipart(fields: Sequence[FormField]) -> tuple[Body, str]:
         yield f"--{boundary}--\r\n".encode()
 
     return chunks, f"multipart/form-data; boundary={boundary}"
+
+
+def tracked(body: Body, bar: Progress) -> Body:
+    """Returns the same body, which updates ``bar`` while it is sent."""
+    if isinstance(body, bytes):
+        return body
+
+    def chunks() -> Iterator[bytes]:
+        if callable(body):
+            return bar.track(body(), None)
+        total = body.seek(0, os.SEEK_END)
+        body.seek(0)
+        return bar.track(iter(lambda: body.read(PIECE), b""), total)
+
+    return chunks
 
 
 def json_rows(rows: Iterable[Row]) -> list[dict[str, Any]]:

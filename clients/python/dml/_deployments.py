@@ -1,0 +1,206 @@
+"""Deployments and their batch tasks."""
+
+from __future__ import annotations
+
+import io
+import warnings
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from ._api import Annotated, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
+from ._display import Listing
+from ._http import Problem, segment, with_query
+from ._predict import predict
+from ._registry import ModelVersion
+from ._tables import Downloadable, Library
+from ._types import DataFrame
+from ._upload import Table
+
+if TYPE_CHECKING:
+    import os
+
+    from ._cluster import Dataset, Model, Training
+
+
+class Task(Resource, Annotated, Downloadable):
+    """A batch of queries, with its ``state``, ``queries``, ``queries_done`` and ``outputs``."""
+
+    _summary_fields = ("state", "deployment", "model", "queries", "queries_done", "queries_failed", "error")
+
+    def wait(self, timeout: float | None = None) -> Task:
+        """Waits for the end. Raises OperationFailed unless the output is published, or TimeoutError."""
+        views = poll(
+            self._cluster._workers,
+            f"/v1/tasks/{self.id}",
+            repr(self),
+            timeout,
+            lambda view: view["state"] not in ("ready", "waiting"),
+            lambda view: (
+                view["queries_done"] / max(view["queries"], 1),
+                f"{view['queries_done']:,} queries",
+            ),
+        )
+        for view in views:
+            self.view = view
+        if self.state != "success":
+            raise OperationFailed(f"task {self.id}: {self.view.get('error') or self.state}")
+        return self
+
+    def download(self, path: str | os.PathLike[str], timeout: float | None = None) -> None:
+        """Waits like :meth:`wait`, and then writes the output to a local file, in the task's format."""
+        self._cluster.files.download(self.wait(timeout).outputs[0], path)
+
+    def cancel(self) -> Task:
+        """Stops the task."""
+        self.view = write(self._cluster._workers, "POST", f"/v1/tasks/{self.id}/cancel", {})
+        return self
+
+    def delete(self) -> None:
+        """Removes a task that has ended. Its output stays."""
+        write(self._cluster._workers, "DELETE", f"/v1/tasks/{self.id}")
+
+    def _to_frame(self, library: Library) -> DataFrame:
+        name = self.wait().outputs[0]
+        if not name.endswith((".parquet", ".csv")):
+            raise ValueError(
+                f"{name} is neither Parquet nor CSV: use download(), or submit with another format"
+            )
+        content = io.BytesIO(self._cluster.files.read(name))
+        is_parquet = name.endswith(".parquet")
+        if library == "pyarrow":
+            from pyarrow import csv, parquet
+
+            return parquet.read_table(content) if is_parquet else csv.read_csv(content)
+        module = __import__(library)
+        return module.read_parquet(content) if is_parquet else module.read_csv(content)
+
+    def _annotations_path(self) -> str:
+        return f"/v1/annotations/tasks/{self.id}"
+
+
+class Deployment(Resource, Annotated):
+    """A served model, with its ``state``, ``serving`` version, ``workers`` and ``queries_per_second``."""
+
+    _summary_fields = ("state", "serving", "canary", "loading", "follows", "workers", "queries_per_second")
+
+    def wait(self, timeout: float | None = None) -> Deployment:
+        """Waits for the rollout. Raises OperationFailed if the version cannot be loaded, or TimeoutError."""
+        views = poll(
+            self._cluster._workers,
+            _path(self.name),
+            repr(self),
+            timeout,
+            lambda view: not view.get("loading"),
+            lambda view: (None, f"loading {view['loading']}"),
+        )
+        for view in views:
+            self.view = view
+        if failure := self.view.get("failure"):
+            raise OperationFailed(f"cannot deploy {failure['model']}: {failure['reason']}")
+        return self
+
+    def predict(self, table: Table) -> DataFrame:
+        """Predicts online. Returns a frame for a frame, and otherwise a list of dicts."""
+        return predict(self._cluster._workers, f"{_path(self.name)}/predict", table, self._output_types)
+
+    def submit(
+        self,
+        table: Dataset | Table | None = None,
+        *,
+        files: Iterable[str] | None = None,
+        keep: Iterable[str] = (),
+        format: str = "parquet",
+    ) -> Task:
+        """Starts a task on a table, a dataset or versioned ``files``. The output has the ``keep`` columns."""
+        dataset = None if table is None else self._cluster._reference(table)
+        body = given(dataset=dataset, files=files and list(files), keep=list(keep), format=format)
+        return Task(self._cluster, write(self._cluster._workers, "POST", f"{_path(self.name)}/tasks", body))
+
+    def drift(self) -> Listing[View]:
+        """Returns the ``psi`` and ``bins`` of each version's prediction and features, or warns why not."""
+        rows = []
+        for version in self._cluster._workers.json("GET", f"{_path(self.name)}/drift")["items"]:
+            if version.get("note"):
+                warnings.warn(f"{version['model']}: {version['note']}", stacklevel=2)
+            columns = filter(None, [version["prediction"], *version["features"]])
+            rows += [{"model": version["model"], **column} for column in columns]
+        return Listing(rows, ("model", "name", "psi"))
+
+    def rollback(self) -> Deployment:
+        """Stops a rollout, or else removes the canary, or else returns to the previous version."""
+        self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/rollback", {})
+        return self
+
+    def delete(self) -> None:
+        """Removes the deployment. Its registered versions stay."""
+        write(self._cluster._workers, "DELETE", _path(self.name))
+
+    def _output_types(self) -> Mapping[str, str]:
+        """Returns the column types of the serving version's predictions, which an imported model lacks."""
+        serving = self.view.get("serving") or self.wait().serving
+        if self.__dict__.get("_typed_version") != serving:
+            try:
+                self._types = self._cluster.model(serving)._output_types
+            except Problem as problem:
+                if problem.status >= 500:
+                    raise
+                self._types = {}
+            self._typed_version = serving
+        return self._types
+
+    def _annotations_path(self) -> str:
+        return f"/v1/annotations/deployments/{segment(self.name)}"
+
+
+class Deployments(Routes):
+    """The deployments of a cluster."""
+
+    def deploy(
+        self,
+        name: str,
+        model: ModelVersion | Model | Training | str,
+        *,
+        canary: int | None = None,
+        min_workers: int | None = None,
+    ) -> Deployment:
+        """Creates a deployment or starts a rollout: see :meth:`Deployment.wait`.
+
+        ``NAME@ALIAS`` makes the deployment follow that alias. A model that is not registered is first
+        registered under ``name``. With ``canary``, the version gets that percentage of the requests.
+        """
+        if isinstance(model, ModelVersion):
+            model = model.reference
+        reference = model if isinstance(model, str) else model._reference
+        body = given(model=reference, canary=canary, min_workers=min_workers)
+        return Deployment(self._cluster, write(self._workers, "PUT", _path(name), body))
+
+    def get(self, name: str, *, stale: bool = False) -> Deployment:
+        """Returns a deployment. With ``stale``, this works without a majority of the db nodes."""
+        return Deployment(
+            self._cluster, self._workers.json("GET", with_query(_path(name), [("stale", flag(stale))]))
+        )
+
+    def list(self, prefix: str | None = None, *, all_owners: bool = False) -> Listing[Deployment]:
+        """Returns the deployments in name order."""
+        views = pages(self._workers, "/v1/deployments", prefix=prefix, all_owners=flag(all_owners))
+        deployments = (Deployment(self._cluster, view) for view in views)
+        return Listing(deployments, ("name", "state", "serving", "workers", "queries_per_second"))
+
+
+class Tasks(Routes):
+    """The caller's batch tasks. :meth:`Deployment.submit` starts one."""
+
+    def get(self, id: str) -> Task:
+        """Returns a task."""
+        return Task(self._cluster, self._workers.json("GET", f"/v1/tasks/{segment(id)}"))
+
+    def list(self, deployment: str | None = None) -> Listing[Task]:
+        """Returns the tasks, or those of one deployment."""
+        tasks = (
+            Task(self._cluster, view) for view in pages(self._workers, "/v1/tasks", deployment=deployment)
+        )
+        return Listing(tasks, ("id", "deployment", "state", "queries", "queries_done", "created_ms"))
+
+
+def _path(name: str) -> str:
+    return f"/v1/deployments/{segment(name)}"

@@ -1,0 +1,57 @@
+"""Lets an embedded cluster run this interpreter's function steps, and no other code.
+
+Every user of the machine can reach an embedded cluster, so allowing it to run Python would give them this
+account. Its `python3` is therefore a launcher that accepts only the scripts in a private directory.
+"""
+
+import hashlib
+import os
+import pathlib
+import shlex
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterable
+
+REFUSAL = (
+    "this embedded cluster runs only the function steps that its own interpreter has run or applied: "
+    "apply the workflow again, or pass options=['--allow-exec', sys.executable] to dml.local()"
+)
+
+
+class Launcher:
+    """The private directory, with the launcher at ``path``."""
+
+    def __init__(self) -> None:
+        self._directory = pathlib.Path(tempfile.mkdtemp(prefix="dml-steps-"))
+        self.path = self._directory / "python3"
+        # -I keeps this package's directory off the path, where its modules would hide others.
+        command = shlex.join([sys.executable, "-I", __file__, str(self._directory)])
+        self.path.write_text(f'#!/bin/sh\nexec {command} "$@"\n', encoding="utf-8")
+        self.path.chmod(0o700)
+
+    def allow(self, scripts: Iterable[str]) -> None:
+        """Accepts these scripts from now on."""
+        for script in scripts:
+            (self._directory / _digest(script.encode())).write_text(script, encoding="utf-8")
+
+    def close(self) -> None:
+        """Removes the directory."""
+        shutil.rmtree(self._directory, ignore_errors=True)
+
+
+def _digest(script: bytes) -> str:
+    return f"{hashlib.sha256(script).hexdigest()}.py"
+
+
+def _launch(directory: str, arguments: list[str]) -> None:
+    if len(arguments) != 2 or arguments[0] != "-u":
+        sys.exit(REFUSAL)
+    allowed = pathlib.Path(directory, _digest(pathlib.Path(arguments[1]).read_bytes()))
+    if not allowed.exists():
+        sys.exit(REFUSAL)
+    os.execv(sys.executable, [sys.executable, "-u", str(allowed)])
+
+
+if __name__ == "__main__":
+    _launch(sys.argv[1], sys.argv[2:])

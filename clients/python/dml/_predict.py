@@ -1,0 +1,57 @@
+"""Online predictions, by a model or a deployment."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+from collections.abc import Callable, Mapping
+
+from ._frames import Frame
+from ._http import Workers, with_query
+from ._tables import as_frame, library_of, read_frame
+from ._types import DataFrame
+from ._upload import Table, encode_table, in_batches, json_rows
+
+MAX_VALUES = 500_000
+"""Values in one request, which keeps it below a worker's limit of 32 MiB unless they are long."""
+
+
+def batch_size(columns: int) -> int:
+    """Returns the number of rows in one request."""
+    return max(1, MAX_VALUES // max(1, columns))
+
+
+def predict(
+    workers: Workers,
+    path: str,
+    table: Table,
+    output_types: Callable[[], Mapping[str, str]],
+    batch_size: Callable[[int], int] = batch_size,
+) -> DataFrame:
+    """Returns a frame of the same library for a frame, and otherwise a list of dicts."""
+    library = library_of(table)
+    frame = as_frame(table)
+    if library is not None and frame is not None:
+        path = with_query(path, frame.read_options())
+        fetch = functools.partial(_send_frame, workers, path, frame, batch_size(len(frame.names)))
+        predictions = read_frame(library, fetch, output_types())
+        if library == "pandas":
+            predictions.index = table.index  # type: ignore[union-attr]
+        return predictions
+    if isinstance(table, (str, bytes, os.PathLike)):
+        body, media_type, _ = encode_table(table)
+        with workers.send("POST", path, body, media_type, "application/json") as answer:
+            return json.loads(answer.read())["predictions"]
+    rows = json_rows(table)
+    size = batch_size(max(map(len, rows), default=0))
+    parts = in_batches(rows, size, lambda part: workers.json("POST", path, {"rows": part})["predictions"])
+    return [row for part in parts for row in part]
+
+
+def _send_frame(workers: Workers, path: str, frame: Frame, size: int, accept: str) -> list[bytes]:
+    def send(part: Frame) -> bytes:
+        with workers.send("POST", path, part.chunks, part.media_type, accept) as answer:
+            return answer.read()
+
+    return in_batches(frame, size, send)

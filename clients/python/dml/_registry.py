@@ -1,0 +1,149 @@
+"""The model registry."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from ._api import Annotated, Resource, Routes, View, flag, given, pages, write, write_body
+from ._display import Listing
+from ._http import Problem, segment, with_query
+
+if TYPE_CHECKING:
+    from ._cluster import Model, Training
+
+
+class ModelVersion(Resource, Annotated):
+    """A model version, with its ``name``, ``version``, ``aliases``, ``tags`` and ``lineage``."""
+
+    _summary_fields = ("aliases", "description", "tags", "author", "created_ms", "bytes")
+
+    @property
+    def reference(self) -> str:
+        """``NAME@VERSION``, which works wherever a model's name does."""
+        return f"{self.name}@{self.version}"
+
+    @property
+    def model(self) -> Model:
+        """The model, for predicting and downloading."""
+        return self._cluster.model(self.reference)
+
+    def set_alias(self, alias: str, *, expect: int | None = None) -> None:
+        """Points an alias to this version; with ``expect``, only if it now points to that one."""
+        path = f"{_path(self.name)}/aliases/{segment(alias)}"
+        write(self._cluster._workers, "PUT", path, given(version=self.version, expect=expect))
+
+    def provenance(self) -> View:
+        """Returns the workflow steps and queries that produced this version."""
+        return self._cluster._workers.json("GET", with_query("/v1/lineage", [("model", self.reference)]))
+
+    def annotations(self) -> View:
+        """Returns the ``description`` and the ``tags``."""
+        view = self._cluster.registry.get(self.name, self.version).view
+        return {"description": view.get("description", ""), "tags": view.get("tags", {})}
+
+    def _annotations_path(self) -> str:
+        return f"{_path(self.name)}/versions/{self.version}"
+
+    def _title(self) -> str:
+        return self.reference
+
+
+class RegisteredModel(Resource, Annotated):
+    """A name in the registry, with its ``aliases``, ``readers`` and ``latest`` version."""
+
+    _summary_fields = ("owner", "aliases", "description", "tags", "readers")
+
+    def _annotations_path(self) -> str:
+        return f"/v1/annotations/registry/{segment(self.name)}"
+
+
+class Registry(Routes):
+    """The registered models of a cluster."""
+
+    def register(
+        self,
+        name: str,
+        model: Model | Training | str | os.PathLike[str] | bytes,
+        *,
+        description: str | None = None,
+        tags: Mapping[str, str] | None = None,
+        expect: int | None = None,
+    ) -> ModelVersion:
+        """Adds a version, which outlives its training.
+
+        ``model`` is a model, a finished training, the name or ID of either, or a native or ONNX model file as
+        bytes or a ``pathlib.Path``. With ``expect``, the write fails unless that is the newest version.
+        """
+        path = f"{_path(name)}/versions"
+        if isinstance(model, (bytes, os.PathLike)):
+            query = [("description", description), ("expect", expect)]
+            path = with_query(
+                path, [*query, *(("tag", f"{key}={value}") for key, value in (tags or {}).items())]
+            )
+            if isinstance(model, bytes):
+                added = write_body(self._workers, "POST", path, model, "application/octet-stream")
+            else:
+                with open(model, "rb") as file:
+                    added = write_body(self._workers, "POST", path, file, "application/octet-stream")
+        else:
+            reference = model if isinstance(model, str) else model._reference
+            body = given(model=reference, description=description, tags=tags and dict(tags), expect=expect)
+            added = write(self._workers, "POST", path, body)
+        return self.get(name, added["version"])
+
+    def get(self, name: str, version: int | str | None = None) -> ModelVersion:
+        """Returns a version by number or alias, also given as ``NAME@VERSION``. The default is the newest."""
+        name, _, selected = name.partition("@")
+        path = (
+            f"{_path(name)}/versions/{segment(str(version if version is not None else selected or 'latest'))}"
+        )
+        return ModelVersion(self._cluster, self._workers.json("GET", path))
+
+    def list(self, prefix: str | None = None, *, all_owners: bool = False) -> Listing[RegisteredModel]:
+        """Returns the registered models in name order."""
+        views = pages(self._workers, "/v1/registry", prefix=prefix, all_owners=flag(all_owners))
+        models = (RegisteredModel(self._cluster, view) for view in views)
+        return Listing(models, ("name", "owner", "aliases", "description"))
+
+    def versions(self, name: str) -> Listing[ModelVersion]:
+        """Returns a model's versions, newest first."""
+        versions = (
+            ModelVersion(self._cluster, view) for view in pages(self._workers, f"{_path(name)}/versions")
+        )
+        return Listing(versions, ("version", "aliases", "description", "author", "created_ms"))
+
+    def aliases(self, name: str) -> Listing[View]:
+        """Returns each ``alias`` with its ``version`` and ``history``."""
+        return Listing(self._workers.json("GET", f"{_path(name)}/aliases")["items"], ("alias", "version"))
+
+    def rollback(self, name: str, alias: str) -> ModelVersion:
+        """Moves an alias back, and returns the version that it then points to."""
+        moved = write(self._workers, "POST", f"{_path(name)}/aliases/{segment(alias)}/rollback", {})
+        return self.get(name, moved["version"])
+
+    def remove_alias(self, name: str, alias: str) -> None:
+        """Removes an alias."""
+        write(self._workers, "DELETE", f"{_path(name)}/aliases/{segment(alias)}")
+
+    def purge(self, name: str, version: int | None = None) -> None:
+        """Removes one version for good, or all of them."""
+        write(self._workers, "DELETE", _path(name) + ("" if version is None else f"/versions/{version}"))
+
+    def share(self, name: str, reader: str, *, revoke: bool = False) -> None:
+        """Grants or revokes another owner's read access."""
+        write(self._workers, "DELETE" if revoke else "PUT", f"{_path(name)}/readers/{segment(reader)}")
+
+    def _resolve(self, model: str) -> str | None:
+        """Returns ``NAME@NUMBER`` if ``model`` refers to a registered version. Any name may contain @."""
+        if "@" not in model:
+            return None
+        try:
+            return self.get(model).reference
+        except Problem:
+            return None
+
+
+def _path(name: str) -> str:
+    return f"/v1/registry/{segment(name)}"
