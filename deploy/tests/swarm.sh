@@ -42,7 +42,7 @@ containers() {
 count_workers() { containers worker | wc -l; }
 is_healthy() { [[ $(on "$1" inspect -f '{{.State.Health.Status}}' "$(containers db "$1")") = healthy ]]; }
 is_complete() { active db 3 && active worker 3 && is_healthy 1 && is_healthy 2 && is_healthy 3; }
-is_updated() { [[ $(docker service inspect -f '{{.UpdateStatus.State}}' dml_db) = completed ]]; }
+has_update_state() { [[ $(docker service inspect -f '{{.UpdateStatus.State}}' "$1") = "$2" ]]; }
 
 # Adds (-A) or deletes (-D) rules that cut machine 3 off the overlay networks. Swarm itself does not notice.
 partition() {
@@ -57,8 +57,12 @@ beside() {
 }
 
 replace_volumes() {
+    # On a fast network, a new node would be filled before even a liveness check passed.
+    local n
+    for n in "${machines[@]}"; do tc qdisc add dev "machine$n" root tbf rate 16mbit burst 64k latency 20ms; done
     docker service update -d --update-delay 0s --mount-add type=volume,source=empty,target=/var/lib/dml dml_db >/dev/null
-    eventually 600 is_updated
+    eventually 600 has_update_state dml_db completed
+    for n in "${machines[@]}"; do tc qdisc del dev "machine$n" root; done
 }
 
 step "a swarm of three machines"
@@ -110,4 +114,11 @@ docker stack deploy -d --resolve-image never -c deploy/swarm.yaml -c deploy/auto
     -c "$work/faster.yaml" -c "$work/replaced.yaml" dml >/dev/null
 check_autoscaling count_workers
 docker service logs --raw dml_autoscaler
+
+step "a service is not scaled during its update"
+docker service rm dml_autoscaler >/dev/null
+docker service update -d --force --update-delay 1h dml_worker >/dev/null
+eventually 60 has_update_state dml_worker updating
+dml autoscale swarm dml_worker --min 3 --max 3 &>"$work/autoscale" &
+eventually 60 grep "not scaled until its rollout ends" "$work/autoscale"
 step "the swarm passed"

@@ -47,18 +47,26 @@ impl Pool {
 fn lasting_demand_is_met_in_one_step_up_to_the_maximum() {
     let mut pool = Pool::new(1, 20, 1);
     assert_eq!(pool.run(60, backlog(30, 8)), [(5, 8)]);
-    assert_eq!(pool.run(60, backlog(u64::MAX, u64::MAX)), [(65, 20)]);
+    assert_eq!(pool.run(60, backlog(u64::MAX, u64::MAX)), [(63, 20)]);
 }
 
 #[test]
 fn brief_bursts_and_running_work_add_no_workers() {
     let mut pool = Pool::new(1, 20, 1);
     for _ in 0..10 {
-        assert_eq!(pool.run(5, backlog(100, 50)), []);
-        assert_eq!(pool.run(1, backlog(0, 1)), []);
+        assert_eq!(pool.run(3, backlog(100, 50)), []);
+        assert_eq!(pool.run(3, backlog(0, 1)), []);
     }
     // Workers outside the pool are running all of it.
     assert_eq!(pool.run(60, backlog(0, 10)), []);
+}
+
+#[test]
+fn the_pauses_between_short_rounds_do_not_hide_their_demand() {
+    let mut pool = Pool::new(1, 20, 1);
+    let rounds = [4, 3, 2, 1].repeat(10).into_iter();
+    let changes = rounds.flat_map(|units| pool.run(1, backlog(units - 1, units)));
+    assert_eq!(Vec::from_iter(changes), [(5, 3)]);
 }
 
 #[test]
@@ -82,7 +90,7 @@ fn recurring_work_keeps_its_workers() {
 fn new_work_interrupts_scaling_down() {
     let mut pool = Pool::new(0, 20, 5);
     assert_eq!(pool.run(310, backlog(0, 0)), [(300, 4)]);
-    assert_eq!(pool.run(100, backlog(9, 6)), [(315, 6)]);
+    assert_eq!(pool.run(100, backlog(9, 6)), [(313, 6)]);
 }
 
 #[test]
@@ -95,7 +103,7 @@ fn a_missing_or_partial_backlog_removes_no_worker() {
     let mut pool = Pool::new(1, 20, 5);
     assert_eq!(pool.run(1000, None), []);
     assert_eq!(pool.run(1000, partial(0, 0)), []);
-    assert_eq!(pool.run(10, partial(9, 7)), [(2005, 7)]);
+    assert_eq!(pool.run(10, partial(9, 7)), [(2003, 7)]);
     assert_eq!(pool.run(310, backlog(0, 0)), [(2310, 6)]);
 }
 

@@ -94,7 +94,7 @@ pub(crate) struct ScalingArgs {
     /// Do not grow for work that requires no label
     #[arg(long, requires = "label")]
     pub(crate) only_labeled: bool,
-    /// Add workers when work has waited this long
+    /// Add workers when work has waited for most of this time
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
     pub(crate) scale_up_after: Duration,
     /// Remove workers when they have been surplus this long

@@ -15,7 +15,7 @@ pub struct ScalingOptions {
     pub min: u32,
     /// The largest number of workers. It takes precedence over `min`.
     pub max: u32,
-    /// The time for which work must wait before workers are added.
+    /// Workers are added once work has waited for most of this time.
     pub scale_up_after: Duration,
     /// The time for which a worker must have been surplus before it is removed.
     pub scale_down_after: Duration,
@@ -48,7 +48,7 @@ struct Sample {
 
 /// Sizes a pool: up at once to the demand that has lasted, and down in small steps to the recent peak.
 ///
-/// The two delays are the stabilization windows of Kubernetes' Horizontal Pod Autoscaler.
+/// The two delays correspond to the stabilization windows of Kubernetes' Horizontal Pod Autoscaler.
 #[derive(Debug)]
 pub struct ScalingPolicy {
     options: ScalingOptions,
@@ -68,7 +68,7 @@ impl ScalingPolicy {
     pub fn decide(&mut self, now: Duration, current: u32, backlog: Option<&BacklogView>) -> u32 {
         self.observe(now, backlog);
         let ScalingOptions { min, max, scale_up_after, scale_down_after, scale_down_every } = self.options;
-        let lasting = self.window(now, scale_up_after).map(|sample| sample.grow_to).min().unwrap_or(0);
+        let lasting = self.lasting_demand(now, scale_up_after);
         let peak = self.window(now, scale_down_after).map(|sample| sample.shrink_to).max().unwrap_or(current);
         let is_step_due = self.shrunk_at.is_none_or(|at| now.saturating_sub(at) >= scale_down_every);
         let wanted = if lasting > current {
@@ -98,6 +98,15 @@ impl ScalingPolicy {
         while self.samples.get(1).is_some_and(|next| now.saturating_sub(next.at) >= history) {
             self.samples.pop_front();
         }
+    }
+
+    /// Returns the size that waiting work justifies now, and has justified for most of the last `length` of time. The
+    /// minimum would miss jobs with short rounds, because nothing waits at the end of a round.
+    fn lasting_demand(&self, now: Duration, length: Duration) -> u32 {
+        let mut sizes = Vec::from_iter(self.window(now, length).map(|sample| sample.grow_to));
+        let Some(&latest) = sizes.last() else { return 0 };
+        sizes.sort_unstable();
+        sizes[(sizes.len() - 1) / 2].min(latest)
     }
 
     /// Returns the samples that cover the last `length` of time, or none if the history is shorter.
