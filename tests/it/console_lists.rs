@@ -202,3 +202,47 @@ async fn the_comparison_shows_the_hyperparameters_that_differ() {
     assert_shows(&plot, &["<svg", ">max_depth<", ">rmse<"]);
     assert_hides(&plot, &["min_samples_leaf"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tags_that_look_like_numbers_match_as_text() {
+    let parts = cluster(0, 1);
+    let browser = Browser(parts.api.clone());
+    for tag in ["1.1", "1.10", "007", "20260329", "new"] {
+        parts.client.put_file(tag, "x", None).await.unwrap();
+        parts
+            .client
+            .annotate(Collection::Files, tag, &change(json!({ "tags": { "v": tag } })))
+            .await
+            .unwrap();
+    }
+    for (operator, operand, expected) in [
+        ("=", "1.1", &["1.1"][..]),
+        ("=", "7", &[]),
+        ("!=", "1.10", &["1.1", "007", "20260329", "new"]),
+        ("contains", "2026", &["20260329"]),
+        (">", "3", &["007", "20260329"]),
+    ] {
+        let page = browser.get(&format!("/files?sort=tag.v&{}", filter("tag.v", operator, operand))).await;
+        assert_eq!(names(&page), expected, "{operator} {operand}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn saving_a_tag_keeps_notes_that_were_written_meanwhile() {
+    let parts = cluster(0, 1);
+    let browser = Browser(parts.api.clone());
+    upload(&parts.client, "penguins", penguins()).await;
+    let path = "/annotations/datasets/penguins";
+    let form = submit(&browser, path, "description=Old%0D%0Anotes&shown_description=").await;
+    assert_shows(&form, &["name=\"shown_description\" value=\"Old\nnotes\""]);
+    let newer = change(json!({ "description": "Newer notes" }));
+    parts.client.annotate(Collection::Datasets, "penguins", &newer).await.unwrap();
+    let page =
+        submit(&browser, path, "description=Old%0D%0Anotes&shown_description=Old%0D%0Anotes&tags=a%3Db")
+            .await;
+    assert_shows(&page, &["Newer notes", "a=b"]);
+    assert_hides(
+        &submit(&browser, path, "description=&shown_description=Newer+notes").await,
+        &["Newer notes"],
+    );
+}

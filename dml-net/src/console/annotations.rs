@@ -30,13 +30,14 @@ pub(super) struct AnnotationForm {
     description: String,
     /// One `KEY=VALUE` per line.
     tags: String,
+    /// The description that the form showed.
+    shown_description: Option<String>,
     /// The tags that the form showed, in JSON.
     shown_tags: String,
 }
 
 impl AnnotationForm {
-    /// Returns the description, and the tags that the user changed. Tags that others have changed since stay as they
-    /// are.
+    /// Returns what the user changed. Whatever else others have changed since stays as it is.
     pub(super) fn into_change(self) -> Result<AnnotationChange, ClientError> {
         let shown: Tags = serde_json::from_str(&self.shown_tags).unwrap_or_default();
         let mut lines: Vec<&str> = self.tags.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -57,7 +58,10 @@ impl AnnotationForm {
             tags.insert(key.trim().into(), Some(value.trim().into()));
         }
         // A browser submits line breaks as CRLF, and a description may not contain carriage returns.
-        Ok(AnnotationChange { description: Some(self.description.replace("\r\n", "\n")), tags })
+        let description = self.description.replace("\r\n", "\n");
+        let is_changed =
+            self.shown_description.is_none_or(|shown| shown.replace("\r\n", "\n") != description);
+        Ok(AnnotationChange { description: is_changed.then_some(description), tags })
     }
 }
 
@@ -121,6 +125,7 @@ pub(super) fn fields(description: &str, tags: &Tags) -> Markup {
                 @for (key, value) in tags { (tag_line(key, value)) "\n" }
             } }
         }
+        input type="hidden" name="shown_description" value=(description);
         input type="hidden" name="shown_tags" value=(serde_json::json!(tags));
     }
 }
@@ -135,6 +140,7 @@ mod tests {
     fn only_changed_tags_are_sent() {
         let form = |tags: &str| AnnotationForm {
             description: "a\r\nb".into(),
+            shown_description: None,
             tags: tags.into(),
             shown_tags: json!({ "kept": "1", "k=ept": " 2", "edited": "3", "re=moved": "4" }).to_string(),
         };

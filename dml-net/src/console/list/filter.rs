@@ -7,7 +7,7 @@ use jiff::{
     tz::TimeZone,
 };
 
-use super::row::{Row, Value};
+use super::row::{Row, Value, as_number};
 use crate::protocol::format::number;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -35,6 +35,10 @@ impl Operator {
             Self::Less => "<",
             Self::AtMost => "<=",
         }
+    }
+
+    fn is_order(self) -> bool {
+        matches!(self, Self::Greater | Self::AtLeast | Self::Less | Self::AtMost)
     }
 
     fn accepts(self, ordering: Ordering) -> bool {
@@ -95,7 +99,11 @@ impl Filter {
     /// Compares a value with the operand, unless they have different types.
     fn compare(&self, value: &Value) -> Option<Ordering> {
         match value {
-            Value::Text(text) => Some(text.cmp(&self.lowercase)),
+            Value::Text(text) => match self.number {
+                // Only the order is numeric. The versions 1.1 and 1.10 are different tags.
+                Some(number) if self.operator.is_order() => as_number(text)?.partial_cmp(&number),
+                Some(_) | None => Some(text.cmp(&self.lowercase)),
+            },
             // A number equals the rounded form in which it is shown.
             Value::Number(value) if number(*value) == number(self.number?) => Some(Ordering::Equal),
             Value::Number(value) => value.partial_cmp(&self.number?),
@@ -113,7 +121,8 @@ impl Filter {
             None if rows.is_empty() => return None,
             None => return Some(format!("No row has a value in the column “{}”.", self.column)),
             Some(Value::Time(_)) => "a date in UTC, such as 2026-03-29 or 2026-03-29 14:30",
-            Some(Value::Number(_) | Value::Text(_)) => "a number, such as 0.9, 10000 or 5 MiB",
+            Some(Value::Text(_)) => return None,
+            Some(Value::Number(_)) => "a number, such as 0.9, 10000 or 5 MiB",
         };
         let is_comparable = values.any(|value| self.compare(value).is_some());
         (!is_comparable).then(|| format!("“{}” needs {expected}, not “{}”.", self.column, self.operand))

@@ -30,7 +30,7 @@ pub(super) enum Value {
 }
 
 impl Value {
-    /// Orders values of one type naturally. In a mixed column, such as a tag's, numbers come before text.
+    /// Orders values of one type naturally. In a mixed column, numbers come before text.
     pub(super) fn compare(&self, other: &Self) -> Ordering {
         let rank = |value: &Self| match value {
             Self::Number(_) => 0,
@@ -40,9 +40,22 @@ impl Value {
         match (self, other) {
             (Self::Number(a), Self::Number(b)) => a.total_cmp(b),
             (Self::Time(a), Self::Time(b)) => a.cmp(b),
-            (Self::Text(a), Self::Text(b)) => split_number(a).cmp(&split_number(b)).then_with(|| a.cmp(b)),
+            (Self::Text(a), Self::Text(b)) => compare_text(a, b).then_with(|| a.cmp(b)),
             _ => rank(self).cmp(&rank(other)),
         }
+    }
+}
+
+pub(super) fn as_number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// Orders texts that are numbers, as tags often are, by value and before all others.
+fn compare_text(a: &str, b: &str) -> Ordering {
+    match (as_number(a), as_number(b)) {
+        (Some(a), Some(b)) => a.total_cmp(&b),
+        (None, None) => split_number(a).cmp(&split_number(b)),
+        (a, b) => a.is_none().cmp(&b.is_none()),
     }
 }
 
@@ -165,8 +178,15 @@ impl Row {
 
     /// Adds an optional column `param.NAME` for each hyperparameter.
     pub(in crate::console) fn params(self, params: &Params) -> Self {
-        let params = params.hyperparameters().0;
-        self.prefixed("param", params.iter().map(|(name, value)| (name, value.to_string())))
+        let add = |row: Self, (name, value): (String, dml_core::Value)| {
+            let column = format!("param.{name}");
+            let text = value.to_string();
+            match as_number(&text) {
+                Some(number) => row.number(&column, number, text),
+                None => row.text(&column, text),
+            }
+        };
+        self.optional(|row| params.hyperparameters().0.into_iter().fold(row, add))
     }
 
     /// Adds the notes, the tags, and an optional column `tag.KEY` for each tag.
@@ -174,19 +194,7 @@ impl Row {
         let lines: Vec<String> = tags.iter().map(|(key, value)| annotations::tag_line(key, value)).collect();
         self.cell("Tags", lines.join("\n"), annotations::tag_badges(tags))
             .cell("Notes", notes, html! { span title=(notes) { (abbreviate(notes, NOTES_CHARS)) } })
-            .prefixed("tag", tags.iter().map(|(key, value)| (key, value.clone())))
-    }
-
-    /// Adds optional columns whose values are numbers wherever they look like one.
-    fn prefixed<'a>(self, prefix: &str, values: impl Iterator<Item = (&'a String, String)>) -> Self {
-        let add = |row: Self, (name, text): (&String, String)| {
-            let column = format!("{prefix}.{name}");
-            match text.parse::<f64>() {
-                Ok(value) if value.is_finite() => row.number(&column, value, text),
-                Ok(_) | Err(_) => row.text(&column, text),
-            }
-        };
-        self.optional(|row| values.fold(row, add))
+            .optional(|row| tags.iter().fold(row, |row, (key, value)| row.text(&format!("tag.{key}"), value)))
     }
 
     /// Hides the columns that `add` adds until the user chooses, sorts or filters them.
