@@ -4,7 +4,7 @@
 #   deploy/secrets.sh && docker secret create dml_cluster deploy/secrets/cluster.pem
 #   docker node update --label-add dml.db=true MACHINE
 #
-# Then deploy it. Each labeled machine runs one db node, and each worker gets WORKER_CPUS and WORKER_MEMORY:
+# Then deploy it. Each labeled machine runs one db node, and each of WORKERS workers gets WORKER_CPUS and WORKER_MEMORY:
 #
 #   docker stack deploy -c deploy/swarm.yaml dml
 #   docker service scale dml_worker=20    # or see autoscale/swarm.yaml
@@ -77,7 +77,7 @@ services:
     ports: ["7300:7300"]
     deploy:
       <<: *deploy
-      replicas: 3
+      replicas: ${WORKERS:-3}
       # A worker derives its slots and its memory budget from these limits.
       resources:
         limits: {cpus: "${WORKER_CPUS:-2}", memory: "${WORKER_MEMORY:-2G}"}

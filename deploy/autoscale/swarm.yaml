@@ -5,6 +5,10 @@
 #   token=$(dml --cluster https://MACHINE:7300 --identity deploy/secrets/admin.pem token add autoscaler --scope read)
 #   echo "token = '$token'" | docker secret create dml_autoscaler -
 #   docker stack deploy -c deploy/swarm.yaml -c deploy/autoscale/swarm.yaml dml
+#
+# Every deployment resets the number of workers to WORKERS. To keep a busy pool, first run:
+#
+#   export WORKERS=$(docker service inspect -f '{{.Spec.Mode.Replicated.Replicas}}' dml_worker)
 
 services:
   autoscaler:

@@ -36,7 +36,7 @@ impl ScalingOptions {
     }
 }
 
-/// What one reading of the backlog justifies.
+/// The sizes that one reading of the backlog justifies.
 #[derive(Debug)]
 struct Sample {
     at: Duration,
