@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tables in a real S3 server, on three db nodes whose disks are a fifth of the table's size: `bash tests/s3/storage.sh`.
 # Needs SeaweedFS (see seaweedfs.sh), curl, and permission to mount a tmpfs with `unshare`.
-set -euo pipefail
+set -Eeuo pipefail
 . "$(dirname "$0")/../prepare.sh"
 . "$root/tests/s3/seaweedfs.sh"
 cd "$work"
@@ -12,6 +12,7 @@ join=127.0.0.1:7431,127.0.0.1:7432,127.0.0.1:7433
 
 step() { printf '== %s (%s s)\n' "$1" "$SECONDS"; }
 fail() { echo "FAILED: $1" >&2; tail -n 15 ./*.log >&2; exit 1; }
+trap 'fail "line $LINENO"' ERR
 eventually() {
     local deadline=$((SECONDS + 150))
     until "$@" >/dev/null 2>&1; do
@@ -22,9 +23,9 @@ eventually() {
 remote() { "$programs/dml" --cluster "$api" "$@" 2>>dml.log; }
 on_disk() { "$programs/dml" --data local "$@" 2>>dml.log; }
 field() { "$python" -c "import json, sys; print(json.load(sys.stdin)$1)"; }
-# Prints the keys below the path $1, except for the one in each db node's directory.
-keys() { s3_request "dml?list-type=2&prefix=$1" | grep -oP '(?<=<Key>)[^<]+(?<!/owner)(?<!/)(?=</Key>)' || true; }
-is_empty() { s3_request dml --head && [[ -z $(keys "$1") ]]; }
+# Prints all keys, except for the one in each db node's directory.
+keys() { s3_request 'dml?list-type=2' | grep -oP '(?<=<Key>)[^<]+(?<!/owner)(?<!/)(?=</Key>)'; }
+has_none_of() { keys >remaining && ! grep -qxFf "$1" remaining; }
 has_three_db_nodes() { [[ $(remote --json cluster | grep -c '"under_replicated"') == 3 ]]; }
 
 # Replaces this shell with a command for which the new directory $1 is a small file system.
@@ -34,10 +35,10 @@ on_small_disk() {
     exec unshare --map-root-user --mount sh -c 'mount -t tmpfs -o "size=$0m" tmpfs "$1" && shift && exec "$@"' "$disk_mib" "$@"
 }
 
-# Replaces the worker, and with it the cache.
+# Replaces the worker, and with it the cache. Arguments go to `worker`.
 start_worker() {
     [[ -z ${worker:-} ]] || { kill "$worker" && wait "$worker"; }
-    "$programs/worker" --listen "${api#http://}" --join "$join" --storage "$storage" >worker.log 2>&1 &
+    "$programs/worker" --listen "${api#http://}" --join "$join" --storage "$storage" "$@" >worker.log 2>&1 &
     worker=$!
     eventually curl --silent --fail "$api/readyz"
 }
@@ -68,19 +69,20 @@ step "upload a table and a file"
 start_worker
 eventually has_three_db_nodes
 [[ $(remote --json dataset add table.csv | field '["id"]') == $(field '["id"]' <dataset.json) ]] || fail "another dataset ID"
-chunk=$(keys cluster | grep -v sealed | sed -n 1p)
-remote file put table.csv >/dev/null
+chunk=$(keys | grep -v sealed | sed -n 1p)
+remote file put table.csv table.csv >/dev/null
 remote file get table.csv --output copy.csv >/dev/null
 cmp table.csv copy.csv
 
 step "a training outlasts an outage"
-AWS_MAX_ATTEMPTS=1 start_worker
-training=$(curl --silent --fail "$api/v1/trainings" --json '{"dataset": "table", "target": "y", "models": [{"kind": "ridge"}]}' | field '["id"]')
+# The label holds the training back until the store is down.
+request='{"dataset": "table", "target": "y", "models": [{"kind": "ridge"}], "requires": {"labels": ["late"]}}'
+training=$(curl --silent --fail "$api/v1/trainings" --json "$request" | field '["id"]')
 stop_seaweedfs
+start_worker --label late --log debug
 eventually grep -q "object store is unreachable" worker.log
 start_seaweedfs "$work/s3"
-[[ $(remote --json "${train[@]}" | field '["models"][0]["digest"]') == "$model" ]] || fail "another model"
-remote --json training show "$training" | grep -q '"state": "succeeded"' || fail "the interrupted training did not finish"
+[[ $(remote --json training watch "$training" | field '["models"][0]["digest"]') == "$model" ]] || fail "another model"
 
 step "predict"
 remote predict table-y table --output predicted.csv
@@ -97,6 +99,7 @@ remote dataset add table.csv >/dev/null
 
 step "a snapshot restores into another cluster on the same bucket"
 remote snapshot snapshot >/dev/null
+keys >first-cluster
 other() { DML_STORAGE=$storage "$programs/dml" --data other "$@" 2>>dml.log; }
 other restore snapshot >/dev/null
 [[ $(other --json "${train[@]}" | field '["models"][0]["digest"]') == "$model" ]] || fail "another model after the restore"
@@ -106,7 +109,7 @@ step "deletion frees the bucket, and spares the other cluster"
 curl --silent --fail --request DELETE "$api/v1/predictions/table-y"
 remote dataset rm table >/dev/null
 remote file purge table.csv >/dev/null
-eventually is_empty "${chunk%/*/*}"
+eventually has_none_of first-cluster
 other predict table-y table --output predicted.csv
 cmp expected.csv predicted.csv
 step "passed"

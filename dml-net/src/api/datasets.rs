@@ -11,7 +11,7 @@ use dml_core::{Dataset, record::RecordKind};
 use super::{
     cache::CachedJson,
     dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes, view},
-    download::{StoredChunk, StoredTable, negotiate_format},
+    download::{StoredChunk, StoredTable, negotiate_format, wait_for_first_bytes},
     extract::{JsonBody, QueryParams, check_name},
     idempotency::IdempotencyKey,
     import::TableImport,
@@ -117,7 +117,6 @@ pub(super) async fn content(
         options,
     };
     let etag = format!("{id}-{}", table.encoding_tag());
-    Download::new(&etag, [(header::CONTENT_TYPE, format.media_type().into())])
-        .rows(&headers, api, table)
-        .await
+    let download = Download::new(&etag, [(header::CONTENT_TYPE, format.media_type().into())]);
+    wait_for_first_bytes(download.rows(&headers, api, table).await?).await
 }

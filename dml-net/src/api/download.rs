@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    error::Error,
     future::ready,
     io,
     ops::Range,
@@ -9,7 +10,11 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use axum::{body::Bytes, http::HeaderMap};
+use axum::{
+    body::{Body, Bytes},
+    http::HeaderMap,
+    response::Response,
+};
 use dml_compute::table::{self, OutputFormat, TableWriter};
 use dml_core::Digest;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
@@ -31,6 +36,32 @@ pub(super) fn negotiate_format(headers: &HeaderMap, default: OutputFormat) -> Re
     formats.sort_by_key(|format| *format != default);
     let chosen = negotiate(headers, &formats.map(OutputFormat::media_type))?;
     Ok(formats.into_iter().find(|format| format.media_type() == chosen).unwrap_or(default))
+}
+
+/// Holds a download back until its first bytes are ready, so that a failure to read them becomes an error response. A
+/// later failure can only cut the body short, and is logged.
+pub(super) async fn wait_for_first_bytes(response: Response) -> Result<Response, Problem> {
+    if !response.status().is_success() {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let mut body = body.into_data_stream().try_filter(|bytes| ready(!bytes.is_empty()));
+    let first = body.try_next().await.map_err(into_problem)?;
+    let rest = body.inspect_err(|error| tracing::warn!(%error, "a download was cut short"));
+    Ok(Response::from_parts(head, Body::from_stream(stream::iter(first.map(Ok)).chain(rest))))
+}
+
+/// Returns the problem that a body failed with, directly or within an I/O error.
+fn into_problem(error: axum::Error) -> Problem {
+    let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |&cause| match cause
+        .downcast_ref::<io::Error>(
+    ) {
+        Some(io) => io.get_ref().map(|inner| inner as &(dyn Error + 'static)),
+        None => cause.source(),
+    });
+    causes
+        .find_map(|cause| cause.downcast_ref().cloned())
+        .unwrap_or_else(|| Problem::internal(error.to_string()))
 }
 
 /// Applies the options of a download to rows that were predicted from `inputs`.
@@ -208,7 +239,10 @@ impl StoredTable {
     }
 
     async fn fetch(&self, worker: &WorkerState, owner: ChunkOwner, digest: Digest) -> io::Result<Bytes> {
-        worker.chunk(owner, digest, self.chunks.len()).await.map_err(io::Error::other)
+        worker
+            .chunk(owner, digest, self.chunks.len())
+            .await
+            .map_err(|error| io::Error::other(Problem::from(error)))
     }
 }
 

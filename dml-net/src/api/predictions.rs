@@ -10,19 +10,18 @@ use axum::{
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
     Body, Job, JobSpec, Work,
-    node::Request,
     record::{Names, RecordKind},
     training::State,
 };
 
 use super::{
     admission, dataset_record,
-    download::{StoredChunk, StoredTable, negotiate_format},
+    download::{StoredChunk, StoredTable, negotiate_format, wait_for_first_bytes},
     extract::{QueryParams, check_name},
     idempotency::IdempotencyKey,
     import::resolve_dataset,
     long_running::{self, LongRunning, RecordSnapshot},
-    lookup::{db_request, resolve_id},
+    lookup::resolve_id,
     model_loader, model_resolution,
     pagination::{PageResponse, fetch_page},
     range::Download,
@@ -75,8 +74,11 @@ pub(super) async fn create(
     };
     let inputs = serde_json::to_string(&inputs).expect("names are plain data");
     let created = long_running::create(&api, body.clone(), name, &requirements).await?;
-    db_request(&api, Request::Create { body, name: Some(Names::annotation_name(INPUTS_KEY, &inputs)) })
-        .await?;
+    // The prediction is running already, and is useful without the names of its inputs.
+    let annotated = api.worker.link.annotate(body, Names::annotation_name(INPUTS_KEY, &inputs)).await;
+    if let Err(error) = dataset_record::after_write(&api, annotated) {
+        tracing::warn!(%error, "failed to record the names of a prediction's inputs");
+    }
     Ok(resolved.label(long_running::created::<PredictionSnapshot>(&api, created, Vec::new()).await?))
 }
 
@@ -197,7 +199,7 @@ pub(super) async fn results(
     ];
     // Results are append-only, so the number of finished units identifies the content.
     let etag = format!("{id}-{}-{}", table.chunks.len(), table.encoding_tag());
-    Download::new(&etag, response_headers).rows(&headers, api, table).await
+    wait_for_first_bytes(Download::new(&etag, response_headers).rows(&headers, api, table).await?).await
 }
 
 /// Reports the values of the prediction's dataset that are not among its model's categories.

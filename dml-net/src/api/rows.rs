@@ -16,6 +16,7 @@ use super::{
     state::ApiState,
 };
 use crate::{
+    link::LinkError,
     protocol::{json::Json, problem::Problem, view::RowsView},
     worker::ChunkOwner,
 };
@@ -116,7 +117,10 @@ pub(super) async fn of_prediction(
     query.rows()?;
     let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
     let job = PredictionSnapshot::fetch(&api, id, 0, 0).await?.into_job()?;
-    let dataset = api.worker.dataset(job.spec.work.dataset()).await.ok();
+    let dataset = match api.worker.dataset(job.spec.work.dataset()).await {
+        Err(LinkError::NoBlob(_)) => None,
+        found => Some(found?),
+    };
     let owner = ChunkOwner::Prediction(id);
     let mut chunks = Chunks::new();
     for unit in 0..job.spec.plan.units {

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 
 use super::{
-    Db, DbError, allgather, authorization, join, log_search,
+    Db, DbError, activity, allgather, authorization, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
@@ -29,7 +29,7 @@ use crate::{
         problem::Problem,
         routes::{
             BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES,
-            METRICS, RECIPE, REVOKED, parse_digest,
+            METRICS, RECIPE, RENEW, REVOKED, parse_digest,
         },
         view::DiskView,
     },
@@ -40,8 +40,8 @@ use crate::{
     transport::{handshake::require_same_cluster, identity::Caller, rpc::VerifiedBlob, server::BodyBudget},
 };
 
-/// Maximum size of a join request, in bytes.
-const MAX_JOIN_BYTES: usize = 16 << 10;
+/// Maximum size of a request for a certificate, in bytes.
+const MAX_JOIN_BYTES: usize = 64 << 10;
 
 /// Maximum size of a state machine request, in bytes. It fits the record of a dataset with very many chunks.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
@@ -83,7 +83,7 @@ fn base_router(db: Db) -> Router {
     Router::new()
         .route("/v1/ask", post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(BATCH, post(handle_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
-        .route(EXTENDED, post(handle_extended).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
+        .route(EXTENDED, post(handle_extended).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(EXTENDED_BATCH, post(handle_extended_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
         .route(MESSAGES, post(receive_messages))
         .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)))
@@ -92,10 +92,15 @@ fn base_router(db: Db) -> Router {
             post(allgather::gather).layer(DefaultBodyLimit::max(MAX_GATHER_BYTES)),
         )
         .route("/v1/nodes", get(nodes::list))
+        .merge(activity::router())
+        .merge(super::backlog::router())
+        .merge(super::changes::router())
         .merge(log_search::router())
+        .merge(super::storage::router())
         .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
+        .route(RENEW, post(join::renew).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(METRICS, get(metrics_endpoint::page))
         .route("/healthz", get(async || "alive\n"))
         .route("/readyz", get(ready))
@@ -197,8 +202,8 @@ pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Prob
 
 async fn dispatch_extended(db: &Db, extended: Extended<Request>) -> Result<Extended<Response>, Problem> {
     let request = &extended.value;
-    let blobs = [request.blobs(), extended.extension.parts.clone()].concat();
-    let blobs = db.state.blobs.ensure(blobs, 0, None).await.map_err(store_problem)?;
+    db.check_new_prefix(extended.extension.prefix.as_ref()).await?;
+    let blobs = db.state.blobs.ensure(extended.required_blobs(), 0, None).await.map_err(store_problem)?;
     if let Some(blob) = blobs {
         let detail = format!("blob {blob} is missing: upload it before the request that references it");
         return Err(Problem::conflict("blob-missing", detail));
@@ -276,7 +281,7 @@ async fn deliver_traced(db: &Db, envelope: Extended<Envelope>) {
 /// Passes a message to the state machine once the blobs that it references are stored locally.
 async fn deliver(db: &Db, envelope: Extended<Envelope>) {
     let from = envelope.value.from;
-    let blobs = [envelope.value.blobs(), envelope.extension.parts.clone()].concat();
+    let blobs = envelope.required_blobs();
     if blobs.is_empty() {
         return db.state.inbox.deliver(envelope).await;
     }

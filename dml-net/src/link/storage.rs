@@ -13,13 +13,13 @@ use dml_core::{
 };
 use futures_util::future::join_all;
 use hyper::StatusCode;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{IDLE_TIMEOUT, Link, LinkError, RETRY_TIMEOUT};
 use crate::{
     protocol::{
         problem::Problem,
-        storage::{STATUS, StorageStatus, is_damaged, misconfigured},
+        storage::{STATUS, StorageStatus, is_damaged, is_unavailable, misconfigured, unavailable},
     },
     transport::{
         rpc::{RpcRequest, call},
@@ -31,7 +31,10 @@ use crate::{
 const MAX_CACHED_RECORDS: usize = 4096;
 
 /// The time for which a check of the other nodes' settings is reused.
-const TERMS_TTL: Duration = Duration::from_secs(10);
+const TARGET_TTL: Duration = Duration::from_secs(10);
+
+/// The delay before the db nodes are asked again for a directory.
+const TARGET_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The start of the blob that stands for a work unit's predictions in the bucket. It ends with the format version, and
 /// the digest of the predictions follows.
@@ -43,12 +46,12 @@ pub(super) struct StorageState {
     storage: OnceLock<Storage>,
     /// The prefixes that each recently fetched record listed.
     prefixes: Mutex<BTreeMap<Digest, Vec<String>>>,
-    terms: Mutex<Option<(Instant, UploadTerms)>>,
+    target: Mutex<Option<(Instant, UploadTarget)>>,
 }
 
-/// The terms on which the db nodes let a worker write to the bucket.
+/// The directory in which a worker may write, and the longest pause that an upload may make.
 #[derive(Clone)]
-pub(super) struct UploadTerms {
+pub(super) struct UploadTarget {
     pub(super) directory: String,
     pub(super) max_pause: Duration,
 }
@@ -133,9 +136,10 @@ impl Link {
         }
     }
 
-    /// Adds an annotation to an existing dataset.
+    /// Adds an annotation to an existing dataset or prediction.
     pub(crate) async fn annotate(&self, body: Body, annotation: String) -> Result<Response, LinkError> {
-        let prefix = self.fetch_prefixes(body.id()).await?.pop();
+        let deleted = || Problem::not_found(format!("the {} has just been deleted", body.kind().name()));
+        let prefix = prefixes_of(&self.record(body.id()).await?.ok_or_else(deleted)?).pop();
         let request = Request::Create { body, name: Some(annotation) };
         match prefix {
             Some(prefix) => self.ask_with_prefix(request, PrefixRef::Existing(prefix)).await,
@@ -163,36 +167,53 @@ impl Link {
         let Some(storage) = self.storage() else { return Ok((predictions, None)) };
         let Some(prefix) = self.fetch_prefixes(id).await?.pop() else { return Ok((predictions, None)) };
         // Results that went to the wrong bucket would be reported all the same.
-        storage.check_location(&prefix).await?;
+        self.upload_target(storage).await?;
         let digest = Digest::of(&predictions);
         storage.put(&format!("{prefix}/{digest}"), predictions).await?;
         // The blob does not name the prefix, so that both sides of a partition report the same one.
         Ok((pointer(digest).into(), Some(PrefixRef::Existing(prefix))))
     }
 
-    /// Returns the terms for an upload, provided that all nodes can use what it stores.
-    pub(super) async fn upload_terms(&self, storage: &Storage) -> Result<UploadTerms, LinkError> {
-        let cached = self.shared.storage.terms.lock().expect("lock poisoned").clone();
-        if let Some((_, terms)) = cached.filter(|(at, _)| at.elapsed() < TERMS_TTL) {
-            return Ok(terms);
+    /// Returns the target for an upload, provided that all nodes can use what it stores.
+    pub(super) async fn upload_target(&self, storage: &Storage) -> Result<UploadTarget, LinkError> {
+        let cached = self.shared.storage.target.lock().expect("lock poisoned").clone();
+        if let Some((_, target)) = cached.filter(|(at, _)| at.elapsed() < TARGET_TTL) {
+            return Ok(target);
         }
+        if let Some(node) = self.outdated_node().await {
+            return Err(outdated(&node).into());
+        }
+        // A db node that has just started may still be creating its directory.
+        let deadline = Instant::now() + storage.retry_timeout;
+        let target = loop {
+            match self.offered_target(storage).await {
+                Err(LinkError::Problem(problem)) if is_unavailable(&problem) && Instant::now() < deadline => {
+                    sleep(TARGET_RETRY_DELAY).await;
+                }
+                target => break target?,
+            }
+        };
+        *self.shared.storage.target.lock().expect("lock poisoned") = Some((Instant::now(), target.clone()));
+        Ok(target)
+    }
+
+    /// Returns the target that one of the db nodes offers.
+    async fn offered_target(&self, storage: &Storage) -> Result<UploadTarget, LinkError> {
         let mut statuses = self.storage_statuses(storage).await?;
         if statuses.is_empty() {
             // Wait for a node to be discovered, or to return.
             self.call(&RpcRequest::get("/healthz"), RETRY_TIMEOUT).await?;
             statuses = self.storage_statuses(storage).await?;
         }
-        if let Some(node) = self.outdated_node().await {
-            return Err(outdated(&node).into());
-        }
-        statuses.sort_by_key(|status| status.directory.is_err());
-        let status = statuses.into_iter().next();
+        let status = statuses.into_iter().min_by_key(|status| status.directory.is_err());
         let status =
-            status.ok_or_else(|| LinkError::NoneAnswers("none stated its storage setting".into()))?;
-        let terms = UploadTerms { directory: status.directory?, max_pause: status.max_pause };
-        storage.check_location(&terms.directory).await?;
-        *self.shared.storage.terms.lock().expect("lock poisoned") = Some((Instant::now(), terms.clone()));
-        Ok(terms)
+            status.ok_or_else(|| unavailable("no db node has stated its storage setting: try again"))?;
+        let directory = status.directory?;
+        // A copy of the bucket at another endpoint has the directory too, but not its current owner object.
+        if storage.owner(&directory).await? != Some(status.owner) {
+            return Err(storage.wrong_location(&directory).into());
+        }
+        Ok(UploadTarget { directory, max_pause: status.max_pause })
     }
 
     /// Returns the status of each db node that responds. Fails if one does not use `storage`.

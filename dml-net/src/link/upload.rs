@@ -14,7 +14,7 @@ use dml_core::{
 use object_store::ObjectMeta;
 use tokio::runtime::Handle;
 
-use super::{Link, LinkError, storage::UploadTerms};
+use super::{Link, LinkError, storage::UploadTarget};
 use crate::{
     protocol::{clock::now, format::span, problem::Problem, random::random},
     transport::storage::{SEALED, Storage},
@@ -31,7 +31,7 @@ pub(crate) struct Upload {
 /// A prefix that no record lists yet. Dropping it removes its objects, unless they have been submitted.
 struct NewPrefix {
     storage: Storage,
-    terms: UploadTerms,
+    target: UploadTarget,
     name: String,
     runtime: Handle,
     state: Mutex<PrefixState>,
@@ -51,10 +51,10 @@ impl Link {
     /// Starts an upload to the bucket, or to the db nodes if this worker has no bucket.
     pub(crate) async fn begin_upload(&self) -> Result<Upload, LinkError> {
         let Some(storage) = self.storage() else { return Ok(self.local_upload()) };
-        let terms = self.upload_terms(storage).await?;
+        let target = self.upload_target(storage).await?;
         Ok(Upload {
             link: self.clone(),
-            prefix: Some(NewPrefix::new(storage.clone(), terms, Handle::current())),
+            prefix: Some(NewPrefix::new(storage.clone(), target, Handle::current())),
         })
     }
 
@@ -73,7 +73,7 @@ impl Upload {
     /// Starts another upload to the same place.
     pub(super) fn sibling(&self) -> Self {
         let like = |other: &Arc<NewPrefix>| {
-            NewPrefix::new(other.storage.clone(), other.terms.clone(), other.runtime.clone())
+            NewPrefix::new(other.storage.clone(), other.target.clone(), other.runtime.clone())
         };
         Self { link: self.link.clone(), prefix: self.prefix.as_ref().map(like) }
     }
@@ -140,9 +140,9 @@ fn fingerprints(objects: Vec<ObjectMeta>) -> BTreeMap<String, (u64, Option<Strin
 }
 
 impl NewPrefix {
-    fn new(storage: Storage, terms: UploadTerms, runtime: Handle) -> Arc<Self> {
-        let name = format!("{}/{:016x}{:016x}", terms.directory, random(), random());
-        Arc::new(Self { storage, terms, name, runtime, state: Mutex::default() })
+    fn new(storage: Storage, target: UploadTarget, runtime: Handle) -> Arc<Self> {
+        let name = format!("{}/{:016x}{:016x}", target.directory, random(), random());
+        Arc::new(Self { storage, target, name, runtime, state: Mutex::default() })
     }
 
     fn key(&self, name: &str) -> String {
@@ -152,8 +152,8 @@ impl NewPrefix {
     /// Locks the state, unless the upload has paused for so long that a db node may have removed its objects.
     fn lock_unexpired(&self) -> Result<MutexGuard<'_, PrefixState>, Problem> {
         let state = self.state.lock().expect("lock poisoned");
-        if state.last_write.is_some_and(|at| now().saturating_sub(at) > self.terms.max_pause) {
-            let limit = span(self.terms.max_pause.as_secs());
+        if state.last_write.is_some_and(|at| now().saturating_sub(at) > self.target.max_pause) {
+            let limit = span(self.target.max_pause.as_secs());
             return Err(Problem::unavailable(format!(
                 "the upload paused for more than {limit}: send it again"
             )));

@@ -1,9 +1,12 @@
 //! The messages and errors of a cluster that keeps its tables in a bucket.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use axum::http::StatusCode;
-use dml_core::NodeId;
+use dml_core::{Digest, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -14,12 +17,20 @@ pub(crate) const STATUS: &str = "/v1/storage";
 /// A db node's route that returns its [`PrefixReferences`].
 pub(crate) const REFERENCES: &str = "/v1/storage/references";
 
-/// A db node's storage setting, and the terms on which workers may write.
+/// A db node's storage setting, and the directory in which workers may write.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct StorageStatus {
     pub(crate) url: String,
     /// The directory for new prefixes, or the reason why the node could not create it.
     pub(crate) directory: Result<String, Problem>,
+    /// The digest of the directory's owner object, which changes with every start of the node.
+    pub(crate) owner: Digest,
+    /// The other db nodes that it knows.
+    pub(crate) members: Vec<NodeId>,
+    /// The random ID of its data directory.
+    pub(crate) disk: u64,
+    /// The `disk` that it expects of each other node, by node ID.
+    pub(crate) disks: BTreeMap<String, u64>,
     /// The directories of all db nodes that this one has met.
     pub(crate) directories: BTreeSet<String>,
     /// The longest pause after which an upload may continue.
@@ -42,6 +53,11 @@ pub(crate) fn misconfigured(detail: impl Into<String>) -> Problem {
 /// Returns the error for an outage of the object store.
 pub(crate) fn unavailable(detail: impl Into<String>) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "storage-unavailable", detail)
+}
+
+/// Returns `true` for an error from [`unavailable`].
+pub(crate) fn is_unavailable(problem: &Problem) -> bool {
+    problem.code == "storage-unavailable"
 }
 
 /// Returns the error for an object that is missing or corrupt.

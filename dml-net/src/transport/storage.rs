@@ -223,16 +223,26 @@ impl Storage {
         Ok((digester.finish(), content.into()))
     }
 
+    /// Returns the digest of a directory's owner object, or `None` if it has none.
+    pub(crate) async fn owner(&self, directory: &str) -> Result<Option<Digest>, Problem> {
+        let path = self.path(&format!("{directory}/{OWNER}"));
+        Ok(self.retry(|| self.read(&path)).await?.map(|(digest, _)| digest))
+    }
+
     /// Fails unless the directory of `prefix` is in this bucket. That tells a wrong URL or endpoint from a lost object.
     pub(crate) async fn check_location(&self, prefix: &str) -> Result<(), Problem> {
         let directory = prefix.split_once('/').map_or(prefix, |(directory, _)| directory);
         match self.head(&format!("{directory}/{OWNER}")).await? {
             Some(_) => Ok(()),
-            None => Err(misconfigured(format!(
-                "{} does not hold this cluster's directory {directory}: give every node the --storage and the S3 \
-                 endpoint with which the data was stored",
-                self.url
-            ))),
+            None => Err(self.wrong_location(directory)),
         }
+    }
+
+    pub(crate) fn wrong_location(&self, directory: &str) -> Problem {
+        misconfigured(format!(
+            "{} does not hold this cluster's directory {directory}: give every node the same --storage and S3 \
+             endpoint, at which the data is stored",
+            self.url
+        ))
     }
 }

@@ -1,12 +1,17 @@
 //! What the collector removes from the bucket, and what it leaves.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
-use axum::body::Bytes;
-use dml::core::RecordKind;
+use axum::{Router, body::Bytes, routing::any_service};
+use dml::{
+    Cluster, Db,
+    core::{NodeId, RecordKind},
+    net::{db, discovery::StaticAddresses, transport::peer::InProcess, worker::Resources},
+    store::MemoryStore,
+};
 use futures_util::{StreamExt, stream};
 
-use super::{DiskCluster, repeated_houses, store::MockStore};
+use super::{DiskCluster, faults, repeated_houses, store::MockStore};
 use crate::{
     common::{houses, upload_whole},
     deployments::until,
@@ -132,4 +137,62 @@ async fn an_upload_that_pauses_for_too_long_fails_and_leaves_nothing() {
     );
     assert_eq!(refusal(result).0, 503);
     until("the worker has removed its chunk", async || store.keys().is_empty().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_record_is_created_for_a_directory_of_a_node_that_has_not_joined() {
+    let store = MockStore::start().await;
+    let [fresh, member] = [(); 2].map(|()| faults::db(Some(store.storage("dml"))));
+    let both =
+        Router::new().route("/v1/storage", any_service(fresh.router())).fallback_service(member.router());
+    let (_, client) = faults::worker(both, Some(store.storage("dml")));
+    let error = client.upload("houses", "text/csv", stream::iter([Ok(houses().into())])).await.unwrap_err();
+    assert!(error.to_string().contains("has not met the db node of the directory"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_removed_while_a_known_node_has_an_empty_disk() {
+    let store = MockStore::start().await;
+    let network = InProcess::default();
+    let address = |n: u16| SocketAddr::from(([127, 0, 0, 1], n));
+    let start = |n: u16| {
+        // A certificate fixes the ID like this.
+        let disk = Arc::new(MemoryStore::default());
+        db::init_node_id(&*disk, NodeId::new(n.into())).unwrap();
+        let dials = network.clone();
+        let seeds = Box::new(StaticAddresses(vec![address(1), address(2)]));
+        let node_network = db::Network::new(move || dials.dial(), address(n), vec![seeds]);
+        let db = Db::start(disk, db::Options { network: Some(node_network), ..Default::default() }).unwrap();
+        db.set_storage(store.storage("dml")).unwrap();
+        network.insert(address(n), db.router());
+        db
+    };
+    let [emptied, survivor] = [1, 2].map(start);
+    let knows_the_disk = async || {
+        survivor.collect_storage().await.ok()?;
+        let request = axum::http::Request::get("/v1/storage").body(Default::default()).unwrap();
+        let status =
+            super::whole(dml::Peer::router(survivor.router()).call(request).await.unwrap().into_body()).await;
+        serde_json::from_slice::<serde_json::Value>(&status).unwrap()["disks"].get(emptied.id()).map(drop)
+    };
+    until("the survivor knows the other's disk", knows_the_disk).await;
+    drop(emptied);
+    let emptied = start(1);
+    for db in [&survivor, &emptied] {
+        let is_waiting = async || {
+            db.collect_storage().await.err().filter(|error| error.detail.contains("new data directory"))
+        };
+        until("the empty disk is noticed", is_waiting).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_in_memory_cluster_removes_its_objects_when_it_stops() {
+    let store = MockStore::start().await;
+    let mut resources = Resources::default();
+    resources.storage = Some(store.storage("dml"));
+    let cluster = Cluster::start_with_resources(Default::default(), resources).unwrap();
+    upload_whole(&cluster.client(), "houses", houses()).await;
+    cluster.stop().await;
+    assert!(store.state().objects.is_empty());
 }

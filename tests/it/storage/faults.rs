@@ -11,7 +11,7 @@ use dml::{
         link::Link,
         worker::{Options, Resources},
     },
-    view::DatasetView,
+    view::{DatasetView, FileQuery},
 };
 use futures_util::stream;
 
@@ -34,7 +34,7 @@ fn assert_problem<T>(result: Result<T, ClientError>, expected_code: &str, text: 
 }
 
 /// Returns a worker that does not compute until it is run, and a client for it.
-fn worker(db: Router, storage: Option<Storage>) -> (Worker, Client) {
+pub(super) fn worker(db: Router, storage: Option<Storage>) -> (Worker, Client) {
     let mut resources = Resources::default();
     resources.storage = storage;
     let engine = Arc::new(Engine::new(Registry::default()));
@@ -43,7 +43,7 @@ fn worker(db: Router, storage: Option<Storage>) -> (Worker, Client) {
     (worker, client)
 }
 
-fn db(storage: Option<Storage>) -> Db {
+pub(super) fn db(storage: Option<Storage>) -> Db {
     let db = Db::in_memory().unwrap();
     storage.into_iter().for_each(|storage| db.set_storage(storage).unwrap());
     db
@@ -75,6 +75,8 @@ async fn throttling_and_corruption_in_transit_are_retried() {
     let store = MockStore::start().await;
     let mut storage = store.storage("dml");
     storage.retry_timeout = std::time::Duration::from_secs(60);
+    // This delays the db node's first write by seconds.
+    store.state().fault = Some((4, 503, "SlowDown"));
     let fixture = DiskCluster::start(1, Some(storage.clone()));
     upload_whole(&fixture.client, "first", b"a\n1\n".into()).await;
     store.state().fault = Some((4, 503, "SlowDown"));
@@ -104,6 +106,7 @@ async fn a_damaged_object_is_named_and_another_upload_repairs_it() {
         fixture = fixture.restart(Some(store.storage("dml"))).await;
         let message = format!("s3://tables/{key} {defect}");
         assert_problem(fixture.client.rows("houses", 0, 1).await, "object-damaged", &message);
+        assert_problem(fixture.client.content("houses").await, "object-damaged", &message);
         let failed = fixture.train("houses").await;
         assert_eq!(failed.state, State::Failed);
         assert!(format!("{failed:?}").contains(&message), "{failed:#?}");
@@ -115,6 +118,12 @@ async fn a_damaged_object_is_named_and_another_upload_repairs_it() {
         fixture.client.delete(RecordKind::Training, "ridge").await.unwrap();
     }
     assert_eq!(fixture.train("houses").await.state, State::Succeeded);
+
+    fixture.client.put_file("a.csv", "a\n1\n", None).await.unwrap();
+    let file = store.chunks().into_iter().find(|other| *other != key).unwrap();
+    store.state().objects.insert(file.clone(), ("a\n2\n".into(), 0));
+    assert_problem(fixture.client.get_file("a.csv", &FileQuery::default()).await, "object-damaged", &file);
+    assert_problem(fixture.client.train(&ridge("file:a.csv")).await, "object-damaged", &file);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,6 +132,9 @@ async fn a_node_with_another_setting_is_named_and_stores_nothing() {
     let elsewhere = MockStore::start().await;
     let ours = || Some(store.storage("dml"));
     let current = db(ours());
+    // The other store holds a copy from before the db node's start.
+    let owner = until("the directory exists", async || store.state().objects.keys().next().cloned()).await;
+    elsewhere.state().objects.insert(owner, ("an earlier start".into(), 0));
     let without_route = Router::new().route("/v1/storage", get(async || StatusCode::NOT_FOUND));
     for (db, storage, text) in [
         (db(None).router(), ours(), "but a db node uses its own disk"),

@@ -110,7 +110,7 @@ async fn handle(
             };
             let modified = format!("{:02} Jan 2026 00:00:00 GMT", day + 1);
             let headers = [("etag", etag(&bytes)), ("last-modified", modified)];
-            if head.method == Method::GET && state.garbled_reads > 0 {
+            if head.method == Method::GET && !key.ends_with("/owner") && state.garbled_reads > 0 {
                 state.garbled_reads -= 1;
                 bytes = bytes.iter().map(|byte| !byte).collect();
             }

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     api::{
+        download::wait_for_first_bytes,
         extract::{PathParams, QueryParams},
         idempotency::IdempotencyKey,
         lookup::{FETCH_CONCURRENCY, db_request, unexpected_response},
@@ -88,7 +89,7 @@ pub(super) async fn get(
         (HeaderName::from_static(VERSION_HEADER), item.version.number.to_string()),
     ];
     let download = Download::new(&reader.content.digest.to_string(), response_headers);
-    Ok(download.stream(&headers, reader.content.bytes, |range| reader.read(range)))
+    wait_for_first_bytes(download.stream(&headers, reader.content.bytes, |range| reader.read(range))).await
 }
 
 pub(super) async fn delete(

@@ -1,13 +1,17 @@
 //! Garbage collection in the bucket, by mark and sweep.
 //!
-//! A prefix is garbage if no replica lists it and no request is about to add it to a record. The first needs an answer
+//! A prefix is garbage if no replica lists it and no request is about to add it to a record. The first needs a response
 //! from every known db node, because an absent one may return with the only replica. The second holds if the prefix is
 //! sealed, or if its upload has paused for longer than a worker would accept.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dml_core::NodeId;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use hyper::StatusCode;
 use object_store::ObjectMeta;
 use serde::de::DeserializeOwned;
@@ -17,12 +21,13 @@ use super::directories::Directories;
 use crate::{
     db::{DbState, unwrap_join},
     protocol::{
+        format::span,
         problem::Problem,
         storage::{PrefixReferences, REFERENCES, STATUS, StorageStatus, misconfigured},
     },
     transport::{
         rpc::{RpcRequest, call},
-        storage::SEALED,
+        storage::{OWNER, SEALED},
     },
 };
 
@@ -31,6 +36,9 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The interval at which a node checks whether its deletions have become durable.
 const DURABILITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The status of each active node, or the reason why it cannot take part.
+type PeerStatuses = BTreeMap<NodeId, Result<StorageStatus, Problem>>;
 
 /// One pass of the collector on one db node.
 pub(super) struct Collector<'a> {
@@ -41,17 +49,18 @@ pub(super) struct Collector<'a> {
 impl Collector<'_> {
     /// Removes the garbage if this node has the lowest ID. The others only learn the cluster's directories.
     pub(super) async fn run(&self) -> Result<(), Problem> {
+        let statuses = self.learn_directories().await?;
         let peers = self.peers().await?;
-        self.learn_directories(&peers).await?;
+        self.check_statuses(&peers, &statuses)?;
         if peers.iter().any(|peer| *peer < self.db.me.id) {
             return Ok(());
         }
         let mut garbage = self.candidates().await?;
-        // These surveys follow the listing, so they see the record of every sealed prefix. There are two because a
-        // replica could move to a node that has answered from one that has not.
+        // These requests follow the listing, so they see the record of every sealed prefix. There are two rounds because a
+        // replica could move to a node that has responded from one that has not.
         for _ in 0..2 {
             if !garbage.is_empty() {
-                let referenced = self.survey().await?;
+                let referenced = self.collect_references().await?;
                 garbage.retain(|(prefix, _)| !referenced.contains(prefix));
             }
         }
@@ -71,7 +80,7 @@ impl Collector<'_> {
             .collect()
     }
 
-    async fn ask<T: DeserializeOwned>(&self, id: NodeId, path: &str) -> Result<T, Problem> {
+    async fn request<T: DeserializeOwned>(&self, id: NodeId, path: &str) -> Result<T, Problem> {
         let peer =
             self.db.message_sender.as_ref().and_then(|sender| sender.peer(id)).ok_or_else(|| absent(id))?;
         let (status, bytes) =
@@ -84,34 +93,66 @@ impl Collector<'_> {
         serde_json::from_slice(&bytes).map_err(|_| absent(id))
     }
 
-    async fn learn_directories(&self, peers: &[NodeId]) -> Result<(), Problem> {
+    /// Learns the directories of the active nodes, and returns their statuses.
+    pub(super) async fn learn_directories(&self) -> Result<PeerStatuses, Problem> {
+        let active = self.db.message_sender.as_ref().map(|sender| sender.active()).unwrap_or_default();
+        let responses =
+            join_all(active.iter().map(|peer| self.request::<Option<StorageStatus>>(*peer, STATUS))).await;
         let url = self.directories.storage.url();
-        let mut learned = BTreeSet::new();
-        for peer in peers {
-            let status = self.ask::<Option<StorageStatus>>(*peer, STATUS).await?;
-            let mismatch =
-                || misconfigured(format!("{peer} does not use {url}: give every node the same --storage"));
-            learned.extend(status.filter(|status| status.url == url).ok_or_else(mismatch)?.directories);
-        }
+        let check = |(peer, response): (NodeId, Result<Option<StorageStatus>, Problem>)| {
+            let status = response.and_then(|status| match status.filter(|status| status.url == url) {
+                // Data must not go to the directory of a node that would collect without consulting this one.
+                Some(status) if !status.members.contains(&self.db.me.id) => Err(absent(peer)),
+                Some(status) => Ok(status),
+                None => Err(misconfigured(format!(
+                    "{peer} does not use {url}: give every node the same --storage"
+                ))),
+            });
+            (peer, status)
+        };
+        let statuses: PeerStatuses = active.into_iter().zip(responses).map(check).collect();
+        let usable: Vec<_> =
+            statuses.iter().filter_map(|(peer, status)| Some((*peer, status.clone().ok()?))).collect();
         let directories = self.directories.clone();
         let store = self.db.blobs.store();
-        let saved = tokio::task::spawn_blocking(move || directories.learn(learned, &*store));
-        unwrap_join(saved.await).await.map_err(|error| Problem::internal(error.to_string()))
+        let saved = tokio::task::spawn_blocking(move || directories.learn(&usable, &*store));
+        unwrap_join(saved.await).await.map_err(|error| Problem::internal(error.to_string()))?;
+        Ok(statuses)
+    }
+
+    /// Fails unless every peer uses this bucket, and every node has the disk that the others expect. A node with a
+    /// certificate keeps its ID on an empty volume, and would then deny having the records on its real one.
+    fn check_statuses(&self, peers: &[NodeId], statuses: &PeerStatuses) -> Result<(), Problem> {
+        let mut all =
+            vec![(self.db.me.id, self.directories.status(Ok(self.directories.own.clone()), Vec::new()))];
+        for peer in peers {
+            all.push((*peer, statuses.get(peer).cloned().ok_or_else(|| absent(*peer))??));
+        }
+        for (id, status) in &all {
+            let mut expected = all.iter().filter_map(|(_, other)| other.disks.get(&id.to_string()));
+            if expected.any(|disk| *disk != status.disk) {
+                let wait = span(self.directories.storage.abandon_after.as_secs());
+                let detail =
+                    format!("{id} has a new data directory: waiting {wait} in case the old one returns");
+                return Err(Problem::unavailable(detail));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the prefixes that the records of all db nodes list.
-    async fn survey(&self) -> Result<BTreeSet<String>, Problem> {
+    async fn collect_references(&self) -> Result<BTreeSet<String>, Problem> {
         let peers = self.peers().await?;
-        let remote = peers.iter().map(|peer| self.ask::<PrefixReferences>(*peer, REFERENCES));
+        let remote = peers.iter().map(|peer| self.request::<PrefixReferences>(*peer, REFERENCES));
         let (local, remote) = tokio::try_join!(references(self.db), try_join_all(remote))?;
         let mut prefixes = BTreeSet::new();
-        for mut answer in remote.into_iter().chain([local]) {
-            if let Some(unasked) =
-                answer.members.iter().find(|id| **id != self.db.me.id && !peers.contains(id))
+        for mut response in remote.into_iter().chain([local]) {
+            if let Some(unknown) =
+                response.members.iter().find(|id| **id != self.db.me.id && !peers.contains(id))
             {
-                return Err(absent(*unasked));
+                return Err(absent(*unknown));
             }
-            prefixes.append(&mut answer.prefixes);
+            prefixes.append(&mut response.prefixes);
         }
         Ok(prefixes)
     }
@@ -119,7 +160,7 @@ impl Collector<'_> {
     /// Returns the sealed and the abandoned prefixes that seem to have no record, with their objects.
     async fn candidates(&self) -> Result<Vec<(String, Vec<ObjectMeta>)>, Problem> {
         let storage = &self.directories.storage;
-        let referenced = self.survey().await?;
+        let referenced = self.collect_references().await?;
         let mut candidates = Vec::new();
         let mut unsealed = Vec::new();
         for directory in self.directories.known() {
@@ -146,6 +187,15 @@ impl Collector<'_> {
             candidates.extend(unsealed.into_iter().filter(|(_, objects)| objects.iter().all(is_old)));
         }
         Ok(candidates)
+    }
+
+    /// Removes this node's directory with all that it holds.
+    pub(super) async fn remove_own_directory(&self) -> Result<(), Problem> {
+        let Directories { storage, own, .. } = &**self.directories;
+        for prefix in storage.prefixes(own).await? {
+            self.remove(&prefix, &storage.list(&prefix).await?).await?;
+        }
+        storage.delete(own, &[OWNER.into()]).await
     }
 
     async fn remove(&self, prefix: &str, objects: &[ObjectMeta]) -> Result<(), Problem> {

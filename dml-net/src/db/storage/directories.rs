@@ -5,28 +5,37 @@
 //! number that is stored with the records, and the nodes of a cluster learn each other's.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
 };
 
 use axum::body::Bytes;
-use dml_core::Digest;
+use dml_core::{Digest, NodeId};
 use dml_store::{Store, StoreError};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    protocol::{problem::Problem, random::random},
+    protocol::{problem::Problem, random::random, storage::StorageStatus},
     transport::storage::{OWNER, Storage},
 };
 
 /// The key of [`SavedDirectories`] among the store's settings.
 const SETTING_KEY: &str = "storage-directories";
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct SavedDirectories {
-    seed: u64,
+    /// The random ID of this data directory.
+    disk: u64,
     known: BTreeSet<String>,
+    /// The `disk` of each other node, by node ID.
+    disks: BTreeMap<String, u64>,
+}
+
+impl SavedDirectories {
+    fn save(&self, store: &dyn Store) -> Result<(), StoreError> {
+        store.set_setting(SETTING_KEY, &serde_json::to_vec(self).expect("keys are strings"))
+    }
 }
 
 /// A db node's bucket, and its cluster's directories in it.
@@ -36,18 +45,30 @@ pub(in crate::db) struct Directories {
     pub(super) own: String,
     /// The outcome of the attempts to create `own` in the bucket. `None` until the first has ended.
     pub(super) created: watch::Sender<Option<Result<(), Problem>>>,
+    /// The content of the owner object, which is different after each start.
+    owner: Bytes,
     saved: Mutex<SavedDirectories>,
+    /// The time since which each node has had another disk than the saved one. The lock is held while saving.
+    changed_disks: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Directories {
     pub(super) fn open(storage: Storage, store: &dyn Store) -> Result<Self, StoreError> {
         let saved = store.setting(SETTING_KEY)?.and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let saved = saved.unwrap_or_else(|| SavedDirectories { seed: random(), known: BTreeSet::new() });
+        let mut saved = saved.unwrap_or_else(|| SavedDirectories { disk: random(), ..Default::default() });
         // With the URL in the name, a mistyped URL does not come to look like the one that holds the data.
-        let own = Digest::of_value(&(saved.seed, storage.url())).to_string()[..16].to_string();
-        let directories = Self { storage, own, created: watch::Sender::new(None), saved: Mutex::new(saved) };
-        directories.learn([directories.own.clone()], store)?;
-        Ok(directories)
+        let own = Digest::of_value(&(saved.disk, storage.url())).to_string()[..16].to_string();
+        if saved.known.insert(own.clone()) {
+            saved.save(store)?;
+        }
+        Ok(Self {
+            storage,
+            own,
+            created: watch::Sender::new(None),
+            owner: format!("A DML cluster manages this directory. Start {:016x}.\n", random()).into(),
+            saved: Mutex::new(saved),
+            changed_disks: Mutex::default(),
+        })
     }
 
     fn saved(&self) -> MutexGuard<'_, SavedDirectories> {
@@ -58,26 +79,52 @@ impl Directories {
         self.saved().known.clone()
     }
 
-    /// Remembers directories, so that they are still collected after their nodes have gone. Blocks.
+    /// Returns the status of a node that has this `directory` and knows these `members`.
+    pub(super) fn status(&self, directory: Result<String, Problem>, members: Vec<NodeId>) -> StorageStatus {
+        let SavedDirectories { disk, known, disks } = self.saved().clone();
+        StorageStatus {
+            url: self.storage.url(),
+            directory,
+            owner: Digest::of(&self.owner),
+            members,
+            disk,
+            disks,
+            directories: known,
+            max_pause: self.storage.abandon_after / 2,
+        }
+    }
+
+    /// Remembers the directories of other nodes, so that they are still collected after those nodes have gone, and
+    /// their disks. A changed disk is accepted only after a long time, in which the old one may come back. Blocks.
     pub(super) fn learn(
         &self,
-        directories: impl IntoIterator<Item = String>,
+        peers: &[(NodeId, StorageStatus)],
         store: &dyn Store,
     ) -> Result<(), StoreError> {
+        let mut changed_disks = self.changed_disks.lock().expect("lock poisoned");
         let mut next = self.saved().clone();
-        let count = next.known.len();
-        next.known.extend(directories);
-        if next.known.len() > count {
-            store.set_setting(SETTING_KEY, &serde_json::to_vec(&next).expect("names are strings"))?;
-            self.saved().known.append(&mut next.known);
+        for (id, status) in peers {
+            next.known.extend(status.directories.iter().cloned());
+            let expected = next.disks.entry(id.to_string()).or_insert(status.disk);
+            if *expected == status.disk
+                || changed_disks.entry(*id).or_insert_with(Instant::now).elapsed()
+                    > self.storage.abandon_after
+            {
+                *expected = status.disk;
+                changed_disks.remove(id);
+            }
+        }
+        if next != *self.saved() {
+            next.save(store)?;
+            *self.saved() = next;
         }
         Ok(())
     }
 
-    /// Creates this node's directory in the bucket, unless it exists.
+    /// Creates this node's directory in the bucket, or renews its owner object.
     pub(super) async fn create(&self) -> Result<(), Problem> {
-        let outcome = match self.storage.head(&self.owner_key()).await {
-            Ok(None) => self.write_owner().await,
+        let outcome = match self.storage.owner(&self.own).await {
+            Ok(found) if found != Some(Digest::of(&self.owner)) => self.write_owner().await,
             found => found.map(drop),
         };
         // A later outage does not undo the creation.
@@ -94,8 +141,7 @@ impl Directories {
     }
 
     async fn write_owner(&self) -> Result<(), Problem> {
-        let text = Bytes::from_static(b"A DML cluster manages this directory.\n");
-        self.storage.put(&self.owner_key(), text).await
+        self.storage.put(&self.owner_key(), self.owner.clone()).await
     }
 
     fn owner_key(&self) -> String {

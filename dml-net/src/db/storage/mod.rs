@@ -9,6 +9,7 @@ use std::{
 };
 
 use axum::{Router, extract::State, routing::get};
+use dml_core::node::PrefixRef;
 use tokio::time::{sleep, timeout};
 
 use self::collector::Collector;
@@ -24,7 +25,7 @@ use crate::{
 };
 
 /// The time for which a status request waits for a node that has just started to create its directory.
-const CREATION_WAIT: Duration = Duration::from_secs(2);
+const CREATION_WAIT: Duration = Duration::from_secs(1);
 
 /// The delay between attempts to create the directory.
 const CREATION_RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -49,6 +50,33 @@ impl Db {
             Some(directories) => Collector { db: &self.state, directories }.run().await,
             None => Ok(()),
         }
+    }
+
+    /// Removes everything in this node's directory, for a cluster whose records end with its process.
+    pub(crate) async fn clear_storage(&self) -> Result<(), Problem> {
+        match self.state.storage.get() {
+            Some(directories) => Collector { db: &self.state, directories }.remove_own_directory().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a new prefix in the directory of a node that has not joined this one. That node would find no record of
+    /// the prefix, and remove it.
+    pub(super) async fn check_new_prefix(&self, prefix: Option<&PrefixRef>) -> Result<(), Problem> {
+        let Some(PrefixRef::New(prefix)) = prefix else { return Ok(()) };
+        let directory = prefix.split('/').next().unwrap_or_default();
+        if let Some(directories) = self.state.storage.get() {
+            if !directories.known().contains(directory) {
+                Collector { db: &self.state, directories }.learn_directories().await?;
+            }
+            if directories.known().contains(directory) {
+                return Ok(());
+            }
+        }
+        Err(unavailable(format!(
+            "{} has not met the db node of the directory {directory}: try again",
+            self.id()
+        )))
     }
 }
 
@@ -98,6 +126,6 @@ async fn status(State(db): State<Db>) -> Json<Option<StorageStatus>> {
     let outcome = waited.ok().and_then(|outcome| outcome.ok()?.clone());
     let silent = || Err(unavailable(format!("{url} has not responded to {} yet: try again later", db.id())));
     let directory = outcome.unwrap_or_else(silent).map(|()| directories.own.clone());
-    let max_pause = directories.storage.abandon_after / 2;
-    Json(Some(StorageStatus { url, directory, directories: directories.known(), max_pause }))
+    let members = db.state.inbox.inspect(|node| node.members().map(|(member, _)| member.id).collect()).await;
+    Json(Some(directories.status(directory, members.unwrap_or_default())))
 }
