@@ -112,4 +112,5 @@ remote file purge table.csv >/dev/null
 eventually has_none_of first-cluster
 other predict table-y table --output predicted.csv
 cmp expected.csv predicted.csv
+stop_seaweedfs
 step "passed"
