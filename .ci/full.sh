@@ -1,8 +1,9 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(simulation injected-bugs fuzz otlp disks chaos memory static containers install upgrade semver advisories)
+FULL=(simulation injected-bugs fuzz otlp disks chaos memory static containers kubernetes install wheel upgrade semver advisories)
 
 full_simulation() {
     DML_SEEDS=5000 run_tests --test cluster
+    DML_SEEDS=2000 run_tests --test changes
 }
 
 full_injected-bugs() {
@@ -48,7 +49,7 @@ full_static() {
 }
 
 full_containers() {
-    packages curl iptables nginx-light
+    packages binutils curl iproute2 iptables jq nginx-light
     docker_engine
     run_tests --test it workflow_commands::a_container -- --ignored
     deploy/dist.sh
@@ -59,8 +60,20 @@ full_containers() {
     bash tests/onnx/image.sh
 }
 
+full_kubernetes() {
+    packages binutils containerd containernetworking-plugins curl dnsmasq-base iproute2 iptables jq openssl
+    conda_tools etcd kubernetes-client=1.34 kubernetes-node=1.34 kubernetes-server=1.34
+    docker_engine
+    deploy/dist.sh
+    deploy/test.sh kubernetes
+}
+
 full_install() {
     bash tests/install/run.sh
+}
+
+full_wheel() {
+    bash tests/wheel/run.sh
 }
 
 full_upgrade() {

@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the steps of the gate, in order. Step NAME is the function gate_NAME.
 GATE=(tools format python-lint dependencies clippy docs build tests examples external-tools fair-scaling portability onnx clients
-    console openapi s3 transfers balancer python manifests simulation fuzz)
+    console openapi s3 storage transfers balancer python manifests simulation fuzz)
 
 gate_tools() {
     command -v cc >/dev/null || packages gcc libc6-dev
@@ -76,15 +76,16 @@ gate_onnx() { bash tests/onnx/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }
 gate_console() { bash tests/console/run.sh; }
 gate_openapi() { bash tests/openapi/run.sh; }
-gate_s3() { bash tests/s3/run.sh; }
+gate_s3() { packages tinyproxy-bin && conda_tools seaweedfs=4.18 && bash tests/s3/run.sh; }
+gate_storage() { conda_tools seaweedfs=4.18 && bash tests/s3/storage.sh; }
 gate_transfers() { bash tests/transfers/run.sh; }
-gate_balancer() { bash tests/balancer/run.sh; }
+gate_balancer() { bash tests/balancer/run.sh && bash tests/balancer/proxies.sh; }
 gate_python() { bash clients/python/run.sh; }
 
 gate_manifests() {
     python_tools
     # Each Kubernetes object against its schema, then the references between them.
-    find deploy/kubernetes -name '*.yaml' ! -name kustomization.yaml -exec kubernetes-validate --strict --no-warn {} +
+    find deploy/kubernetes deploy/autoscale/kubernetes -name '*.yaml' ! -name kustomization.yaml -exec kubernetes-validate --strict --no-warn {} +
     python deploy/kubernetes/check.py
 
     local unit complaints
@@ -95,6 +96,8 @@ gate_manifests() {
     # systemd-analyze only warns about an unknown key, so its output matters as well as its status.
     complaints=$(systemd-analyze verify --man=no "$target"/systemd/*.service 2>&1) || { echo "$complaints" && return 1; }
     if grep dml- <<<"$complaints"; then return 1; fi
+    # The units support version 247, and this specifier needs 251.
+    if grep %d deploy/systemd/*.service; then return 1; fi
 }
 
 # Every commit explores new seeds, and the same commit always gets the same ones.

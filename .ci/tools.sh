@@ -20,6 +20,19 @@ python_tools() {
     PATH=$venv/bin:$PATH
 }
 
+# Installs packages from conda-forge, and puts their programs on the PATH of the current step.
+conda_tools() {
+    command -v micromamba >/dev/null || { echo "install micromamba, which is needed for: $*" >&2 && return 1; }
+    local prefix
+    prefix=$target/conda/$(sha256sum <<<"$*" | cut -c1-12)
+    if [[ ! -f $prefix/installed ]]; then
+        rm -rf "$prefix"
+        micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@"
+        touch "$prefix/installed"
+    fi
+    PATH=$PATH:$prefix/bin
+}
+
 # Makes sure that a Docker engine answers.
 docker_engine() {
     if docker info &>/dev/null; then return; fi

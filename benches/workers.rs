@@ -61,6 +61,8 @@ const WINDOW: Duration = Duration::from_secs(20);
 /// The units of the job, which are more than any measurement completes.
 const UNITS: u32 = 60_000;
 
+const COUNTERS: [&str; 3] = ["dml_pieces_done_total", "dml_requests_total", "dml_leases_lost_total"];
+
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     if let Ok(host) = env::var(HOST_VARIABLE) {
@@ -72,7 +74,7 @@ async fn main() -> Result<(), BoxError> {
     }
     let sizes: Vec<usize> = env::args().skip(1).filter_map(|argument| argument.parse().ok()).collect();
     println!(
-        "workers | unit | units/s | slots busy | busiest db, cores | all db, cores | workers, cores | db MiB"
+        "workers | unit | units/s | slots busy | leases lost | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB"
     );
     for size in if sizes.is_empty() { vec![100, 1000] } else { sizes } {
         run(size).await?;
@@ -118,7 +120,10 @@ async fn run(size: usize) -> Result<(), BoxError> {
         let id =
             client.train(&NewTraining { models, ..NewTraining::new("table", "x0") }).await?.id.to_string();
         measure(&cluster, &hosts, size, Duration::from_millis(millis)).await?;
-        client.cancel(&id).await?;
+        // If the machine is so overloaded that workers seem dead, their lost leases fail the job.
+        if let Err(error) = client.cancel(&id).await {
+            println!("the job ended early, so the row above is not valid: {error}");
+        }
     }
     api.stop(Duration::ZERO).await;
     Ok(())
@@ -130,12 +135,13 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     let cpu = |processes: &[Process]| -> Vec<f64> {
         processes.iter().map(|process| nodes::cpu_time(&process.id()).as_secs_f64()).collect()
     };
-    let units_before = finished_units(cluster).await?;
+    let before = read_counters(cluster).await?;
     let start = Instant::now();
     let dbs_before = cpu(&cluster.nodes);
     let hosts_before = cpu(hosts);
     sleep(WINDOW).await;
-    let units = finished_units(cluster).await? - units_before;
+    let after = read_counters(cluster).await?;
+    let [units, requests, lost] = std::array::from_fn(|n| after[n] - before[n]);
     let seconds = start.elapsed().as_secs_f64();
     let cores = |processes: &[Process], before: Vec<f64>| -> Vec<f64> {
         cpu(processes).into_iter().zip(before).map(|(now, before)| (now - before) / seconds).collect()
@@ -143,9 +149,10 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     let dbs = cores(&cluster.nodes, dbs_before);
     let rate = units / seconds;
     println!(
-        "{size} | {} | {rate:.0} | {:.0}% | {:.2} | {:.2} | {:.2} | {:.0}",
+        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0}",
         if unit.is_zero() { "idle".into() } else { format!("{unit:?}") },
         100.0 * rate * unit.as_secs_f64() / size as f64,
+        requests / seconds,
         dbs.iter().copied().fold(0.0, f64::max),
         dbs.iter().sum::<f64>(),
         cores(hosts, hosts_before).iter().sum::<f64>(),
@@ -154,14 +161,18 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     Ok(())
 }
 
-async fn finished_units(cluster: &Cluster) -> Result<f64, BoxError> {
-    let mut total = 0.0;
+/// Returns each of [`COUNTERS`], summed over its labels and the db nodes.
+async fn read_counters(cluster: &Cluster) -> Result<[f64; 3], BoxError> {
+    let mut totals = [0.0; 3];
     for address in &cluster.addresses {
         let page = String::from_utf8(Connection::open(*address).await?.send("GET", "/metrics", b"").await?)?;
-        let value = page.lines().find_map(|line| line.strip_prefix("dml_pieces_done_total "));
-        total += value.ok_or("the db node does not count work units")?.parse::<f64>()?;
+        for (series, value) in page.lines().filter_map(|line| line.rsplit_once(' ')) {
+            if let Some(n) = COUNTERS.iter().position(|name| series.starts_with(name)) {
+                totals[n] += value.parse::<f64>()?;
+            }
+        }
     }
-    Ok(total)
+    Ok(totals)
 }
 
 /// A learner whose work units sleep. Each returns its own index, so that every result is a new blob.

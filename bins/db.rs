@@ -61,6 +61,11 @@ struct Options {
     /// Limit the memory of the ledger's names and versions, which does not include their content
     #[arg(long, value_name = "MIB", env = "DML_LEDGER_QUOTA", hide_env_values = true, default_value_t = LedgerOptions::default().quota >> 20, value_parser = clap::value_parser!(u64).range(1..=128))]
     ledger_quota: u64,
+    /// With --check: also fail until nothing has been under-replicated at least once since the node started
+    #[arg(long, requires = "check")]
+    replicated: bool,
+    #[command(flatten)]
+    storage: program::storage::StorageArgs,
     #[command(flatten)]
     node: node::NodeArgs,
     #[command(flatten)]
@@ -87,9 +92,13 @@ fn main() -> ExitCode {
 
 async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::error::Error>> {
     let node = options.node;
+    if options.replicated {
+        return health_check::check_replicated(options.listen, node.identity.as_deref()).await;
+    }
     if node.check {
         return health_check::check(options.listen, node.identity.as_deref(), Role::Db).await;
     }
+    let storage = options.storage.storage()?;
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Db));
@@ -98,7 +107,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let store = Arc::new(DiskStore::open(&options.data).map_err(db::DbError::from)?);
     log_files::in_data_directory(&logs, &options.data, options.log_files.max_bytes());
-    let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
+    let credentials = node.identity.as_deref().map(identity::read).transpose()?;
     if let Some(Credentials::Own(own)) = &credentials {
         // Adopt the certificate's node ID before `node_id` generates one for a new store.
         let Principal::Db(id) = own.principal() else {
@@ -111,9 +120,14 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         db::init_node_id(&*store, id)?;
     }
     let party = Principal::Db(db::node_id(&*store)?);
-    let node_identity = |credentials: &Credentials| identity::for_node(credentials, party, address);
+    let node_identity = |credentials: &Credentials| {
+        identity::for_node(credentials, party, address, node.server.certificate())
+    };
     let identity = credentials.as_ref().map(node_identity).transpose()?;
     let key = credentials.and_then(Credentials::into_key).map(Arc::new);
+    if let Some((identity, file)) = identity.clone().zip(node.identity.clone()) {
+        identity::renewal::spawn(identity, file, key.clone(), vec![SeedAddress::Address(address)], None);
+    }
     let dials = identity::dials(identity.as_ref(), &node.cluster_name)?;
     let network = Some(db::Network::new(dials, address, sources));
     let tls = identity.as_ref().map(Identity::accept).transpose()?;
@@ -124,11 +138,15 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     ledger.quota = options.ledger_quota << 20;
     let settings = db::Options { settings, network, identity, keep_free, key, ..Default::default() };
     let db = Db::start_with_ledger(store, settings, ledger)?;
+    if let Some(storage) = storage {
+        db.set_storage(storage)?;
+    }
     let started = format!("db node {} listens on {scheme}://{address}", db.id());
     logs.keep(Level::Info, "db", started.clone());
     db.set_logs(logs);
     println!("{started}");
-    let server = Server { origins: node.origins.allow_origin, tls, ..Default::default() };
+    let proxy = node.server.proxy();
+    let server = Server { origins: node.server.allow_origin, tls, ..Default::default() };
     let failed = db.clone();
     let leaving = db.clone();
     let shutdown = async move {
@@ -136,7 +154,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         leaving.leave().await;
     };
     tokio::select! {
-        () = server.serve(listener, db.router(), shutdown) => Ok(()),
+        () = server.serve_with(proxy, listener, db.router(), shutdown) => Ok(()),
         error = failed.failed() => Err(error.to_string().into()),
     }
 }

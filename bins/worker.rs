@@ -11,7 +11,7 @@ use dml_net::{
     link::Link,
     telemetry::logs::{Level, LogBuffer},
     transport::{
-        identity::{Identity, Principal},
+        identity::{Credentials, Identity, Principal},
         server::Server,
     },
     view::Role,
@@ -22,7 +22,6 @@ use program::{
     log_files::{self, LogFileArgs},
     node,
     resources::ResourceArgs,
-    signal,
 };
 
 /// Run a DML worker, which serves the REST API and runs work units. It stores only caches.
@@ -56,6 +55,8 @@ struct Options {
     slots: Option<u16>,
     #[command(flatten)]
     resources: ResourceArgs,
+    #[command(flatten)]
+    shutdown: program::drain::DrainArgs,
     #[command(flatten)]
     node: node::NodeArgs,
     /// Keep the log files in this directory [default: a subdirectory of $TMPDIR]
@@ -94,8 +95,10 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Worker));
     let address = listen::advertised_address(node.advertise, listener.local_addr()?, &options.join).await?;
-    let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
-    let node_identity = |credentials| identity::for_node(credentials, Principal::worker(), address);
+    let credentials = node.identity.as_deref().map(identity::read).transpose()?;
+    let node_identity = |credentials| {
+        identity::for_node(credentials, Principal::worker(), address, node.server.certificate())
+    };
     let identity = credentials.as_ref().map(node_identity).transpose()?;
     let dial = identity::dials(identity.as_ref(), &node.cluster_name)?();
     let log_bytes = options.log_files.max_bytes();
@@ -104,6 +107,10 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         None => log_files::in_temporary_directory(&logs, dial.cluster(), options.listen.port(), log_bytes),
     }
     let link = Link::discover(discovery(&options.join, options.cache)?, dial);
+    if let Some((identity, file)) = identity.clone().zip(node.identity.clone()) {
+        let key = credentials.and_then(Credentials::into_key).map(Arc::new);
+        identity::renewal::spawn(identity, file, key, options.join.clone(), Some(link.clone()));
+    }
     let tls = identity.as_ref().map(Identity::accept).transpose()?;
     let mut settings = worker::Options {
         address: Some(address),
@@ -122,16 +129,17 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     let worker = Worker::with_resources(link, Engine::new(Registry::default()), settings, resources);
     let router = worker.router();
     println!("worker listens on {scheme}://{address}");
-    let server = Server { origins: node.origins.allow_origin, tls, ..Default::default() };
+    let proxy = node.server.proxy();
+    let server = Server { origins: node.server.allow_origin, tls, ..Default::default() };
     let computing = tokio::spawn({
         let worker = worker.clone();
         async move { worker.run().await }
     });
     let shutdown = async {
-        signal::shutdown().await;
+        options.shutdown.drain_on_shutdown(&worker).await;
         worker.stop(SHUTDOWN_GRACE_PERIOD).await;
     };
-    server.serve(listener, router, shutdown).await;
+    server.serve_with(proxy, listener, router, shutdown).await;
     computing.abort();
     Ok(())
 }

@@ -201,4 +201,6 @@ pub use dml_store as store;
 
 pub use dml_compute::{Learner, Model, Registry};
 pub use dml_core::Digest;
-pub use dml_net::{Client, ClientError, Cluster, Db, Peer, Problem, Worker, cluster, view, workflows};
+pub use dml_net::{
+    Client, ClientError, Cluster, Db, Peer, Problem, Storage, StorageError, Worker, cluster, view, workflows,
+};

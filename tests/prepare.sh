@@ -1,11 +1,12 @@
 # Sourced by the tests that need more than cargo: `root` of the project, `work` for files, which is removed in the end with
 # all that runs in the background, `programs` as they are built, and `python` of the shared environment (.ci/python-env).
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+. "$root/tests/offline_aws.sh"
 work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 # With the features that all tests have together, so that nothing is compiled once more.
-cargo build --locked --manifest-path "$root/Cargo.toml" --workspace --bins --examples
-programs=${CARGO_TARGET_DIR:-$root/target}/debug
+[[ -n ${DML_BIN:-} ]] || cargo build --locked --manifest-path "$root/Cargo.toml" --workspace --bins --examples
+programs=${DML_BIN:-${CARGO_TARGET_DIR:-$root/target}/debug}
 venv=$("$root/.ci/python-env")
 python=$venv/bin/python
 

@@ -1,6 +1,8 @@
 //! Command-line arguments and help text.
 
 mod auth;
+mod autoscale;
+mod cluster_changes;
 mod columns;
 mod datasets;
 mod deployments;
@@ -24,10 +26,12 @@ use dml_net::{
     view::Paging,
 };
 
-use program::{node::CorsArgs, steps::StepArgs};
+use program::{node::ServerArgs, steps::StepArgs};
 
 pub(crate) use self::{
     auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
+    autoscale::{AutoscaleArgs, KubernetesArgs, PoolCommand, ScalingArgs},
+    cluster_changes::ChangeCommand,
     columns::ColumnArgs,
     datasets::{DatasetAddArgs, DatasetCommand},
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand},
@@ -139,10 +143,10 @@ Use `dml model kinds` to list the algorithms and their hyperparameters.")]
     /// evaluated on rows that no trial saw, and refitted on all rows.
     #[command(after_help = "Examples:
   dml tune penguins.csv --target species
-  dml tune houses.csv --target price --kind ridge --param alpha=log:0.001..100 --trials 30
+  dml tune houses.csv --target price --model ridge:alpha=log:0.001..100 --trials 30
   dml tune houses.csv --target price --param learning_rate=log:0.01..0.3 --param max_leaves=15,31,63 --folds 5
   dml tune houses.csv --target price --strategy halving --trials 64
-  dml tune houses.csv --target price --kind ridge --kind lasso --param ridge.alpha=log:0.01..10
+  dml tune houses.csv --target price --model ridge --model lasso --param ridge.alpha=log:0.01..10
 
 The final training has the study's name, so you can pass that name to `dml predict`.")]
     Tune(TuneArgs),
@@ -213,7 +217,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: RunCommand,
     },
-    /// List the cluster's nodes, manage its certificates and recover its ledger
+    /// List, remove and rebalance the cluster's nodes, manage its certificates and recover its ledger
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 cluster
   dml cluster init --out secrets                   Create certificates for a secure cluster")]
@@ -221,6 +225,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: Option<ClusterCommand>,
     },
+    Autoscale(AutoscaleArgs),
     /// Show live cluster activity
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 top             Refresh until q or Ctrl-C is pressed
@@ -243,6 +248,8 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         name: String,
     },
     /// Show a resource's replicas, owner and leases, and why it is waiting
+    ///
+    /// To explain a model's predictions, use `dml predict --explain`.
     #[command(
         after_help = "Examples:\n  dml explain penguins-species\n  dml --cluster http://127.0.0.1:7300 explain 973329b735d3"
     )]
@@ -341,6 +348,7 @@ impl Command {
             | Self::Explain { .. }
             | Self::Lineage { .. }
             | Self::Snapshot { .. }
+            | Self::Autoscale(_)
             | Self::Top(_)
             | Self::Logs(_)
             | Self::Up(_)
@@ -357,7 +365,7 @@ pub(crate) struct PredictArgs {
     /// A training selects its best model, or all of its members if it is an ensemble.
     #[arg(value_name = "MODEL-or-TRAINING")]
     pub(crate) model: String,
-    /// A table file, the name or ID of a dataset, file:NAME for a versioned file, or - for stdin
+    /// A table file or URL, the name or ID of a dataset, file:NAME for a versioned file, or - for stdin
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     #[command(flatten)]
@@ -497,7 +505,13 @@ pub(crate) struct UpArgs {
     )]
     pub(crate) listen: SocketAddr,
     #[command(flatten)]
-    pub(crate) origins: CorsArgs,
+    pub(crate) server: ServerArgs,
+    /// Keep all data in memory instead of --data, and discard it on exit
+    #[arg(long)]
+    pub(crate) in_memory: bool,
+    /// Stop when standard input ends, so that the cluster never outlives the program that started it
+    #[arg(long)]
+    pub(crate) exit_with_stdin: bool,
     /// Allow listening on a non-loopback address without --identity
     #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
     pub(crate) insecure: bool,

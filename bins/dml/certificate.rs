@@ -75,12 +75,12 @@ pub(crate) fn certify(
     out: &Path,
 ) -> Result<(), CliError> {
     let key = read_key(key)?;
-    let party = match role {
+    let principal = match role {
         CertifyRole::Db => Principal::db(),
         CertifyRole::Worker => Principal::worker(),
         CertifyRole::Admin => Principal::admin(),
     };
-    save_certificate(console, &key.certify_with(party, options)?, out)
+    save_certificate(console, &key.certify_with(principal, options)?, out)
 }
 
 /// Rewrites an identity file with a new certificate for the same principal and key.
@@ -102,7 +102,12 @@ pub(crate) fn renew(
     if options.names.is_empty() {
         options.names = current.options().names;
     }
-    let renewed = key.renew(&current, &options)?;
+    let mut renewed = key.renew(&current, &options)?;
+    // The default may shorten the lifetime, but must not undo a choice of a short one.
+    if options.lifetime.is_none() && renewed.lifetime() > current.lifetime() {
+        options.lifetime = Some(current.lifetime());
+        renewed = key.renew(&current, &options)?;
+    }
     identity::save(file, &renewed).map_err(|error| CliError::file(file, &error))?;
     let name = renewed.principal().name();
     let expires = expiry(&renewed);

@@ -1,24 +1,16 @@
-//! `dml cluster`: lists nodes and manages certificates.
-
-use std::{
-    fs::{self, File},
-    io::Write,
-    net::IpAddr,
-    path::Path,
-};
+//! `dml cluster`: lists nodes, and manages join tokens and revocations.
 
 use comfy_table::Cell;
 use dml_net::{
-    transport::identity::{ClusterKey, Identity, JoinToken, ParseJoinTokenError, Principal},
+    transport::identity::{JoinToken, Principal},
     view::{DiskView, NewToken, Role},
 };
-use program::identity;
 use serde_json::json;
 
 use crate::{
-    args::{CertifyRole, ListArgs},
-    connect::{Session, quote},
-    console::{Console, ago, count, right_aligned, size},
+    args::ListArgs,
+    connect::Session,
+    console::{ago, count, right_aligned, size},
     error::CliError,
     ledger, listing,
 };
@@ -100,74 +92,6 @@ fn format_disk(disk: DiskView) -> String {
     if disk.full { format!("full ({free} free)") } else { format!("{free} free") }
 }
 
-/// Creates `ca.pem`, `cluster.pem` and `admin.pem`. Does nothing if all three exist.
-pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
-    let files = ["cluster.pem", "admin.pem", "ca.pem"].map(|name| out.join(name));
-    if files.iter().all(|file| file.exists()) {
-        let cluster = read_key(&files[0])?.cluster();
-        return console.show(&json!({ "cluster": cluster, "files": files }), || {
-            format!("{} already contains cluster credentials; nothing was changed", out.display())
-        });
-    }
-    let key = ClusterKey::generate()?;
-    let admin = key.certify(Principal::admin(), &[])?;
-    fs::create_dir_all(out).map_err(|error| CliError::file(out, &error))?;
-    let files =
-        [("cluster.pem", key.to_pem()), ("admin.pem", admin.to_pem()), ("ca.pem", key.certificate_pem())];
-    let path = |name: &str| out.join(name);
-    if let Some((name, _)) = files.iter().find(|(name, _)| path(name).exists()) {
-        let message = format!("{} already exists and will not be overwritten", path(name).display());
-        return Err(CliError::failed(message).hint("choose another directory with --out"));
-    }
-    for (name, text) in &files {
-        write_new_file(&path(name), text, *name != "ca.pem")
-            .map_err(|error| CliError::file(&path(name), &error))?;
-    }
-    let quoted_path = |name: &str| quote(&path(name).to_string_lossy());
-    let cluster = quoted_path("cluster.pem");
-    let name = admin.principal().name();
-    let admin = quoted_path("admin.pem");
-    let files = files.map(|(name, _)| path(name));
-    console.show(&json!({ "cluster": key.cluster(), "admin": name, "files": files }), || {
-        format!(
-            "{cluster} is the cluster key: copy it only to machines that run nodes
-{admin} is the certificate and key of the administrator {name}: protect it like a password
-{ca} is the cluster's CA certificate: it is safe to share
-
-Start each node with the cluster key:
-  db --identity {cluster} --listen 0.0.0.0:7301
-  worker --identity {cluster} --listen 0.0.0.0:7300 --join ADDRESS-OF-DB
-Then connect as the administrator:
-  dml --cluster https://ADDRESS-OF-WORKER:7300 --identity {admin} cluster",
-            ca = quoted_path("ca.pem"),
-        )
-    })
-}
-
-fn read_key(file: &Path) -> Result<ClusterKey, CliError> {
-    identity::read(file)?.into_key().ok_or_else(|| {
-        let message = format!("{} is not a cluster key", file.display());
-        CliError::usage(message).hint("pass the cluster.pem that `dml cluster init` created")
-    })
-}
-
-/// Issues a certificate signed by the cluster key.
-pub(crate) fn certify(
-    console: &Console,
-    role: CertifyRole,
-    key: &Path,
-    addresses: &[IpAddr],
-    out: &Path,
-) -> Result<(), CliError> {
-    let key = read_key(key)?;
-    let party = match role {
-        CertifyRole::Db => Principal::db(),
-        CertifyRole::Worker => Principal::worker(),
-        CertifyRole::Admin => Principal::admin(),
-    };
-    save_certificate(console, &key.certify(party, addresses)?, out)
-}
-
 /// Creates a single-use join token.
 pub(crate) async fn token(
     session: &Session<'_>,
@@ -192,51 +116,6 @@ pub(crate) async fn token(
             token.clone()
         },
     )
-}
-
-/// Exchanges a join token for this machine's certificate.
-pub(crate) async fn join(
-    console: &Console,
-    token: &str,
-    at: &str,
-    addresses: &[IpAddr],
-    out: &Path,
-) -> Result<(), CliError> {
-    let token: JoinToken =
-        token.parse().map_err(|error: ParseJoinTokenError| CliError::usage(error.to_string()))?;
-    // Check that the file can be written before spending the single-use token.
-    ensure_absent(out)?;
-    write_new_file(out, "", true)
-        .and_then(|()| fs::remove_file(out))
-        .map_err(|error| CliError::file(out, &error))?;
-    let identity = dml_net::transport::identity::join(&token, at, addresses).await.map_err(CliError::from)?;
-    save_certificate(console, &identity, out)
-}
-
-fn save_certificate(console: &Console, identity: &Identity, out: &Path) -> Result<(), CliError> {
-    ensure_absent(out)?;
-    write_new_file(out, &identity.to_pem(), true).map_err(|error| CliError::file(out, &error))?;
-    let name = identity.principal().name();
-    console.show(&json!({ "name": name, "file": out }), || {
-        let file = quote(&out.to_string_lossy());
-        let usage = match identity.principal() {
-            Principal::Db(_) => format!("db --identity {file}"),
-            Principal::Worker(_) => format!("worker --identity {file}"),
-            Principal::Admin(_) => {
-                format!("dml --cluster https://ADDRESS-OF-WORKER:7300 --identity {file} cluster")
-            }
-        };
-        format!("{file} is the certificate and key of {name}; use it with: {usage}")
-    })
-}
-
-/// Returns an error if `path` exists.
-fn ensure_absent(path: &Path) -> Result<(), CliError> {
-    if !path.exists() {
-        return Ok(());
-    }
-    let message = format!("{} already exists and will not be overwritten", path.display());
-    Err(CliError::failed(message).hint("choose another file with --out"))
 }
 
 pub(crate) async fn revoke(session: &Session<'_>, node: &str) -> Result<(), CliError> {
@@ -264,17 +143,4 @@ pub(crate) async fn revoked(session: &Session<'_>, list_args: ListArgs) -> Resul
         "no certificates have been revoked",
         |revocation| vec![Cell::new(&revocation.node), Cell::new(ago(revocation.created_ms))],
     )
-}
-
-/// Creates a file, failing if it exists. A secret file is readable only by its owner.
-fn write_new_file(path: &Path, text: &str, secret: bool) -> std::io::Result<()> {
-    let mut options = File::options();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, if secret { 0o600 } else { 0o644 });
-    #[cfg(not(unix))]
-    let _ = secret;
-    let mut file = options.open(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()
 }

@@ -3,8 +3,11 @@
 
 mod args;
 mod atomic_file;
+mod autoscale;
+mod certificate;
 mod chart;
 mod cluster;
+mod cluster_changes;
 mod connect;
 mod console;
 mod dataset;
@@ -25,7 +28,6 @@ mod local_prediction;
 mod logs;
 mod man_pages;
 mod model;
-mod model_spec;
 mod offline;
 mod output;
 mod poll;
@@ -99,14 +101,17 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             console.bytes(&script)
         }
         Command::Man { directory } => man_pages::write(console, &directory),
-        Command::Cluster { command: Some(ClusterCommand::Init { out }) } => cluster::init(console, &out),
-        Command::Cluster { command: Some(ClusterCommand::Certify { role, key, address, out }) } => {
-            cluster::certify(console, role, &key, &address, &out)
+        Command::Cluster { command: Some(ClusterCommand::Init { out }) } => certificate::init(console, &out),
+        Command::Cluster { command: Some(ClusterCommand::Certify { role, key, certificate, out }) } => {
+            certificate::certify(console, role, &key, &certificate.initial_options(), &out)
         }
-        Command::Cluster { command: Some(ClusterCommand::Join { secret, at, address, out }) } => {
+        Command::Cluster { command: Some(ClusterCommand::Renew { file, key, certificate }) } => {
+            certificate::renew(console, &file, &key, certificate.options())
+        }
+        Command::Cluster { command: Some(ClusterCommand::Join { secret, at, certificate, out }) } => {
             let from_env = || std::env::var("DML_JOIN_TOKEN").unwrap_or_default();
             let token = if secret == "-" { from_env() } else { secret };
-            cluster::join(console, &token, &at, &address, &out).await
+            certificate::join(console, &token, &at, &certificate.initial_options(), &out).await
         }
         // These commands do not need a cluster.
         Command::Workflow { command: WorkflowCommand::Check(options) } => {
@@ -120,6 +125,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             s3::pull(console, &source, output).await
         }
         Command::Up(options) => up::run(console, &connection, options).await,
+        Command::Autoscale(options) => autoscale::run(console, &connection, options.pool).await,
         Command::Train(_)
         | Command::Tune(_)
         | Command::Predict(_)
@@ -187,11 +193,15 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
                 };
                 cluster::token(session, label, role, expires).await
             }
+            Some(ClusterCommand::Change(command)) => cluster_changes::run(session, command).await,
             Some(ClusterCommand::Revoke { node }) => cluster::revoke(session, &node).await,
             Some(ClusterCommand::Recover { keep }) => ledger::recover(session, keep.as_deref()).await,
             Some(ClusterCommand::Revoked(page)) => cluster::revoked(session, page).await,
             Some(
-                ClusterCommand::Init { .. } | ClusterCommand::Certify { .. } | ClusterCommand::Join { .. },
+                ClusterCommand::Init { .. }
+                | ClusterCommand::Certify { .. }
+                | ClusterCommand::Renew { .. }
+                | ClusterCommand::Join { .. },
             )
             | None => cluster::show(session).await,
         },
@@ -202,6 +212,6 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Lineage { name } => lineage::run(session, &name).await,
         Command::Logs(options) => logs::run(session, options).await,
         Command::Top(options) => top::run(session, &options).await,
-        Command::Up(_) | Command::Completions { .. } | Command::Man { .. } => Ok(()),
+        Command::Up(_) | Command::Autoscale(_) | Command::Completions { .. } | Command::Man { .. } => Ok(()),
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn run(
         let identity =
             identity::for_node(&credentials, Principal::worker(), address, options.server.certificate())?;
         tls = Some(identity.accept()?);
-        renewal::spawn(identity, file.clone(), credentials.into_key().map(Arc::new), Vec::new());
+        renewal::spawn(identity, file.clone(), credentials.into_key().map(Arc::new), Vec::new(), None);
     }
     let workers = usize::from(options.workers);
     let cores = std::thread::available_parallelism().map_or(1, Into::into);

@@ -1,4 +1,4 @@
-//! The liveness probe behind `--check`. Container images have no other HTTP client to run it with.
+//! The probes behind `--check`. Container images have no other HTTP client to run them with.
 
 use std::{
     error::Error,
@@ -21,6 +21,21 @@ pub async fn check(
     identity: Option<&Path>,
     role: Role,
 ) -> Result<(), Box<dyn Error>> {
+    let client = connect(listen_addr, identity, role)?;
+    Ok(client.alive().await?)
+}
+
+/// Like [`check`] for a db node, but also fails until the cluster has been fully replicated once since it started.
+pub async fn check_replicated(
+    listen_addr: SocketAddr,
+    identity: Option<&Path>,
+) -> Result<(), Box<dyn Error>> {
+    let client = connect(listen_addr, identity, Role::Db)?;
+    client.alive().await?;
+    Ok(client.replicated_once().await?)
+}
+
+fn connect(listen_addr: SocketAddr, identity: Option<&Path>, role: Role) -> Result<Client, Box<dyn Error>> {
     let address = SocketAddr::new(probe_ip(listen_addr.ip()), listen_addr.port());
     let client = match identity {
         Some(file) => {
@@ -32,7 +47,7 @@ pub async fn check(
         }
         None => Client::http(&address.to_string())?,
     };
-    Ok(client.alive().await?)
+    Ok(client)
 }
 
 /// Maps a wildcard address to the loopback address.

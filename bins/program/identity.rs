@@ -46,7 +46,8 @@ impl std::fmt::Display for IdentityFileError {
             Self::Invalid(error) => error.fmt(f),
             Self::MissingName(name) => write!(
                 f,
-                "its certificate is not valid for {name}: add the name with `dml cluster renew FILE --name {name}`"
+                "its certificate is not valid for {name}: run `dml cluster renew FILE` with a --name for this and for \
+                 each of its other names"
             ),
             Self::WrongPrincipal { actual, expected } => {
                 let expected = expected.name();
@@ -99,24 +100,24 @@ pub fn save(file: &Path, identity: &Identity) -> io::Result<()> {
 }
 
 /// Returns this node's identity. With the cluster key, the node issues itself a new certificate at each
-/// start. Otherwise the certificate must already match `party` and have the names in `options`; any worker
+/// start. Otherwise the certificate must already match `principal` and have the names in `options`; any worker
 /// certificate suits a worker.
 pub fn for_node(
     credentials: &Credentials,
-    party: Principal,
+    principal: Principal,
     address: SocketAddr,
     mut options: CertificateOptions,
 ) -> Result<Identity, IdentityFileError> {
     let own = match credentials {
         Credentials::Key(key) => {
             options.names.push(address.ip().into());
-            return Ok(key.certify_with(party, &options)?);
+            return Ok(key.certify_with(principal, &options)?);
         }
         Credentials::Own(own) => own,
     };
     let actual = own.principal();
-    if actual != party && !matches!((actual, party), (Principal::Worker(_), Principal::Worker(_))) {
-        return Err(IdentityFileError::WrongPrincipal { actual, expected: party });
+    if actual != principal && !matches!((actual, principal), (Principal::Worker(_), Principal::Worker(_))) {
+        return Err(IdentityFileError::WrongPrincipal { actual, expected: principal });
     }
     let names = own.options().names;
     match options.names.into_iter().find(|wanted| !names.iter().any(|name| name.covers(wanted))) {

@@ -3,6 +3,7 @@
 
 pub mod advertise;
 pub mod config;
+pub mod drain;
 pub mod health_check;
 pub mod identity;
 pub mod listen;
@@ -18,6 +19,7 @@ pub mod resources;
 mod rlimit;
 pub mod signal;
 pub mod steps;
+pub mod storage;
 #[cfg(unix)]
 pub mod systemd;
 

@@ -5,6 +5,7 @@ mod deployments;
 mod explanations;
 mod lineage;
 mod names;
+mod parity;
 mod sql;
 mod tables;
 mod training;

@@ -4,8 +4,11 @@
 //! runs them.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod annotations;
+mod autoscale;
 mod chaos;
 mod cli;
+mod cluster_changes;
 mod compat;
 mod deployments;
 mod docs;

@@ -60,10 +60,15 @@ pub struct Cluster {
     dbs: Vec<Db>,
     workers: Vec<Worker>,
     network: InProcess,
+    /// Set if the records end with the process.
+    is_in_memory: bool,
 }
 
 /// Time allowed on shutdown for workers to finish their work units, and then for the stores to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Time allowed on shutdown for removing unused objects from the bucket.
+const COLLECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
     /// Starts a cluster. Call it within a tokio runtime.
@@ -72,6 +77,7 @@ impl Cluster {
     }
 
     /// Like [`Cluster::start`]. Every worker gets the labels of `resources`, and an equal share of its memory.
+    /// Every node gets its [storage](Resources::storage).
     pub fn start_with_resources(options: Options, resources: Resources) -> Result<Self, DbError> {
         Self::start_with_ledger(options, resources, LedgerOptions::default())
     }
@@ -92,6 +98,9 @@ impl Cluster {
             .enumerate()
             .map(|(n, store)| start_db(n, store, &options, &network, ledger.clone()));
         let dbs = dbs.collect::<Result<Vec<_>, _>>()?;
+        if let Some(storage) = &resources.storage {
+            dbs.iter().try_for_each(|db| db.set_storage(storage.clone()))?;
+        }
         let engine = Arc::new(Engine::new(options.registry));
         let start_worker = |n: usize| {
             let link = match dbs.as_slice() {
@@ -118,7 +127,7 @@ impl Cluster {
             worker
         };
         let workers = (0..options.workers.max(1)).map(start_worker).collect();
-        Ok(Self { dbs, workers, network })
+        Ok(Self { dbs, workers, network, is_in_memory: options.data.is_none() })
     }
 
     /// Returns a client for the cluster's workers.
@@ -154,6 +163,8 @@ impl Cluster {
     /// work resumes when any process starts a cluster on the same data directory.
     pub async fn stop(self) {
         self.stop_workers().await;
+        // A short-lived process would never reach the periodic collection. The next run catches up on what this misses.
+        futures_util::future::join_all(self.dbs.iter().map(|db| tidy_bucket(db, self.is_in_memory))).await;
         let stores: Vec<_> = self.dbs.iter().map(Db::store).collect();
         self.dbs.iter().for_each(|db| self.network.remove(db.address()));
         drop(self);
@@ -168,6 +179,17 @@ impl Cluster {
     /// Stops the workers. Clients that are watching a resource through them are notified immediately.
     pub async fn stop_workers(&self) {
         futures_util::future::join_all(self.workers.iter().map(|worker| worker.stop(SHUTDOWN_TIMEOUT))).await;
+    }
+}
+
+/// Removes a stopping db node's unused objects. Without a data directory, those are all of them.
+async fn tidy_bucket(db: &Db, is_in_memory: bool) {
+    let outcome = match is_in_memory {
+        true => db.clear_storage().await,
+        false => tokio::time::timeout(COLLECTION_TIMEOUT, db.collect_storage()).await.unwrap_or(Ok(())),
+    };
+    if let Err(error) = outcome {
+        tracing::warn!(%error, "cannot remove unused objects from the bucket");
     }
 }
 
@@ -213,6 +235,7 @@ fn start_db(
     if let Some(logs) = &options.logs {
         db.set_logs(logs.clone());
     }
+    db.set_embedded();
     network.insert(db.address(), db.router());
     Ok(db)
 }

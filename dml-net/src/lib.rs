@@ -21,6 +21,7 @@
 //! | [`protocol`] | Wire types, problem details, route constants, clock and RNG helpers |
 
 pub mod api;
+pub mod autoscale;
 pub mod client;
 pub mod cluster;
 mod console;
@@ -42,7 +43,10 @@ pub use db::Db;
 pub use protocol::problem::Problem;
 #[doc(inline)]
 pub use protocol::view;
-pub use transport::peer::Peer;
+pub use transport::{
+    peer::Peer,
+    storage::{Storage, StorageError},
+};
 pub use worker::Worker;
 
 // Module paths of release 0.1.0.

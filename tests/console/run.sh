@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the console in Chromium: `bash tests/console/run.sh [DIRECTORY]`, which keeps the screenshots. Needs python3 with
-# venv, PyPI, and chromium with chromedriver (Debian: chromium-driver).
+# venv, and chromium with chromedriver (Debian: chromium-driver).
 set -euo pipefail
 . "$(dirname "$0")/../prepare.sh"
 export SE_OFFLINE=true

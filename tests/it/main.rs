@@ -1,11 +1,16 @@
 //! End-to-end tests on real datasets, in process and over sockets.
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
 
+mod activity;
+mod annotations;
 mod bad_input;
 mod common;
+mod compressed_downloads;
 mod console;
 mod console_deployments;
+mod console_lists;
 mod console_names;
+mod console_pages;
 mod console_workflows;
 mod corpus;
 mod deployments;
@@ -19,13 +24,17 @@ mod hostile;
 mod inference;
 mod log_search;
 mod openapi;
+mod proxies;
 mod reading;
 mod recipes;
 mod registry;
 mod replicas;
 mod rest;
+mod rollouts;
 mod same_bytes;
+mod scaling_policy;
 mod scheduling;
+mod storage;
 mod studies;
 mod tasks;
 mod transfers;

@@ -134,21 +134,32 @@ pub(crate) enum ClusterCommand {
     },
 }
 
+const LONG_LIFETIME: Duration = Duration::from_secs(3650 * 24 * 3600);
+
 /// The names and the lifetime of a certificate.
 #[derive(Debug, Args)]
 pub(crate) struct CertificateArgs {
-    /// Add an IP address to the certificate, for clients that verify it (repeatable)
+    /// An IP address for the certificate, for clients that verify it (repeatable)
     #[arg(long, value_name = "ADDRESS")]
     address: Vec<IpAddr>,
-    /// Add a DNS name to the certificate, such as dml.example.com or *.example.com (repeatable)
+    /// A DNS name for the certificate, such as dml.example.com or *.example.com (repeatable)
     #[arg(long, value_name = "NAME")]
     name: Vec<SubjectName>,
-    /// Expire after this time, such as 90d [default: 365d for a worker, otherwise 3650d]
+    /// Expire after this time, such as 90d [default: 365d for a worker's renewal or with --name, otherwise 3650d]
     #[arg(long, value_name = "TIME", value_parser = parse_lifetime)]
     lifetime: Option<Duration>,
 }
 
 impl CertificateArgs {
+    /// Returns the options for a new holder. Only a certificate with DNS names is meant for browsers. Any other is
+    /// long-lived, because its node may be unable to renew it or to save the renewal.
+    pub(crate) fn initial_options(mut self) -> CertificateOptions {
+        if self.name.is_empty() {
+            self.lifetime.get_or_insert(LONG_LIFETIME);
+        }
+        self.options()
+    }
+
     pub(crate) fn options(self) -> CertificateOptions {
         CertificateOptions::new(
             self.name.into_iter().chain(self.address.into_iter().map(Into::into)),

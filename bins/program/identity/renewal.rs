@@ -14,6 +14,7 @@ use std::{
 use dml_net::{
     Client,
     discovery::SeedAddress,
+    link::Link,
     protocol::format::utc_time,
     transport::identity::{ClusterKey, Credentials, Identity, request_renewal},
     view::Role,
@@ -28,9 +29,16 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Renews `identity`, which came from `file`, until the program exits. Without `key`, it finds db nodes through `seeds`.
-pub fn spawn(identity: Identity, file: PathBuf, key: Option<Arc<ClusterKey>>, seeds: Vec<SeedAddress>) {
-    tokio::spawn(Renewal { identity, file, key, seeds, content: Vec::new(), is_saved: true }.run());
+/// Renews `identity`, which came from `file`, until the program exits. Without `key`, it finds db nodes through `seeds`
+/// and through a worker's `link`, which still knows some after the seeds have been replaced.
+pub fn spawn(
+    identity: Identity,
+    file: PathBuf,
+    key: Option<Arc<ClusterKey>>,
+    seeds: Vec<SeedAddress>,
+    link: Option<Link>,
+) {
+    tokio::spawn(Renewal { identity, file, key, seeds, link, content: Vec::new(), is_saved: true }.run());
 }
 
 /// Returns the time at which a certificate expires, for messages.
@@ -43,6 +51,7 @@ struct Renewal {
     file: PathBuf,
     key: Option<Arc<ClusterKey>>,
     seeds: Vec<SeedAddress>,
+    link: Option<Link>,
     /// The file's content at the last check.
     content: Vec<u8>,
     /// False while the file has an older certificate than the one in use.
@@ -137,11 +146,15 @@ impl Renewal {
         Err(failure)
     }
 
-    /// Returns the addresses of the seeds, followed by those of the other active db nodes.
+    /// Returns the addresses of the link's db nodes and of the seeds, followed by those of the other active db nodes.
     async fn db_nodes(&self) -> Result<Vec<SocketAddr>, Failure> {
-        let mut addresses = Vec::new();
+        let linked = self.link.iter().flat_map(Link::nodes).filter(|(_, _, is_active, _)| *is_active);
+        let mut addresses: Vec<SocketAddr> =
+            linked.filter_map(|(_, address, _, _)| address?.rsplit('/').next()?.parse().ok()).collect();
         for seed in &self.seeds {
-            addresses.extend(seed.source().addresses().await);
+            for address in seed.source().addresses().await {
+                addresses.extend(Some(address).filter(|address| !addresses.contains(address)));
+            }
         }
         let dialer = self.identity.dial(Role::Db)?;
         let seeds = Client::new(addresses.iter().map(|address| dialer.peer(*address)));

@@ -148,6 +148,19 @@ fn a_node_loads_its_changed_file_and_ignores_a_bad_one() {
 }
 
 #[test]
+fn only_a_certificate_for_browsers_is_short_lived_by_default_and_a_renewal_keeps_a_short_lifetime() {
+    let cluster = SecuredCluster::start();
+    for (file, options, days) in
+        [("plain", "", 3650), ("web", " --name dml.example.com", 365), ("short", " --lifetime 7d", 7)]
+    {
+        cluster.manage_ok(&format!("certify worker --key secrets/cluster.pem --out {file}.pem{options}"));
+        assert_eq!(cluster.identity(file).lifetime(), days * DAY, "{file}");
+    }
+    cluster.manage_ok("renew short.pem --key secrets/cluster.pem");
+    assert_eq!(cluster.identity("short").lifetime(), 7 * DAY);
+}
+
+#[test]
 fn a_joining_machine_gets_only_the_names_of_the_db_node() {
     let cluster = SecuredCluster::start();
     fs::copy(cluster.path("secrets/cluster.pem"), cluster.path("named.pem")).unwrap();

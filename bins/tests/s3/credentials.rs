@@ -141,6 +141,24 @@ async fn sources_are_tried_in_order() {
     assert_eq!(setup.key(&[("AWS_SKIP_SIGNATURE", "true")]).await, "");
 }
 
+#[test]
+fn sts_does_not_inherit_an_unencrypted_remote_endpoint() {
+    // Reading the settings sends no request.
+    let variables = [
+        ("AWS_ENDPOINT_URL", "http://store.invalid:9000"),
+        ("AWS_ROLE_ARN", "arn"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "token"),
+        ("AWS_ENDPOINT_URL_STS", "http://store.invalid:9000"),
+    ];
+    let read = |count: usize| {
+        dml_net::transport::s3::S3Settings::from_variables(|name: &str| {
+            variables[..count].iter().find(|(key, _)| *key == name).map(|(_, value)| value.to_string())
+        })
+    };
+    assert!(read(3).unwrap_err().to_string().contains("unencrypted"));
+    read(4).unwrap();
+}
+
 #[tokio::test]
 async fn profiles_supply_keys_regions_and_endpoints() {
     let other = Mock::store();

@@ -5,7 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 /// The maximum number of voters. Seven tolerate three failures; further replicas are learners.
 pub const MAX_VOTERS: usize = 7;
 
-/// The number of voters below which a lost one keeps its seat, because it would add tolerance if it returned.
+/// The number of voters below which a lost one stays a voter, because it would add tolerance if it returned.
 const MIN_VOTERS: usize = 3;
 
 /// The leader's view of a replica.
@@ -25,7 +25,7 @@ pub enum Presence {
 /// Returns the voters that the ledger should have next.
 ///
 /// Ready learners are promoted and lost voters are removed. Neither step reduces the number of failures that the
-/// ledger tolerates, and a lost voter that returns is promoted again. A removed node always gives up its seat, unless
+/// ledger tolerates, and a lost voter that returns is promoted again. A removed node always stops being a voter, unless
 /// it is the last voter.
 pub fn next_voters<R: Copy + Ord>(voters: &BTreeSet<R>, replicas: &BTreeMap<R, Presence>) -> BTreeSet<R> {
     let with = |presence| replicas.iter().filter(move |(_, actual)| **actual == presence).map(|(id, _)| *id);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_node_gives_up_its_seat_unless_it_is_the_last_voter() {
+    fn a_removed_node_stops_voting_unless_it_is_the_last_voter() {
         assert_eq!(step("RRX"), "RRx");
         assert_eq!(step("RRRRRRXr"), "RRRRRRxR");
         assert_eq!(step("Xr"), "xR");

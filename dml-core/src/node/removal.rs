@@ -9,7 +9,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Effect, Envelope, Extended, Extension, Message, Node, protocol::VERSION};
-use crate::{id::Digest, ledger, member::NodeId, record::Body, replication};
+use crate::{id::Digest, ledger, member::NodeId, record::Body, replication, routing::ReplicaState};
 
 /// The maximum number of removed nodes.
 pub const MAX_REMOVED: usize = 65_536;
@@ -137,14 +137,17 @@ impl Node {
     /// Checks that forgetting an inactive node loses nothing, as far as this node knows.
     pub fn check_forget(&self, id: NodeId) -> Result<(), RemovalError> {
         self.check_removal_limit()?;
-        // A node whose address a new one has taken has lost its disk, so nothing more can be lost.
-        if self.peers.get(&id).is_some_and(|peer| self.is_replaced(peer)) {
-            return Ok(());
-        }
-        let last = self.unreachable_resources().filter(|root| self.routing.replica_state(id, root).is_some());
-        let last = last.count();
+        let is_last_replica = |root: &&Digest| {
+            self.routing.replica_state(id, root) == Some(ReplicaState::Alive)
+                && self.active_holders(root).is_empty()
+        };
+        let last = self.routing.roots().filter(is_last_replica).count();
         if last > 0 {
             return Err(RemovalError::LastReplicas(last));
+        }
+        // A node whose address a new one has taken is not expected back, so the cluster does not shrink.
+        if self.peers.get(&id).is_some_and(|peer| self.is_replaced(peer)) {
+            return Ok(());
         }
         let required = self.settings.replication as usize;
         let remaining = self.active_peers().len() + 1;

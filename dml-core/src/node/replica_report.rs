@@ -4,7 +4,7 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::Node;
+use super::{Node, Response};
 use crate::{
     id::Digest,
     member::{Member, NodeId},
@@ -28,7 +28,7 @@ pub struct ReplicaReport {
     /// The number of resources that the node holds.
     pub resources: u64,
     /// The number of owned resources with fewer replicas than both their factor and the number of active nodes. Those
-    /// whose write is still unacknowledged are not counted.
+    /// whose creation is still unacknowledged are not counted.
     pub under_replicated: u64,
     /// The number of resources that only missing nodes hold.
     pub unreachable: u64,
@@ -40,6 +40,8 @@ pub struct ReplicaReport {
     pub handoff_bytes: u64,
     /// Set if the node is draining.
     pub is_draining: bool,
+    /// Set if the node cannot write to its disk.
+    pub is_disk_full: bool,
 }
 
 impl Node {
@@ -48,11 +50,21 @@ impl Node {
         let peers = || self.peers.values().filter(|peer| peer.active);
         let mut active: Vec<Member> = peers().map(|peer| peer.member).chain([self.me]).collect();
         active.sort_by_key(|member| member.id);
-        let unacknowledged: BTreeSet<Digest> =
-            self.pending_writes.iter().map(|pending| pending.root).collect();
+        let creations = self
+            .pending_writes
+            .iter()
+            .filter(|pending| matches!(pending.response, Response::Created { new: true, .. }));
+        let unacknowledged: BTreeSet<Digest> = creations.map(|pending| pending.root).collect();
+        let writable =
+            1 + peers().filter(|peer| !peer.disk_full).count() - usize::from(self.declines_writes());
+        let is_unwritable =
+            |id: &NodeId| self.peers.get(id).map_or_else(|| self.declines_writes(), |peer| peer.disk_full);
         let is_under_replicated = |root: &Digest| {
-            let durable = self.routing.holders(root).iter().filter(|(id, _)| self.is_active(*id)).count();
-            durable < active.len().min(self.replication_factor(root) as usize)
+            let holders = || self.routing.holders(root).iter().filter(|(id, _)| self.is_active(*id));
+            // Replicas beyond the replication factor are expected only of nodes that can take them.
+            let possible = writable + holders().filter(|(id, _)| is_unwritable(id)).count();
+            let wanted = possible.max(self.settings.replication as usize).min(active.len());
+            holders().count() < wanted.min(self.replication_factor(root) as usize)
                 && self.owner(root) == Some(self.me.id)
                 && !unacknowledged.contains(root)
         };
@@ -70,6 +82,7 @@ impl Node {
             handoffs: handoffs.len() as u64,
             handoff_bytes: handoffs.iter().map(|root| self.catalog.bytes(root)).fold(0, u64::saturating_add),
             is_draining: self.is_draining(),
+            is_disk_full: self.disk_full,
             active,
         }
     }
@@ -81,7 +94,7 @@ impl Node {
     }
 
     /// Returns the resources that a missing member holds and no active node does.
-    pub(super) fn unreachable_resources(&self) -> impl Iterator<Item = &Digest> {
+    fn unreachable_resources(&self) -> impl Iterator<Item = &Digest> {
         let missing: BTreeSet<NodeId> = self.missing_members().collect();
         self.routing.roots().filter(move |root| {
             let holders = self.routing.holders(root);

@@ -29,7 +29,7 @@ pub(super) type Deltas = BTreeMap<Digest, Option<Record>>;
 /// A client write that is acknowledged once enough replicas are durable.
 pub(super) struct PendingWrite {
     pub(super) ticket: Ticket,
-    response: Response,
+    pub(super) response: Response,
     pub(super) root: Digest,
     /// The generation of the root record that the acknowledgements apply to.
     life: u64,

@@ -141,8 +141,9 @@ fn required_scope(method: &Method, path: &str) -> Scope {
     let is_inference = method == Method::POST && is_inference_path(path);
     let is_admin_route =
         ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|prefix| path.starts_with(prefix));
-    let changes_ledger = !is_read && path.starts_with("/v1/ledger/");
-    if is_admin_route || changes_ledger || path == "/logs" {
+    let changes_cluster =
+        !is_read && ["/v1/ledger/", "/v1/cluster/"].iter().any(|prefix| path.starts_with(prefix));
+    if is_admin_route || changes_cluster || path == "/logs" {
         Scope::Admin
     } else if is_read || is_inference {
         Scope::Read
@@ -260,6 +261,9 @@ mod tests {
             (Method::POST, "/v1/datasets/predict", Scope::Write),
             (Method::DELETE, "/v1/trainings/a", Scope::Write),
             (Method::PUT, "/v1/nowhere", Scope::Write),
+            (Method::GET, "/v1/cluster/replication", Scope::Read),
+            (Method::POST, "/v1/cluster/remove", Scope::Admin),
+            (Method::POST, "/v1/cluster/rebalance", Scope::Admin),
             (Method::GET, "/v1/tokens", Scope::Admin),
             (Method::DELETE, "/v1/tokens/a", Scope::Admin),
             (Method::POST, "/v1/revocations", Scope::Admin),

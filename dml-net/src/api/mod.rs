@@ -2,9 +2,13 @@
 //! truth.
 
 mod access;
+mod activity;
 mod admission;
+mod annotations;
+mod backlog;
 mod baseline;
 mod cache;
+mod cluster_changes;
 mod credential_cache;
 mod dataset_record;
 mod datasets;
@@ -21,6 +25,7 @@ mod log_search;
 mod logs;
 mod long_running;
 mod lookup;
+mod model_files;
 mod model_loader;
 mod model_resolution;
 mod models;
@@ -34,9 +39,11 @@ mod predictions;
 mod range;
 mod recipe_options;
 mod recipe_version;
+mod record_annotations;
 mod requester;
 mod resolved_model;
 mod revocations;
+mod rows;
 mod rows_body;
 mod scan;
 pub(crate) mod state;
@@ -73,7 +80,7 @@ use self::{
 use crate::{
     protocol::{problem::Problem, routes},
     telemetry::metrics::MetricsPage,
-    transport::{gzip, identity::Caller},
+    transport::{gzip, identity::Caller, server::MountPath},
     worker::metrics,
 };
 
@@ -88,7 +95,7 @@ pub(crate) fn router(api: ApiState) -> Router {
             "/v1/datasets/{id}",
             get(datasets::show).delete(|api, id, query| remove(api, RecordKind::Dataset, id, query)),
         )
-        .route("/v1/datasets/{id}/rows", get(datasets::rows))
+        .route("/v1/datasets/{id}/rows", get(rows::of_dataset))
         .route("/v1/datasets/{id}/content", get(datasets::content))
         .route("/v1/datasets/{id}/notes", put(datasets::replace_notes))
         .route("/v1/trainings", post(trainings::create).get(long_running::list::<TrainingSnapshot>))
@@ -126,16 +133,21 @@ pub(crate) fn router(api: ApiState) -> Router {
         )
         .route("/v1/predictions/{id}/events", get(long_running::events::<PredictionSnapshot>))
         .route("/v1/predictions/{id}/results", get(predictions::results))
+        .route("/v1/predictions/{id}/rows", get(rows::of_prediction))
         .route("/v1/predictions/{id}/notes", get(predictions::notes))
         .route("/v1/revocations", post(revocations::create).get(revocations::list))
         .route("/v1/tokens", post(tokens::create).get(tokens::list))
         .route("/v1/tokens/{id}", delete(tokens::delete))
+        .merge(annotations::router())
         .merge(names::router())
         .merge(deployments::router())
         .merge(workflows::router())
         .route("/v1/nodes", get(nodes::list))
+        .route("/v1/backlog", get(backlog::show))
         .route("/v1/routing/{id}", get(nodes::route))
         .route("/v1/logs", get(logs::list))
+        .merge(activity::router())
+        .merge(cluster_changes::router())
         .merge(log_search::router())
         .route(routes::METRICS, get(metrics_page))
         .route("/openapi.json", get(openapi::document))
@@ -149,6 +161,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         // Added after the body limit, because uploads are streamed and may be of any size.
         .route("/v1/datasets", post(datasets::create).layer(DefaultBodyLimit::disable()))
+        .route("/v1/model-files/predict", model_files::route())
         .with_state(api)
 }
 
@@ -189,14 +202,16 @@ pub(crate) async fn middleware(
         // Range is only defined for GET (RFC 9110, section 14.2).
         request.headers_mut().remove(header::RANGE);
     }
+    let mount_path = MountPath::of(request.uri(), request.extensions());
     let response = requester.clone().run(api.body_budget.answer(request, next)).await;
     if is_inference_protocol && !response.status().is_success() {
         // Not compressed, because tritonclient decompresses only successful responses.
         return online::add_error_field(response).await;
     }
     let mut response = access::authorize_stream(&api, requester, response);
+    mount_path.prepend_to_location(&mut response);
     if is_get {
-        response = range::with_etag(response, etags).await;
+        response = range::with_etag(response, etags, accepts_gzip).await;
     }
     // Compress last, so that the ETag is computed from the uncompressed body.
     gzip::compress(response, accepts_gzip).await

@@ -1,6 +1,9 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
+mod activity;
+mod annotations;
 mod batches;
+mod cluster_changes;
 mod deployments;
 mod failover;
 mod feature_sets;
@@ -13,6 +16,7 @@ mod recipes;
 mod registry;
 mod request;
 mod scheduling;
+mod sources;
 mod tables;
 mod workflows;
 
@@ -50,7 +54,7 @@ use crate::{
 };
 
 pub(crate) use self::batches::{BatchSink, upload_batches};
-pub use self::{files::FileDownload, log_search::LogFollower};
+pub use self::{files::FileDownload, log_search::LogFollower, sources::UrlUploadError};
 pub use crate::protocol::routes::{FILE_PREFIX, escape};
 pub use axum::body::Body;
 

@@ -10,7 +10,7 @@ use dml_core::{
     node::{Claim, Request, Response},
 };
 
-use super::{Db, routes::dispatch};
+use super::{Db, dispatch::dispatch};
 use crate::{
     protocol::{clock::now, problem::Problem, routes::LOG_SEARCH, secret::Secret},
     transport::identity::{Caller, Principal, admin_proof},
@@ -58,11 +58,27 @@ async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request
 
 /// Rejects a log search that a worker forwards without an administrator's credential.
 pub(super) async fn authorize_log_search(db: &Db, headers: &HeaderMap) -> Result<(), Problem> {
-    if db.state.identity.is_none() || administrator(db, headers, LOG_SEARCH).await?.is_some() {
+    require_administrator(db, headers, LOG_SEARCH, "search the logs").await
+}
+
+/// Rejects a removal or a rebalance that a worker forwards to `path` without an administrator's credential.
+pub(super) async fn authorize_change(db: &Db, headers: &HeaderMap, path: &str) -> Result<(), Problem> {
+    require_administrator(db, headers, path, "change the cluster").await
+}
+
+async fn require_administrator(
+    db: &Db,
+    headers: &HeaderMap,
+    path: &str,
+    action: &str,
+) -> Result<(), Problem> {
+    if db.state.identity.is_none() || administrator(db, headers, path).await?.is_some() {
         return Ok(());
     }
-    let detail = "only administrators may search the logs, and a worker cannot present a certificate on their behalf: \
-                  use `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin";
+    let detail = format!(
+        "only administrators may {action}, and a worker cannot present a certificate on their behalf: use \
+         `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin"
+    );
     Err(Problem::new(StatusCode::FORBIDDEN, "no-administrator", detail))
 }
 

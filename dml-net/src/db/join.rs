@@ -13,7 +13,7 @@ use dml_core::{
     node::{Request, Response},
 };
 
-use super::{Db, authorization, routes::dispatch};
+use super::{Db, authorization, dispatch::dispatch};
 use crate::{
     protocol::{json::Json, problem::Problem, view::Role},
     transport::identity::{

@@ -3,10 +3,14 @@
 //! It keeps records and blobs in a [`Store`], serves HTTP, discovers and messages the other db nodes, and
 //! performs the state machine's effects. It does not compute work units.
 
+mod activity;
 mod allgather;
 mod authorization;
+mod backlog;
 mod blobs;
+mod changes;
 mod disk_health;
+mod dispatch;
 mod join;
 mod ledger;
 mod ledger_host;
@@ -21,6 +25,7 @@ mod probe;
 mod routes;
 mod runtime;
 mod scrub;
+mod storage;
 
 use std::{
     net::SocketAddr,
@@ -44,6 +49,7 @@ use tokio::{
 use self::{
     allgather::GatherSessions,
     blobs::BlobService,
+    changes::tracker::ChangeTracker,
     disk_health::DiskHealth,
     ledger::{LedgerService, Peers, StoredReplica, is_ledger_key},
     ledger_host::MonitoredStore,
@@ -51,11 +57,12 @@ use self::{
     messaging::MessageSender,
     metrics::DbMetrics,
     runtime::Inbox,
+    storage::Directories,
 };
 use crate::{
     discovery::{Discover, Discovery},
     protocol::{random::random, view::Role},
-    telemetry::logs::LogBuffer,
+    telemetry::{activity::ActivityStore, logs::LogBuffer},
     transport::{
         identity::{ClusterKey, Identity, IdentityError, Principal},
         peer::{self, Dialer},
@@ -89,6 +96,12 @@ pub enum DbError {
          node at {0}: start with an empty directory, and the node will fetch its data from the cluster"
     )]
     Copied(SocketAddr),
+    /// The node has been removed from its cluster.
+    #[error(
+        "this db node has been removed from the cluster: to add its machine again, start with an empty data \
+         directory, and with a new certificate if it has its own"
+    )]
+    Removed,
     /// The node's certificate or key cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -175,6 +188,7 @@ struct DbState {
     keep_free: u64,
     inbox: Arc<Inbox>,
     ledger: LedgerService,
+    changes: ChangeTracker,
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
     /// True once the node is shutting down.
@@ -186,6 +200,9 @@ struct DbState {
     identity: Option<Identity>,
     key: Option<Arc<ClusterKey>>,
     logs: OnceLock<Arc<LogBuffer>>,
+    /// Set if the cluster keeps its tables in a bucket.
+    storage: OnceLock<Arc<Directories>>,
+    activity: Arc<ActivityStore>,
     worker_dialer: Dialer,
 }
 
@@ -233,7 +250,11 @@ impl Db {
             Record::from_bytes(&bytes).map(|record| (id, record)).map_err(|why| DbError::Record { id, why })
         });
         let mut node = Node::new(settings, me, records.collect::<Result<Vec<_>, _>>()?);
-        let known = known_members(&*store)?;
+        node.restore_removed(saved_list::<NodeId>(&*store, REMOVED_KEY)?);
+        if node.removed().contains(&id) {
+            return Err(DbError::Removed);
+        }
+        let known: Vec<KnownMember> = saved_list(&*store, MEMBERS_KEY)?;
         node.restore_members(known.iter().copied());
         let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
@@ -245,9 +266,16 @@ impl Db {
             }
             None => (None, None, None),
         };
+        let activity = ActivityStore::start(id.to_string(), Arc::downgrade(&store));
         let disk_health = DiskHealth::default();
-        let (inbox, fatal_error) =
-            runtime::spawn(node, store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
+        let (inbox, fatal_error) = runtime::spawn(
+            node,
+            store.clone(),
+            membership.clone(),
+            message_sender.clone(),
+            metrics.clone(),
+            disk_health.clone(),
+        );
         let blobs =
             BlobService::new(store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
         let inbox = Arc::new(inbox);
@@ -264,6 +292,7 @@ impl Db {
             keep_free,
             inbox,
             ledger,
+            changes: ChangeTracker::default(),
             gather_sessions,
             metrics,
             leaving,
@@ -273,6 +302,8 @@ impl Db {
             identity,
             key,
             logs: OnceLock::new(),
+            storage: OnceLock::new(),
+            activity,
             worker_dialer: worker_dialer.clone(),
         };
         let db = Self { state: Arc::new(state) };
@@ -306,7 +337,7 @@ impl Db {
         response.map(|response| response.value).ok_or(DbError::Stopped)
     }
 
-    /// Returns all other db nodes that this one has ever seen.
+    /// Returns all other db nodes that this one has ever seen, except those that have been removed.
     pub fn neighbors(&self) -> Vec<Neighbor> {
         self.state.membership.as_ref().map(Membership::nodes).unwrap_or_default()
     }
@@ -351,6 +382,7 @@ const GENERATION_KEY: &str = "generation";
 const IDENTITY_KEY: &str = "identity";
 const ADDRESSES_KEY: &str = "addresses";
 const MEMBERS_KEY: &str = "members";
+const REMOVED_KEY: &str = "removed";
 
 /// Starts the membership protocol and the message sender.
 fn start_membership(
@@ -408,10 +440,10 @@ async fn watch_revocations(state: Weak<DbState>) {
     }
 }
 
-/// Returns the members that earlier incarnations of this node saw. An unreadable list was written by another
-/// version, and is ignored because the members will be rediscovered.
-fn known_members(store: &dyn Store) -> Result<Vec<KnownMember>, DbError> {
-    let saved = store.setting(MEMBERS_KEY)?;
+/// Returns the members or the removed nodes that earlier incarnations of this node knew. An unreadable list was
+/// written by another version, and is ignored because the other nodes will supply it again.
+fn saved_list<T: serde::de::DeserializeOwned>(store: &dyn Store, key: &str) -> Result<Vec<T>, DbError> {
+    let saved = store.setting(key)?;
     Ok(saved.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Routes that need no certificate. Some of them require a token instead.
-const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/readyz", routes::JOIN, routes::METRICS];
+const PUBLIC_PATHS: [&str; 5] = ["/healthz", "/readyz", routes::REPLICATED, routes::JOIN, routes::METRICS];
 
 /// Admits nodes of the cluster to the routes for their role.
 pub(crate) async fn require_node_certificate(
@@ -117,6 +117,7 @@ mod tests {
             (worker, "/v1/node", None, 200),
             (worker, "/v1/letters", Some(envelope(1)), 403),
             (worker, "/v1/swim", Some(datagram(1)), 403),
+            (worker, "/v1/cluster/peer", Some(Vec::new()), 403),
             (worker, "/v1/logs/node", Some(Vec::new()), 403),
             (admin, "/v1/logs/node", Some(Vec::new()), 403),
             (None, "/v1/logs/cluster", Some(Vec::new()), 403),

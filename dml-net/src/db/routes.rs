@@ -9,13 +9,15 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{get, post, put},
 };
-use dml_core::node::{Assignment, Envelope, Extended, Message, Refusal, Request, Response, WorkOutcome};
+use dml_core::node::{Assignment, Envelope, Extended, Message, Request, Response, WorkOutcome};
 use dml_store::StoreError;
 use futures_util::future::join_all;
 use serde::Deserialize;
 
 use super::{
-    Db, DbError, activity, allgather, authorization, join, log_search,
+    Db, activity, allgather, authorization,
+    dispatch::{dispatch, dispatch_extended, leaving, store_problem},
+    join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
@@ -119,10 +121,6 @@ async fn revoked(State(db): State<Db>) -> Json<Vec<String>> {
     Json(db.state.identity.as_ref().map(|identity| identity.revoked().names()).unwrap_or_default())
 }
 
-fn leaving() -> Problem {
-    Problem::unavailable("this db node is shutting down")
-}
-
 async fn handle_request(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
@@ -194,40 +192,6 @@ impl Drop for PendingResponse<'_> {
             tokio::spawn(async move { db.ask(Request::Report { lease, outcome }).await });
         }
     }
-}
-
-pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Problem> {
-    dispatch_extended(db, request.into()).await.map(|response| response.value)
-}
-
-async fn dispatch_extended(db: &Db, extended: Extended<Request>) -> Result<Extended<Response>, Problem> {
-    let request = &extended.value;
-    db.check_new_prefix(extended.extension.prefix.as_ref()).await?;
-    let blobs = db.state.blobs.ensure(extended.required_blobs(), 0, None).await.map_err(store_problem)?;
-    if let Some(blob) = blobs {
-        let detail = format!("blob {blob} is missing: upload it before the request that references it");
-        return Err(Problem::conflict("blob-missing", detail));
-    }
-    let mut left = db.state.leaving.subscribe();
-    // The replicas on a node that has left do not count, so abort replicated writes and let the caller retry
-    // elsewhere. These requests are idempotent, unlike redeeming a token.
-    let is_replicated =
-        matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
-    let waits = is_replicated || request.wait_ms() > 0;
-    let response = tokio::select! {
-        response = db.state.inbox.ask_extended(extended) => {
-            response.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?
-        }
-        _ = left.wait_for(|left| *left), if waits => return Err(leaving()),
-    };
-    if let Response::Refused(
-        refusal @ (Refusal::NoAnswer | Refusal::Unreachable { .. } | Refusal::TooFewCopies { .. }),
-    ) = &response.value
-    {
-        // Another node may be able to serve the request, or this one shortly.
-        return Err(Problem::unavailable(refusal.to_string()));
-    }
-    Ok(response)
 }
 
 /// Handles a stream of messages from another db node, delivering each as it arrives. A message that
@@ -374,17 +338,6 @@ async fn blob(
     bytes
         .map(|bytes| (Extension(VerifiedBlob(digest)), bytes).into_response())
         .ok_or_else(|| Problem::not_found(format!("blob {digest} is not on this node")))
-}
-
-fn store_problem(error: StoreError) -> Problem {
-    let detail = error.to_string();
-    if let StoreError::Full { .. } = error {
-        Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
-    } else if let StoreError::Mismatch { .. } = error {
-        Problem::bad_request("digest-mismatch", detail)
-    } else {
-        Problem::internal(detail)
-    }
 }
 
 #[cfg(test)]

@@ -220,6 +220,15 @@ struct DiscoveryState {
     own: BTreeMap<SocketAddr, Duration>,
 }
 
+/// A summary of the last refresh of the sources, without the cached addresses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Discovered {
+    /// The number of addresses other than this node's own.
+    pub(crate) others: usize,
+    /// Set if there are sources, and they returned no address at all.
+    pub(crate) is_unresolved: bool,
+}
+
 /// Refresh interval after a recent change or failure.
 const FAST_REFRESH: Duration = Duration::from_secs(5);
 
@@ -280,6 +289,17 @@ impl Discovery {
         state.own.retain(|_, since| now < *since + OWN_ADDRESS_TTL);
         found.retain(|address| !state.own.contains_key(address));
         found
+    }
+
+    /// Summarizes the last refresh, for the node at the address `own`.
+    pub(crate) fn discovered(&self, own: SocketAddr) -> Discovered {
+        let state = self.lock();
+        let others =
+            state.found.iter().filter(|address| **address != own && !state.own.contains_key(address));
+        Discovered {
+            others: others.count(),
+            is_unresolved: !self.shared.sources.is_empty() && state.found.is_empty(),
+        }
     }
 
     /// Returns the time to wait before the next [`Discovery::refresh`].

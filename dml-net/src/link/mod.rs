@@ -6,8 +6,11 @@
 //!
 //! Requests are idempotent, so they are safe to retry.
 
+mod activity;
+mod backlog;
 mod batch;
 mod cache;
+mod cluster_changes;
 mod content;
 mod hedge;
 mod ledger;
@@ -15,7 +18,10 @@ mod log_search;
 mod multipart;
 mod recipes;
 mod refresh;
+mod spool;
+mod storage;
 mod table;
+mod upload;
 
 use std::{
     collections::BTreeSet,
@@ -35,12 +41,15 @@ use tokio::{sync::Notify, time::Instant};
 
 use self::{
     batch::BatchQueue,
+    storage::StorageState,
     table::{DbEndpoint, NodeTable},
 };
 pub(crate) use self::{
     cache::InputCache,
     content::CONTENT_CHUNK_BYTES,
     multipart::{MAX_MODEL_BYTES, StoredResult, manifest},
+    storage::pointer_target,
+    upload::Upload,
 };
 use crate::{
     discovery::Discovery,
@@ -89,6 +98,7 @@ struct LinkState {
     arrival: Notify,
     /// Notified when a node fails, to trigger a search for a replacement.
     departure: Arc<Notify>,
+    storage: StorageState,
 }
 
 /// Total time for which a request is retried while no db node responds.
@@ -136,6 +146,7 @@ impl Link {
                 discovery,
                 arrival,
                 departure,
+                storage: StorageState::default(),
             }),
         }
     }

@@ -76,6 +76,9 @@ pub(crate) const METRICS: &str = "/metrics";
 /// Exchanges a join token for a certificate.
 pub(crate) const JOIN: &str = "/v1/join";
 
+/// Extends the certificate of the calling node.
+pub(crate) const RENEW: &str = "/v1/renew";
+
 /// A worker's public route that searches the logs of all nodes.
 pub(crate) const LOG_SEARCH: &str = "/v1/logs/search";
 
@@ -85,8 +88,23 @@ pub(crate) const CLUSTER_LOG_SEARCH: &str = "/v1/logs/cluster";
 /// Searches the log of one db node or worker, for the coordinating db node.
 pub(crate) const NODE_LOG_SEARCH: &str = "/v1/logs/node";
 
+/// A db node's check that holds a rollout while anything is under-replicated.
+pub(crate) const REPLICATED: &str = "/replicatedz";
+
+/// Shows the state of replication. Workers forward this route and the next two to the same path on a db node.
+pub(crate) const REPLICATION: &str = "/v1/cluster/replication";
+
+/// Takes the next step in removing a db node.
+pub(crate) const REMOVE_NODE: &str = "/v1/cluster/remove";
+
+/// Takes the next step in rebalancing.
+pub(crate) const REBALANCE: &str = "/v1/cluster/rebalance";
+
+/// Accepts the commands of the db node that coordinates a check or a change.
+pub(crate) const CHANGE_PEER: &str = "/v1/cluster/peer";
+
 /// Routes that only db nodes may call.
-pub(crate) const DB_ONLY: [&str; 4] = [MESSAGES, SWIM, NODE_LOG_SEARCH, super::ledger::PEER];
+pub(crate) const DB_ONLY: [&str; 5] = [MESSAGES, SWIM, NODE_LOG_SEARCH, CHANGE_PEER, super::ledger::PEER];
 
 /// The response to each request of a batch.
 pub(crate) type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;

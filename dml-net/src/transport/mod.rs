@@ -5,7 +5,9 @@ pub(crate) mod gzip;
 pub mod handshake;
 pub mod identity;
 pub mod peer;
+mod proxy;
 pub(crate) mod rpc;
-#[doc(hidden)]
 pub mod s3;
 pub mod server;
+pub mod source;
+pub(crate) mod storage;

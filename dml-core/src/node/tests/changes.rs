@@ -262,3 +262,38 @@ fn the_report_counts_missing_and_stale_replicas() {
     assert!(is_replicated(&net));
     assert_eq!(net.nodes[&2].record(&root), net.nodes[&1].record(&root));
 }
+
+#[test]
+fn a_pending_write_does_not_hide_an_existing_resource_from_the_report() {
+    let mut net = TestCluster::new(3);
+    net.create_datasets(1);
+    net.kill(3);
+    // Node 4 never responds, so both writes stay pending.
+    net.handle(1, Event::Active(member(4, 1)));
+    for n in [0, 1] {
+        net.send(1, Request::Create { body: Body::Dataset(sample_dataset(n)), name: Some("y".into()) });
+    }
+    assert_eq!(net.nodes[&1].pending_writes.len(), 2);
+    assert_eq!(net.nodes[&1].replica_report().under_replicated, 1);
+}
+
+#[test]
+fn an_unwritable_node_is_expected_to_hold_only_what_the_replication_factor_needs() {
+    let mut net = TestCluster::new(4);
+    net.handle(4, Event::Full(true));
+    net.deliver_all();
+    net.create_content();
+    net.create_datasets(1);
+    assert_eq!(net.nodes[&1].replica_report().under_replicated, 0);
+    net.kill(3);
+    assert_eq!(net.nodes[&1].replica_report().under_replicated, 2);
+}
+
+#[test]
+fn a_last_replica_is_not_forgotten_because_another_node_has_its_address() {
+    let mut net = TestCluster::with(Settings { replication: 1, ..Settings::default() }, 2);
+    net.create(2, Body::Dataset(sample_dataset(0)));
+    net.kill(2);
+    net.handle(1, Event::Active(Member { id: id(3), ..member(2, 1) }));
+    assert_eq!(net.nodes[&1].check_forget(id(2)), Err(RemovalError::LastReplicas(1)));
+}

@@ -2,9 +2,12 @@
 
 use serde_json::json;
 
-use super::{builder::DocumentBuilder, content::text};
+use super::{
+    builder::DocumentBuilder,
+    content::{strings, text},
+};
 use crate::{
-    protocol::view::{NodeDetails, Page, RoutingDetails},
+    protocol::view::{BacklogView, JobTiming, NodeDetails, NodeUsage, Page, RoutingDetails, Timeline},
     telemetry::{
         log_search::{LogQuery, LogResults},
         logs::LogLine,
@@ -19,6 +22,38 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         [nodes],
     );
     api.show::<RoutingDetails>("/v1/routing/{id}", "a resource's replicas, owner and leases");
+    let backlog = api.json_body::<BacklogView>();
+    api.operation("get", "/v1/backlog", "Shows the waiting and running work, and the workers that it needs")
+        .query(
+            "labels",
+            json!({ "type": "string" }),
+            "The comma-separated labels of the pool of workers to size; none by default.",
+        )
+        .query("only_labeled", json!({ "type": "boolean" }), "Leave out work that requires no label.")
+        .response("200", "The backlog by scheduling class.", [backlog]);
+    let usage = api.json_body::<Page<NodeUsage>>();
+    api.operation("get", "/v1/usage", "Shows the CPU, memory and disk usage of nodes")
+        .description(
+            "Without `node`, returns the latest sample of every node. Nodes without samples are left out.",
+        )
+        .query(
+            "node",
+            strings(),
+            "A node whose samples of the last 15 minutes are wanted. Repeatable up to 100 times.",
+        )
+        .response("200", "The nodes, ordered by name.", [usage]);
+    let timings = api.json_body::<Page<JobTiming>>();
+    api.operation("get", "/v1/timelines", "Lists when recent trainings, studies and predictions ran")
+        .query(
+            "limit",
+            json!({ "type": "integer", "minimum": 1, "maximum": 1000 }),
+            "Maximum number of items; 50 by default.",
+        )
+        .response("200", "The timings, the most recently active first.", [timings]);
+    api.show::<Timeline>(
+        "/v1/timelines/{id}",
+        "when and where the work units of a training, study or prediction ran",
+    );
     let lines = api.json_body::<Page<LogLine>>();
     api.operation("get", "/v1/logs", "Lists this worker's recent log entries, newest first")
         .description(

@@ -1,8 +1,10 @@
 //! The OpenAPI 3.1 description of the REST API (OpenAPI Initiative 2021). Schemas are generated from the
 //! server's request and response types.
 
+mod annotations;
 mod builder;
 mod cluster;
+mod cluster_changes;
 mod content;
 mod datasets;
 mod deployments;
@@ -18,7 +20,7 @@ mod tokens;
 mod trainings;
 mod workflows;
 
-use std::sync::LazyLock;
+use std::{borrow::Cow, sync::LazyLock};
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -27,11 +29,18 @@ use self::{
     builder::{DocumentBuilder, common_headers},
     content::text,
 };
-use crate::protocol::{json::Json, problem::Problem};
+use crate::{
+    protocol::{json::Json, problem::Problem},
+    transport::server::MountPath,
+};
 
-pub(super) async fn document() -> Json<&'static Value> {
+pub(super) async fn document(MountPath(prefix): MountPath) -> Json<Cow<'static, Value>> {
     static DOCUMENT: LazyLock<Value> = LazyLock::new(build);
-    Json(&DOCUMENT)
+    let mut document = Cow::Borrowed(&*DOCUMENT);
+    if !prefix.is_empty() {
+        document.to_mut()["servers"] = json!([{ "url": prefix }]);
+    }
+    Json(document)
 }
 
 fn build() -> Value {
@@ -51,9 +60,11 @@ fn build() -> Value {
     deployments::describe(&mut api);
     inference::describe(&mut api);
     workflows::describe(&mut api);
+    annotations::describe(&mut api);
     ledger::describe(&mut api);
     tokens::describe(&mut api);
     cluster::describe(&mut api);
+    cluster_changes::describe(&mut api);
     let problem = api.schemas.subschema_for::<Problem>();
     json!({
         "openapi": "3.1.0",

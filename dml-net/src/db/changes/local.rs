@@ -10,20 +10,25 @@ use dml_core::{
     Node, NodeId,
     node::{Inventory, RemovalError, ReplicaMove, ReplicaReport},
 };
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::stopped;
 use crate::{
     db::{Db, DbState, nodes},
-    protocol::{json::Json, problem::Problem},
+    protocol::{json::Json, problem::Problem, routes::REVOKED},
+    transport::rpc::{RpcRequest, call},
 };
 
 /// The time for which a report is reused.
 const REPORT_TTL: Duration = Duration::from_millis(500);
 
 /// The interval at which a draining node checks whether it can leave.
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The timeout for another db node to list its revocations.
+const REVOCATIONS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum size of a command, which fits a node's part of the largest plan.
 const MAX_COMMAND_BYTES: usize = 64 << 20;
@@ -128,9 +133,9 @@ fn apply(node: &mut Node, command: Command) -> NodeReport {
     NodeReport { replicas: node.replica_report(), ..report }
 }
 
-/// Waits until this node is drained, gives up its seat in the ledger, and leaves. Ends if the drain is cancelled.
+/// Waits until this node is drained, ends its membership in the ledger, and leaves. Ends if the drain is cancelled.
 ///
-/// The seat goes last, because a node without one cannot serve the ledger's requests.
+/// The ledger goes last, because a node that is not a member cannot serve the ledger's requests.
 async fn complete_drain(state: Weak<DbState>) {
     let Some(lock) = state.upgrade().map(|state| state.changes.drain.clone()) else { return };
     let _only_task = lock.lock().await;
@@ -140,10 +145,22 @@ async fn complete_drain(state: Weak<DbState>) {
         let can_leave = state.inbox.inspect(progress).await.flatten();
         state.ledger.set_leaving(can_leave == Some(true));
         let Some(can_leave) = can_leave else { return };
-        if can_leave && state.ledger.is_unseated().await {
+        if can_leave && state.ledger.has_left().await {
             state.inbox.command(Node::leave).await;
         }
+        fetch_revocations(&state).await;
         drop(state);
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
     }
+}
+
+/// Copies the other nodes' revocations, because a draining node receives no new records.
+async fn fetch_revocations(state: &DbState) {
+    let Some((identity, sender)) = state.identity.as_ref().zip(state.message_sender.as_ref()) else { return };
+    let lists = sender.active().into_iter().map(async |id| {
+        let (_, bytes) =
+            call(&sender.peer(id)?, &RpcRequest::get(REVOKED), REVOCATIONS_TIMEOUT).await.ok()?;
+        serde_json::from_slice::<Vec<String>>(&bytes).ok()
+    });
+    identity.revoked().extend(join_all(lists).await.into_iter().flatten().flatten());
 }

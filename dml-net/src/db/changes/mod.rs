@@ -8,50 +8,20 @@ mod local;
 mod rebalance;
 mod removal;
 mod survey;
+pub(super) mod tracker;
 
-use std::sync::{
-    Arc, Mutex,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::atomic::Ordering;
 
 use axum::{
     Router,
     routing::{get, post},
 };
-use dml_core::node::ReplicaReport;
-use tokio::time::Instant;
 
 use super::Db;
 use crate::protocol::{
     problem::Problem,
     routes::{CHANGE_PEER, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
 };
-
-/// A db node's own state for changes to the cluster.
-pub(super) struct ChangeTracker {
-    /// The last report of the state machine and its time, so that frequent probes share one scan.
-    recent_report: tokio::sync::Mutex<Option<(Instant, ReplicaReport)>>,
-    /// Set once `/replicatedz` has passed on this node.
-    has_passed: AtomicBool,
-    /// The last time at which a check saw that discovery had found another node. Initially the node's start.
-    discovered_at: Mutex<Instant>,
-    /// Held by the task that completes this node's drain.
-    drain: Arc<tokio::sync::Mutex<()>>,
-    /// Set if the node cannot stop without stopping the rest of its cluster.
-    is_embedded: AtomicBool,
-}
-
-impl Default for ChangeTracker {
-    fn default() -> Self {
-        Self {
-            recent_report: Default::default(),
-            has_passed: AtomicBool::new(false),
-            discovered_at: Mutex::new(Instant::now()),
-            drain: Default::default(),
-            is_embedded: AtomicBool::new(false),
-        }
-    }
-}
 
 impl Db {
     /// Marks this node as part of an in-process cluster, which refuses to remove it.

@@ -138,16 +138,16 @@ async fn hold_back(db: &Db, id: NodeId, force: bool) -> Result<Option<String>, P
     Ok(survey.require_repaired().and_then(|()| require_quorum(&ledger)).err())
 }
 
-/// Has every active node forget a node, and waits for the ledger's leader to release its seat.
+/// Has every active node forget a node, and waits for the ledger's leader to remove it from the members.
 async fn forget(db: &Db, id: NodeId) -> Result<ChangeView, Problem> {
     if let Some(failure) = Survey::run_on_upgraded(db, Command::Forget(id)).await?.failure {
         return Ok(ChangeView::waiting(failure));
     }
-    // A ledger without a majority cannot change. It releases the seat when it has one again, or is recovered.
+    // A ledger without a majority cannot change. It removes the node when it has one again, or is recovered.
     let ledger = db.state.ledger.view().await;
     if ledger.state == LedgerState::Ready && ledger.members.iter().any(|member| member.node == id.to_string())
     {
-        return Ok(ChangeView::waiting(format!("the ledger is releasing the seat of {id}")));
+        return Ok(ChangeView::waiting(format!("the ledger is removing {id} from its members")));
     }
     Ok(ChangeView::new(ChangeState::Done))
 }

@@ -103,10 +103,14 @@ impl Survey {
 
     /// Fails unless every resource has as many replicas as the active nodes allow.
     pub(super) fn require_repaired(&self) -> Result<(), String> {
-        match self.total(|report| report.under_replicated) {
-            0 => Ok(()),
-            1 => Err("1 resource is under-replicated".into()),
-            count => Err(format!("{count} resources are under-replicated")),
+        let reason = match self.total(|report| report.under_replicated) {
+            0 => return Ok(()),
+            1 => "1 resource is under-replicated".into(),
+            count => format!("{count} resources are under-replicated"),
+        };
+        match self.reports.iter().find(|(_, report)| report.replicas.is_disk_full) {
+            Some((id, _)) => Err(format!("{reason}, and the disk of {id} is full")),
+            None => Err(reason),
         }
     }
 

@@ -95,7 +95,7 @@ pub(super) struct NodeStatus {
     pub(super) identity: ReplicaIdentity,
     /// Unset while its disk is full or hung.
     pub(super) is_writable: bool,
-    /// Set if the node is about to leave the cluster, and wants to give up its seat.
+    /// Set if the node is about to leave the cluster, and wants to be removed from the members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_leaving: bool,
     /// Its replica, if it has joined a ledger.

@@ -99,14 +99,14 @@ impl LedgerService {
         self.context.view().await
     }
 
-    /// Asks the leader to release this node's seat, or withdraws that request.
+    /// Asks the leader to remove this node from the members, or withdraws that request.
     pub(super) fn set_leaving(&self, is_leaving: bool) {
         self.context.findings().is_leaving = is_leaving;
     }
 
     /// Returns `true` if the ledger, if there is one, no longer depends on this node.
-    pub(super) async fn is_unseated(&self) -> bool {
-        reconfiguration::is_unseated(&self.context).await
+    pub(super) async fn has_left(&self) -> bool {
+        reconfiguration::has_left(&self.context).await
     }
 
     pub(super) async fn add_metrics(&self, page: &mut MetricsPage) {

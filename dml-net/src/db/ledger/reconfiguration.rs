@@ -1,4 +1,4 @@
-//! The leader's upkeep of the ledger's members: it invites new nodes, promotes them, and replaces lost or
+//! The leader's management of the ledger's members: it invites new nodes, promotes them, and replaces lost or
 //! removed ones.
 
 use std::{
@@ -26,7 +26,7 @@ const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval between checks for a change of the active nodes or the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time after which an absent voter is replaced early, if its seat makes the ledger less tolerant of failures.
+/// The time after which an absent voter is replaced early, if counting it makes the ledger less tolerant of failures.
 /// A rollout that gives each node a new disk and address would otherwise wait minutes for each.
 const EARLY_REPLACEMENT: Duration = Duration::from_secs(10);
 
@@ -176,7 +176,7 @@ async fn change_members(
 }
 
 /// Returns `true` if there is no ledger, or if a majority of its voters has a configuration without this node.
-pub(super) async fn is_unseated(context: &Context) -> bool {
+pub(super) async fn has_left(context: &Context) -> bool {
     let survey = context.survey().await;
     let Some((_, latest)) = survey.most_recent(None) else { return survey.require_complete().is_ok() };
     let me = context.peers.me.id;

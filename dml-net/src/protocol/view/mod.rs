@@ -1,5 +1,9 @@
 //! Request and response types of the REST API, shared by the server and the client.
 
+mod activity;
+mod annotations;
+mod backlog;
+mod cluster_changes;
 mod deployment;
 mod ensemble;
 mod files;
@@ -34,6 +38,11 @@ use serde_json::Value as Json;
 
 use super::secret::Secret;
 
+pub use activity::{DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample};
+pub use annotations::{Annotated, Annotations, Collection};
+pub use backlog::{BacklogQuery, BacklogView, ClassBacklog, SchedulingClass, WorkKind};
+pub(crate) use cluster_changes::NodeList;
+pub use cluster_changes::{ChangeState, ChangeView, NewRebalance, NewRemoval, ReplicationView};
 pub use deployment::{
     AssignmentView, CanaryView, ColumnDrift, DeploymentState, DeploymentView, DriftBin, DriftView,
     NewDeployment, Percentiles, RolloutFailure, VersionStats,
@@ -50,7 +59,8 @@ pub use model::{FeatureView, ModelDetails, ModelView};
 pub use owner::WithOwner;
 pub use page::{Page, Paging};
 pub use prediction::{
-    NewEvaluation, NewPrediction, PredictOptions, PredictedRows, PredictionView, RowsToPredict,
+    NewEvaluation, NewPrediction, PredictOptions, PredictedRows, PredictionDetails, PredictionInputs,
+    PredictionView, RowsToPredict,
 };
 pub use recipe::{RecipeOptions, WithRecipe};
 pub use registry::{

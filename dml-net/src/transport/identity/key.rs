@@ -90,12 +90,13 @@ impl ClusterKey {
         Identity::new(certificate, self.ca.clone(), leaf.key.clone_key())
     }
 
-    /// Issues a certificate like `certificate`, which must be that of `principal`, with a later expiry. Returns it with
-    /// the CA certificate in PEM format.
+    /// Issues a certificate like `certificate`, which must be a valid one of `principal`, with a later expiry. Returns
+    /// it with the CA certificate in PEM format.
     pub(crate) fn extend(&self, principal: Principal, certificate: &str) -> Result<String, IdentityError> {
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())?;
         let fields = CertificateFields::parse(&certificate).ok_or(IdentityError::Nobody)?;
-        self.check_issued(&certificate, &fields)?;
+        // A node could otherwise regain the names of any certificate that it has ever had.
+        verify(&self.ca, &certificate, SystemTime::now())?;
         check_principal(principal_of(&certificate).ok_or(IdentityError::Nobody)?, principal)?;
         self.certify_key(principal, &fields.public_key, &fields.options())
     }

@@ -13,6 +13,8 @@ use super::{
 };
 use crate::transport::{external::Network, proxy::is_loopback};
 
+const STS_VARIABLE: &str = "AWS_ENDPOINT_URL_STS";
+
 /// The address of the ECS agent.
 const ECS_ENDPOINT: &str = "http://169.254.170.2";
 
@@ -36,7 +38,7 @@ pub(super) struct Chain<'a> {
     pub(super) network: &'a Network,
 }
 
-type Found = Result<Option<Provider>, S3ConfigError>;
+type Lookup = Result<Option<Provider>, S3ConfigError>;
 
 impl Chain<'_> {
     /// Tries the sources in the order of the AWS CLI. A source that is configured but broken is an error, because the
@@ -55,12 +57,12 @@ impl Chain<'_> {
         })
     }
 
-    fn variables(&self) -> Found {
+    fn variables(&self) -> Lookup {
         let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
         keys("the environment".into(), names, |name| self.environment.variable(name))
     }
 
-    fn web_identity_variables(&self) -> Found {
+    fn web_identity_variables(&self) -> Lookup {
         let environment = self.environment;
         // A pod with a role of its own may select a profile that assumes another one.
         let has_profile_role = environment.setting(&[], "role_arn").is_some();
@@ -74,13 +76,26 @@ impl Chain<'_> {
         self.web_identity(file, role, environment.variable("AWS_ROLE_SESSION_NAME")).map(Some)
     }
 
+    /// Returns the endpoint of STS. Tokens and secret keys pass through it, so it does not inherit an unencrypted
+    /// remote endpoint that was probably meant for S3 alone.
+    fn sts_endpoint(&self) -> Result<String, S3ConfigError> {
+        let endpoint = self.environment.endpoint("sts")?;
+        let is_protected = |uri: Uri| uri.scheme_str() == Some("https") || is_loopback(&uri);
+        if endpoint.parse().is_ok_and(is_protected) || self.environment.variable(STS_VARIABLE).is_some() {
+            return Ok(endpoint);
+        }
+        let error =
+            S3ConfigError::new(format!("assuming a role at {endpoint} would send credentials unencrypted"));
+        Err(error.with_hint("set AWS_ENDPOINT_URL_STS to that address to allow it, or to another STS"))
+    }
+
     fn web_identity(
         &self,
         file: Setting,
         role: Setting,
         session: Option<Setting>,
     ) -> Result<Provider, S3ConfigError> {
-        let endpoint = self.environment.endpoint("sts")?;
+        let endpoint = self.sts_endpoint()?;
         let description =
             format!("the role {} at {endpoint}, with the web identity in {}", role.value, file.value);
         let builder = AmazonS3Builder::new()
@@ -95,7 +110,7 @@ impl Chain<'_> {
         Ok(Provider::new(description, Source::WebIdentity(provider)))
     }
 
-    fn selected_profile(&self) -> Found {
+    fn selected_profile(&self) -> Lookup {
         if let Some(name) = self.environment.selected_profile() {
             self.require_profile(&name)?;
         }
@@ -116,7 +131,7 @@ impl Chain<'_> {
     }
 
     /// Returns the credentials of the `depth`-th profile in a chain of `source_profile` settings.
-    fn profile(&self, name: &str, depth: usize) -> Found {
+    fn profile(&self, name: &str, depth: usize) -> Lookup {
         let get = |key: &str| self.environment.in_profile(name, key);
         let names = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
         let role = get("role_arn");
@@ -142,7 +157,7 @@ impl Chain<'_> {
             return self.web_identity(file, role, get("role_session_name")).map(Some);
         }
         let source = self.role_source(name, depth)?;
-        let endpoint = self.environment.endpoint("sts")?;
+        let endpoint = self.sts_endpoint()?;
         let description = format!("the role {} at {endpoint}", role.value);
         let session = get("role_session_name").map_or(SESSION_NAME.into(), |name| name.value);
         let mut parameters = vec![("RoleArn", role.value), ("RoleSessionName", session)];
@@ -191,7 +206,7 @@ impl Chain<'_> {
         })
     }
 
-    fn container(&self) -> Found {
+    fn container(&self) -> Lookup {
         let environment = self.environment;
         let relative = environment.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
         let relative =
@@ -219,7 +234,7 @@ impl Chain<'_> {
         Ok(Some(Provider::new(format!("the container role at {}", url.value), source)))
     }
 
-    fn instance(&self) -> Found {
+    fn instance(&self) -> Lookup {
         let environment = self.environment;
         if environment.flag("AWS_EC2_METADATA_DISABLED")? {
             return Ok(None);
@@ -237,7 +252,7 @@ impl Chain<'_> {
 }
 
 /// Reads an access key ID, its secret and a session token. Returns `None` if the first two are both unset.
-fn keys(description: String, names: [&str; 3], get: impl Fn(&str) -> Option<Setting>) -> Found {
+fn keys(description: String, names: [&str; 3], get: impl Fn(&str) -> Option<Setting>) -> Lookup {
     let [key_id, secret_key, token] = names.map(|name| get(name).map(Setting::token).transpose());
     match (key_id?, secret_key?) {
         (Some(key_id), Some(secret_key)) => {

@@ -80,13 +80,13 @@ pub(super) struct AssumeRole {
 }
 
 /// Credentials and their lifetime. Times count from the Unix epoch, because a monotonic clock stops in suspend.
-struct Lease {
+struct CachedCredentials {
     credential: Arc<AwsCredential>,
     refresh_at: Duration,
     expires_at: Duration,
 }
 
-impl Lease {
+impl CachedCredentials {
     fn permanent(credential: Arc<AwsCredential>) -> Self {
         Self { credential, refresh_at: Duration::MAX, expires_at: Duration::MAX }
     }
@@ -138,7 +138,7 @@ pub(super) struct Provider {
     pub(super) description: String,
     source: Source,
     /// Locked during a refresh, so that concurrent requests share it.
-    lease: Mutex<Option<Lease>>,
+    lease: Mutex<Option<CachedCredentials>>,
 }
 
 impl Provider {
@@ -166,16 +166,18 @@ impl Provider {
         }
     }
 
-    async fn fetch(&self) -> Result<Lease, String> {
+    async fn fetch(&self) -> Result<CachedCredentials, String> {
         let lease = match &self.source {
-            Source::Keys(keys) => Lease::permanent(Arc::clone(keys)),
+            Source::Keys(keys) => CachedCredentials::permanent(Arc::clone(keys)),
             Source::Process(command) => within(PROCESS_TIMEOUT, run_process(command)).await?,
             Source::AssumeRole(role) => role.assume().await?,
-            Source::WebIdentity(provider) => Lease::from_library(provider).await?,
+            Source::WebIdentity(provider) => CachedCredentials::from_library(provider).await?,
             Source::Container { service, uri, token } => {
-                ask_container_agent(service, uri, token.as_ref()).await?
+                request_from_container_agent(service, uri, token.as_ref()).await?
             }
-            Source::Instance { provider, timeout } => within(*timeout, Lease::from_library(provider)).await?,
+            Source::Instance { provider, timeout } => {
+                within(*timeout, CachedCredentials::from_library(provider)).await?
+            }
         };
         // The signer panics on a value that is not valid in a header.
         let AwsCredential { key_id, token, .. } = &*lease.credential;
@@ -207,13 +209,13 @@ impl CredentialProvider for Provider {
 
 async fn within(
     limit: Duration,
-    fetch: impl Future<Output = Result<Lease, String>>,
-) -> Result<Lease, String> {
+    fetch: impl Future<Output = Result<CachedCredentials, String>>,
+) -> Result<CachedCredentials, String> {
     timeout(limit, fetch).await.map_err(|_| format!("no response within {} s", limit.as_secs()))?
 }
 
 /// Runs `credential_process`. It keeps stderr for its prompts, but not stdin, which may carry a table.
-async fn run_process(command: &str) -> Result<Lease, String> {
+async fn run_process(command: &str) -> Result<CachedCredentials, String> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = shell.spawn().map_err(|error| format!("cannot start /bin/sh: {error}"))?;
@@ -225,16 +227,16 @@ async fn run_process(command: &str) -> Result<Lease, String> {
         .await
         .map_err(|error| error.to_string())?;
     match child.wait().await.map_err(|error| error.to_string())? {
-        status if status.success() => Lease::from_json(&output),
+        status if status.success() => CachedCredentials::from_json(&output),
         status => Err(format!("the command failed ({status})")),
     }
 }
 
-async fn ask_container_agent(
+async fn request_from_container_agent(
     service: &HyperService,
     uri: &Uri,
     token: Option<&ContainerToken>,
-) -> Result<Lease, String> {
+) -> Result<CachedCredentials, String> {
     let request = match token {
         Some(ContainerToken::Value(token)) => Request::get(uri).header(header::AUTHORIZATION, token),
         Some(ContainerToken::File(path)) => {
@@ -244,11 +246,11 @@ async fn ask_container_agent(
     };
     let request = request.body(HttpRequestBody::empty());
     let request = request.map_err(|_| "the authorization token contains an invalid character")?;
-    Lease::from_json(send(service, request).await?.as_bytes())
+    CachedCredentials::from_json(send(service, request).await?.as_bytes())
 }
 
 impl AssumeRole {
-    async fn assume(&self) -> Result<Lease, String> {
+    async fn assume(&self) -> Result<CachedCredentials, String> {
         // The trait's method returns a boxed future, which allows the recursion.
         let signer = self.source.get_credential().await.map_err(|error| S3Failure::of(&error).to_string())?;
         let form = url::form_urlencoded::Serializer::new(String::new())
@@ -268,7 +270,7 @@ impl AssumeRole {
             secret_key: field("SecretAccessKey")?.into(),
             token: Some(field("SessionToken")?.into()),
         };
-        Lease::new(credential, Some(field("Expiration")?))
+        CachedCredentials::new(credential, Some(field("Expiration")?))
     }
 }
 
