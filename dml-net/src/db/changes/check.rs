@@ -10,7 +10,10 @@ use dml_core::{
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{list, local::Command, stopped, survey::Survey};
+use super::{
+    local::{Command, stopped},
+    survey::{Survey, list},
+};
 use crate::{
     db::Db,
     discovery::Discovered,

@@ -14,7 +14,6 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::stopped;
 use crate::{
     db::{Db, DbState, nodes},
     protocol::{json::Json, problem::Problem, routes::REVOKED},
@@ -163,4 +162,8 @@ async fn fetch_revocations(state: &DbState) {
         serde_json::from_slice::<Vec<String>>(&bytes).ok()
     });
     identity.revoked().extend(join_all(lists).await.into_iter().flatten().flatten());
+}
+
+pub(super) fn stopped() -> Problem {
+    Problem::unavailable("this db node has stopped")
 }

@@ -18,10 +18,7 @@ use axum::{
 };
 
 use super::Db;
-use crate::protocol::{
-    problem::Problem,
-    routes::{CHANGE_PEER, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
-};
+use crate::protocol::routes::{CHANGE_PEER, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION};
 
 impl Db {
     /// Marks this node as part of an in-process cluster, which refuses to remove it.
@@ -37,13 +34,4 @@ pub(super) fn router() -> Router<Db> {
         .route(REMOVE_NODE, post(removal::remove))
         .route(REBALANCE, post(rebalance::rebalance))
         .route(CHANGE_PEER, post(local::receive).layer(local::body_limit()))
-}
-
-fn stopped() -> Problem {
-    Problem::unavailable("this db node has stopped")
-}
-
-/// Joins node IDs for a message.
-fn list(ids: impl IntoIterator<Item = impl ToString>) -> String {
-    ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -10,10 +10,8 @@ use dml_core::{Node, NodeId, node::RemovalError};
 
 use super::{
     check::require_quorum,
-    list,
-    local::Command,
-    stopped,
-    survey::{Survey, send},
+    local::{Command, stopped},
+    survey::{Survey, list, send},
 };
 use crate::{
     db::{Db, authorization::authorize_change},

@@ -9,10 +9,7 @@ use axum::http::StatusCode;
 use dml_core::{NodeId, node::ReplicaReport};
 use futures_util::future::join_all;
 
-use super::{
-    list,
-    local::{self, AddressedCommand, Command, NodeReport},
-};
+use super::local::{self, AddressedCommand, Command, NodeReport};
 use crate::{
     db::Db,
     protocol::{
@@ -168,4 +165,9 @@ fn upgrade_incomplete(nodes: impl std::fmt::Display) -> Problem {
     let detail =
         format!("removing nodes and rebalancing need every db node to be upgraded: upgrade {nodes} first");
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail)
+}
+
+/// Joins node IDs for a message.
+pub(super) fn list(ids: impl IntoIterator<Item = impl ToString>) -> String {
+    ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
 }
