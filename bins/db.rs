@@ -61,7 +61,7 @@ struct Options {
     /// Limit the memory of the ledger's names and versions, which does not include their content
     #[arg(long, value_name = "MIB", env = "DML_LEDGER_QUOTA", hide_env_values = true, default_value_t = LedgerOptions::default().quota >> 20, value_parser = clap::value_parser!(u64).range(1..=128))]
     ledger_quota: u64,
-    /// With --check: also fail until nothing has been under-replicated at least once since the node started
+    /// With --check: also fail until the cluster has been fully replicated once since the node started
     #[arg(long, requires = "check")]
     replicated: bool,
     #[command(flatten)]

@@ -497,6 +497,7 @@ fn a_snapshot_repairs_itself_and_a_restore_keeps_existing_names() {
 fn deployment_files_use_only_known_environment_variables() {
     let deploy = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
     let known: String = [DB, WORKER, DML].iter().map(|path| help(path)).collect();
+    let configures_test_scripts = |name: &str| name == "DML_BIN" || name.starts_with("DML_TEST_");
     let mut files = vec![];
     let mut directories = vec![deploy];
     while let Some(directory) = directories.pop() {
@@ -508,9 +509,8 @@ fn deployment_files_use_only_known_environment_variables() {
     let mut names = 0;
     for file in files {
         let text = std::fs::read_to_string(&file).unwrap();
-        for name in
-            text.split(|c: char| !c.is_ascii_uppercase() && c != '_').filter(|word| word.starts_with("DML_"))
-        {
+        let words = text.split(|c: char| !c.is_ascii_uppercase() && c != '_');
+        for name in words.filter(|word| word.starts_with("DML_") && !configures_test_scripts(word)) {
             assert!(
                 known.contains(&format!("[env: {name}]")),
                 "no program knows {name} in {}",

@@ -167,7 +167,7 @@ impl Pipeline {
         &self.derived
     }
 
-    /// Returns the categories that the feature at this index tells apart, in lexicographic order.
+    /// Returns the known categories of the feature at this index, in lexicographic order.
     pub fn categories(&self, feature: usize) -> &[String] {
         let basic = || self.columns.get(feature).map_or(&[][..], |column| column.code.categories());
         self.encoded_categories(feature).map_or_else(basic, |(categories, _)| categories)

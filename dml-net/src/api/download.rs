@@ -90,7 +90,7 @@ pub(super) enum Coding {
     Gzip,
 }
 
-/// The facts about a part of a download that are needed to skip it.
+/// The encoded length and checksum of a part, with which a resumed download skips it.
 #[derive(Clone, Copy)]
 pub(super) struct PartSummary {
     pub(super) length: u64,

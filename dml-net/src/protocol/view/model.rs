@@ -83,7 +83,7 @@ pub struct ModelDetails {
     /// The precision-recall curves. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub precision_recall: Vec<PrecisionRecallCurve>,
-    /// The categories that the model tells apart, for each text feature that has at most 256, up to 10,000 in all.
+    /// The known categories of each text feature that has at most 256 of them, up to 10,000 in all.
     /// Present only when a single model is requested, and if it has no feature set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub categories: BTreeMap<String, Vec<String>>,
