@@ -95,6 +95,7 @@ impl ClusterKey {
     pub(crate) fn extend(&self, principal: Principal, certificate: &str) -> Result<String, IdentityError> {
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes())?;
         let fields = CertificateFields::parse(&certificate).ok_or(IdentityError::Nobody)?;
+        self.check_issued(&certificate, &fields)?;
         // A node could otherwise regain the names of any certificate that it has ever had.
         verify(&self.ca, &certificate, SystemTime::now())?;
         check_principal(principal_of(&certificate).ok_or(IdentityError::Nobody)?, principal)?;
