@@ -178,9 +178,11 @@ async fn ranges_of_results_match_the_download_across_work_units() {
             .count(),
         1
     );
-    for query in
-        ["datasets/small/rows?columns=2", "datasets/small/rows?columns=x", "predictions/p/rows?limit=10001"]
-    {
+    for query in [
+        "datasets/small/rows?columns=2",
+        "datasets/small/rows?offset=1000000&columns=x",
+        "predictions/p/rows?limit=10001",
+    ] {
         assert_eq!(browser.get(&format!("/v1/{query}")).await.status, 400, "{query}");
     }
 }

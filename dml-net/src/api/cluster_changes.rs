@@ -7,7 +7,7 @@ use axum::{
     routing::{get, post},
 };
 
-use super::{extract::JsonBody, state::ApiState};
+use super::{extract::JsonObject, state::ApiState};
 use crate::{
     protocol::{
         json::Json,
@@ -35,7 +35,7 @@ async fn replication(State(api): State<ApiState>) -> Result<Json<ReplicationView
 async fn remove(
     State(api): State<ApiState>,
     headers: HeaderMap,
-    JsonBody(request): JsonBody<NewRemoval>,
+    JsonObject(request): JsonObject<NewRemoval>,
 ) -> Result<Json<ChangeView>, Problem> {
     Ok(Json(api.worker.link.change_cluster(REMOVE_NODE, &request, admin_proof::credential(&headers)).await?))
 }
@@ -43,7 +43,7 @@ async fn remove(
 async fn rebalance(
     State(api): State<ApiState>,
     headers: HeaderMap,
-    JsonBody(request): JsonBody<NewRebalance>,
+    JsonObject(request): JsonObject<NewRebalance>,
 ) -> Result<Json<ChangeView>, Problem> {
     Ok(Json(api.worker.link.change_cluster(REBALANCE, &request, admin_proof::credential(&headers)).await?))
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::extract::{FromRequest, FromRequestParts, Query, rejection::QueryRejection};
 use dml_core::Digest;
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::value::RawValue;
 
 use crate::protocol::{
@@ -28,6 +31,20 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
             Ok(axum::Json(value)) => Ok(Self(value)),
             Err(rejection) => Err(rejection_to_problem(&rejection)),
         }
+    }
+}
+
+/// Like [`JsonBody`], but only for an object. serde also reads a struct from an array, so `[]` would be a request with
+/// all its defaults.
+pub(super) struct JsonObject<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonObject<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
+        parse::<BTreeMap<String, IgnoredAny>>(body.get())?;
+        parse(body.get()).map(Self)
     }
 }
 

@@ -51,20 +51,34 @@ impl RowsQuery {
         Ok(offset..offset.saturating_add(limit))
     }
 
-    /// Returns the selected positions in a table with `width` columns, in ascending order.
-    fn columns(&self, width: usize) -> Result<Vec<usize>, Problem> {
-        let Some(list) = &self.columns else { return Ok((0..width).collect()) };
+    /// Returns the listed positions in ascending order, or `None` if there is no list.
+    fn positions(&self) -> Result<Option<Vec<usize>>, Problem> {
+        let Some(list) = &self.columns else { return Ok(None) };
         let position = |text: &str| {
-            text.parse().ok().filter(|position| *position < width).ok_or_else(|| {
-                let detail =
-                    format!("columns must list positions below {width}, such as 0,2; '{text}' is not one");
+            text.parse().ok().filter(|_| !text.starts_with('+')).ok_or_else(|| {
+                let detail = format!("columns must list positions, such as 0,2; '{text}' is not one");
                 Problem::bad_request("bad-query", detail)
             })
         };
         let mut positions = list.split(',').map(position).collect::<Result<Vec<usize>, _>>()?;
         positions.sort_unstable();
         positions.dedup();
+        Ok(Some(positions))
+    }
+
+    /// Returns the selected positions in a table with `width` columns, in ascending order.
+    fn columns(&self, width: usize) -> Result<Vec<usize>, Problem> {
+        let positions = self.positions()?.unwrap_or_else(|| (0..width).collect());
+        if let Some(last) = positions.last().filter(|last| **last >= width) {
+            let detail = format!("columns must list positions below {width}, but includes {last}");
+            return Err(Problem::bad_request("bad-query", detail));
+        }
         Ok(positions)
+    }
+
+    /// Rejects a malformed query, even if it selects no rows.
+    fn validate(&self) -> Result<(), Problem> {
+        self.rows().and(self.positions()).map(drop)
     }
 
     /// Reads the selection from the blobs that it overlaps.
@@ -101,7 +115,7 @@ pub(super) async fn of_dataset(
     Path(id): Path<String>,
     QueryParams(query): QueryParams<RowsQuery>,
 ) -> Result<Json<RowsView>, Problem> {
-    query.rows()?;
+    query.validate()?;
     let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let chunks =
         api.worker.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
@@ -114,7 +128,7 @@ pub(super) async fn of_prediction(
     Path(id): Path<String>,
     QueryParams(query): QueryParams<RowsQuery>,
 ) -> Result<Json<RowsView>, Problem> {
-    query.rows()?;
+    query.validate()?;
     let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
     let job = PredictionSnapshot::fetch(&api, id, 0, 0).await?.into_job()?;
     let dataset = match api.worker.dataset(job.spec.work.dataset()).await {
