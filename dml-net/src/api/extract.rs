@@ -35,7 +35,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 }
 
 /// Like [`JsonBody`], but only for an object. serde also reads a struct from an array, so `[]` would be a request with
-/// all its defaults.
+/// all its defaults. The routes of release 0.1.0 accept arrays, so [`JsonBody`] itself cannot reject them.
 pub(super) struct JsonObject<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonObject<T> {

@@ -1,8 +1,14 @@
+use std::net::SocketAddr;
+
+use axum::body::Body;
+use dml_core::swim::{Effect, Swim};
+use hyper::Request;
+
 use super::*;
 use crate::{
     discovery::StaticAddresses,
     transport::{
-        handshake::ClusterId,
+        handshake::{ClusterId, HandshakeOutcome, greet},
         peer::{self, InProcess, Peer},
         server::serve,
     },
