@@ -21,7 +21,7 @@ mod data;
 mod nodes;
 
 use std::{
-    env,
+    env, fs, io,
     net::SocketAddr,
     process::Command,
     sync::Arc,
@@ -48,7 +48,7 @@ use tokio::{net::TcpListener, time::sleep};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The variable that makes this program run workers, as `COUNT,DB-ADDRESS`.
+/// The variable that makes this program run workers, as `COUNT,DB-ADDRESS,…`.
 const HOST_VARIABLE: &str = "DML_BENCH_HOST";
 
 const WORKERS_PER_PROCESS: usize = 250;
@@ -66,25 +66,27 @@ const COUNTERS: [&str; 3] = ["dml_pieces_done_total", "dml_requests_total", "dml
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     if let Ok(host) = env::var(HOST_VARIABLE) {
-        let (count, db) = host.split_once(',').ok_or("expected COUNT,DB-ADDRESS")?;
+        let (count, dbs) = host.split_once(',').ok_or("expected COUNT,DB-ADDRESS,…")?;
+        let dbs: Vec<SocketAddr> = dbs.split(',').map(str::parse).collect::<Result<_, _>>()?;
         for _ in 0..count.parse()? {
-            start_worker(db.parse()?).await?;
+            start_worker(&dbs).await?;
         }
         return std::future::pending().await;
     }
     let sizes: Vec<usize> = env::args().skip(1).filter_map(|argument| argument.parse().ok()).collect();
     println!(
-        "workers | unit | units/s | slots busy | leases lost | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB"
+        "workers | unit | units/s | slots busy | leases lost | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db"
     );
-    for size in if sizes.is_empty() { vec![100, 1000] } else { sizes } {
+    for size in if sizes.is_empty() { vec![100, 400, 1000] } else { sizes } {
         run(size).await?;
     }
     Ok(())
 }
 
-async fn start_worker(db: SocketAddr) -> Result<Worker, BoxError> {
+/// Starts a worker that knows all db nodes from the start, as it would from a DNS name.
+async fn start_worker(dbs: &[SocketAddr]) -> Result<Worker, BoxError> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let link = Link::discover(Discovery::new(vec![Box::new(StaticAddresses(vec![db]))]), peer::http());
+    let link = Link::discover(Discovery::new(vec![Box::new(StaticAddresses(dbs.to_vec()))]), peer::http());
     let mut registry = Registry::default();
     registry.add(Sleeper)?;
     let options = worker::Options { address: Some(listener.local_addr()?), slots: 1, ..Default::default() };
@@ -98,16 +100,17 @@ async fn start_worker(db: SocketAddr) -> Result<Worker, BoxError> {
 
 async fn run(size: usize) -> Result<(), BoxError> {
     let cluster = Cluster::dml(3).await?;
-    let api = start_worker(cluster.addresses[0]).await?;
+    let api = start_worker(&cluster.addresses).await?;
     let client = Client::new([dml::Peer::router(api.router())]);
     let table = dml::compute::table::encode(&data::batch(&data::rows(1, 0, 100)));
     let chunks = futures_util::stream::iter([Ok(table.into())]);
     client.upload("table", "application/vnd.apache.arrow.stream", chunks).await?;
+    let dbs: Vec<String> = cluster.addresses.iter().map(ToString::to_string).collect();
     let mut hosts = Vec::new();
     for first in (1..size).step_by(WORKERS_PER_PROCESS) {
         let count = WORKERS_PER_PROCESS.min(size - first);
         let mut command = Command::new(env::current_exe()?);
-        command.env(HOST_VARIABLE, format!("{count},{}", cluster.addresses[0]));
+        command.env(HOST_VARIABLE, format!("{count},{}", dbs.join(",")));
         hosts.push(Process::start(command)?);
     }
     while client.nodes().await?.iter().filter(|node| node.role == Role::Worker).count() < size {
@@ -119,18 +122,19 @@ async fn run(size: usize) -> Result<(), BoxError> {
         let models = vec![NewModel { kind: "sleeper".into(), params }];
         let id =
             client.train(&NewTraining { models, ..NewTraining::new("table", "x0") }).await?.id.to_string();
-        measure(&cluster, &hosts, size, Duration::from_millis(millis)).await?;
-        // If the machine is so overloaded that workers seem dead, their lost leases fail the job.
-        if let Err(error) = client.cancel(&id).await {
-            println!("the job ended early, so the row above is not valid: {error}");
+        let leases_lost = measure(&cluster, &hosts, size, Duration::from_millis(millis)).await?;
+        if leases_lost > 0.0 {
+            println!("{size} busy workers overload this machine, so shorter units are skipped");
+            break;
         }
+        client.cancel(&id).await?;
     }
     api.stop(Duration::ZERO).await;
     Ok(())
 }
 
-/// Prints one row of results, for work units of this duration.
-async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Duration) -> Result<(), BoxError> {
+/// Prints one row of results, for work units of this duration. Returns the number of leases that were lost.
+async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Duration) -> Result<f64, BoxError> {
     sleep(WARM_UP).await;
     let cpu = |processes: &[Process]| -> Vec<f64> {
         processes.iter().map(|process| nodes::cpu_time(&process.id()).as_secs_f64()).collect()
@@ -149,7 +153,7 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     let dbs = cores(&cluster.nodes, dbs_before);
     let rate = units / seconds;
     println!(
-        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0}",
+        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {}",
         if unit.is_zero() { "idle".into() } else { format!("{unit:?}") },
         100.0 * rate * unit.as_secs_f64() / size as f64,
         requests / seconds,
@@ -157,8 +161,21 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
         dbs.iter().sum::<f64>(),
         cores(hosts, hosts_before).iter().sum::<f64>(),
         cluster.nodes.iter().map(|node| nodes::rss(&node.id())).fold(0.0, f64::max),
+        count_connections(&cluster.addresses)?,
     );
-    Ok(())
+    Ok(lost)
+}
+
+/// Returns the number of established TCP connections to these servers.
+fn count_connections(servers: &[SocketAddr]) -> io::Result<usize> {
+    const ESTABLISHED: &str = "01";
+    let ports: Vec<String> = servers.iter().map(|server| format!(":{:04X}", server.port())).collect();
+    let is_inbound = |line: &&str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let [_, local, _, state, ..] = fields[..] else { return false };
+        state == ESTABLISHED && ports.iter().any(|port| local.ends_with(port))
+    };
+    Ok(fs::read_to_string("/proc/net/tcp")?.lines().filter(is_inbound).count())
 }
 
 /// Returns each of [`COUNTERS`], summed over its labels and the db nodes.
