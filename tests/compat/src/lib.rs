@@ -10,6 +10,7 @@ const _: () = {
 
     const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
     is_unwind_safe::<(ArrowTable<std::fs::File>, NdJson, NdJsonAsCsv)>();
+    is_unwind_safe::<dml_net::membership::Membership>();
 };
 
 /// The examples in the release's API documentation.

@@ -11,6 +11,7 @@ mod listener_delay;
 
 use std::{
     collections::BTreeSet,
+    panic::{RefUnwindSafe, UnwindSafe},
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -97,6 +98,10 @@ pub struct Membership {
     discovery: Discovery,
     start: Instant,
 }
+
+// These are part of the public API. They are not inferred, because `Discovery` holds trait objects.
+impl UnwindSafe for Membership {}
+impl RefUnwindSafe for Membership {}
 
 impl Membership {
     /// Starts the protocol on a dedicated thread. `known` lists the members that earlier incarnations saw,
