@@ -7,7 +7,7 @@
 //! A db node cannot read results, so it creates the last fit of every model. The job itself reads the selection, and
 //! finishes at once unless its model is to be refitted.
 
-use alloc::{string::String, vec::Vec};
+use alloc::vec::Vec;
 
 use super::{Candidate, ENSEMBLE, Effort, Recipe, Stage};
 use crate::{
@@ -105,7 +105,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         for model in 0..spec.candidate_count() {
             match self.candidate(model, last) {
                 Some(candidate) => candidates.push(candidate),
-                None => is_validated &= validation_roles(model, last).any(|role| self.has_failed(&role)),
+                None => is_validated &= self.has_failed_validation(model, last),
             }
         }
         let selection = self.result(SELECT);
@@ -118,25 +118,43 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             }
         }
 
-        let mut models = Vec::new();
-        let mut is_finished = true;
         for candidate in candidates {
-            let index = candidate.index;
-            let model = &spec.models[index as usize];
-            let role = TrainingSpec::fit_role(index as usize, last);
-            match self.result(&role) {
-                Some(digest) => models.push((index, digest)),
-                None => is_finished &= self.has_failed(&role),
-            }
-            self.require(role, model.plan, || {
+            let index = candidate.index as usize;
+            let model = &spec.models[index];
+            self.require(TrainingSpec::fit_role(index, last), model.plan, || {
                 let params = Stage::Finish { candidate, selection }.to_params(recipe, &model.params);
                 spec.fit(Split::All, prepared, &model.kind, &params)
             });
         }
-        if let (true, Some(selection), Some(ensemble)) = (is_finished, selection, spec.ensemble_index()) {
+        if let (Some(selection), Some(ensemble)) = (selection, spec.ensemble_index())
+            && let Some(models) = self.final_models(ensemble, last)
+        {
             let work = || spec.stage_work(recipe, &Stage::Assemble { selection, models }, Split::All);
             self.require(TrainingSpec::fit_role(ensemble, last), Plan::sequential(1), work);
         }
+    }
+
+    /// Returns the final models of the first `count` models, once each has one or has failed.
+    ///
+    /// A replica may hold the selection without the jobs that it came from, so an absent job never counts as failed.
+    fn final_models(&self, count: usize, last: usize) -> Option<Vec<(u32, Digest)>> {
+        let mut models = Vec::new();
+        for model in 0..count {
+            let role = TrainingSpec::fit_role(model, last);
+            match self.result(&role) {
+                Some(digest) => models.push((model as u32, digest)),
+                None if self.has_failed(&role) || self.has_failed_validation(model, last) => {}
+                None => return None,
+            }
+        }
+        Some(models)
+    }
+
+    /// Returns `true` if a job that validates a model on `splits` splits has failed.
+    fn has_failed_validation(&self, model: usize, splits: usize) -> bool {
+        let of_split = |split| [TrainingSpec::prepare_role(split), TrainingSpec::fit_role(model, split)];
+        let mut roles = (0..splits).flat_map(of_split).chain([TrainingSpec::evaluate_role(model)]);
+        roles.any(|role| self.has_failed(&role))
     }
 
     /// Returns the results of validating a model on `splits` splits, if all exist.
@@ -156,12 +174,6 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             spec.stage_work(recipe, &stage, Split::All)
         });
     }
-}
-
-/// Returns the roles of the jobs that validate a model on `splits` splits.
-fn validation_roles(model: usize, splits: usize) -> impl Iterator<Item = String> {
-    let of_split = move |split| [TrainingSpec::prepare_role(split), TrainingSpec::fit_role(model, split)];
-    (0..splits).flat_map(of_split).chain([TrainingSpec::evaluate_role(model)])
 }
 
 /// Returns the ID of the survey of a training or study.

@@ -122,6 +122,18 @@ fn a_failed_model_is_left_out_and_nothing_waits_for_it() {
     }
 }
 
+#[test]
+fn the_ensemble_waits_for_a_model_whose_jobs_are_not_replicated_yet() {
+    let training = training(&Recipe::new(Effort::Best), Validation::Folds(2));
+    let id = training.spec.id();
+    let mut jobs = run(&training, &[], &[]);
+    for role in ["evaluate/0", "fit/0/2", "fit/2/2"] {
+        jobs.remove(&id.child(role)).expect("the job exists");
+    }
+    let missing = reconcile(&training.spec, id, |id| jobs.get(id));
+    assert_eq!(missing.into_iter().map(|spec| spec.role).collect::<Vec<_>>(), ["evaluate/0"]);
+}
+
 proptest! {
     #[test]
     fn any_order_of_execution_gives_the_same_jobs(
@@ -135,5 +147,25 @@ proptest! {
         prop_assert_eq!(&jobs, &run(&training, &[], &[]));
         prop_assert!(jobs.values().all(Job::is_finished));
         prop_assert!(states(&training, &jobs).iter().all(|state| *state == State::Succeeded));
+    }
+
+    /// A replica can hold any subset of the jobs, for example while it is being copied or after a record was corrupted.
+    #[test]
+    fn an_incomplete_replica_creates_the_same_jobs(
+        effort in prop::sample::select(&Effort::ALL[..]),
+        threshold in prop::option::of(Just(Threshold::Tuned("f1".into()))),
+        failing in prop::sample::subsequence(&["fit/0/1", "evaluate/1", "fit/1/2"][..], 0..=1),
+        absent in prop::collection::vec(any::<prop::sample::Index>(), 1..5),
+    ) {
+        let training = training(&Recipe { threshold, ..Recipe::new(effort) }, Validation::Folds(2));
+        let all = run(&training, &failing, &[]);
+        let ids: Vec<Digest> = all.keys().copied().collect();
+        let mut replica = all.clone();
+        for index in absent {
+            replica.remove(index.get(&ids));
+        }
+        for spec in reconcile(&training.spec, training.spec.id(), |id| replica.get(id)) {
+            prop_assert_eq!(&spec, &all[&spec.id()].spec);
+        }
     }
 }
