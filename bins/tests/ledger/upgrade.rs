@@ -22,15 +22,10 @@ fn use_cluster(worker: SocketAddr, number: usize) {
     upload(worker, number, TIMEOUT).unwrap();
     let name = format!("m{number}");
     let training = json!({ "dataset": format!("t{number}"), "target": "class", "name": name, "models": [{ "kind": "logistic" }] });
-    let created = http::send(
-        worker,
-        "POST",
-        "/v1/trainings",
-        "application/json",
-        training.to_string().as_bytes(),
-        TIMEOUT,
-    );
-    assert_eq!(created.unwrap().0, 202);
+    let body = training.to_string();
+    let (status, body) =
+        http::send(worker, "POST", "/v1/trainings", "application/json", body.as_bytes(), TIMEOUT).unwrap();
+    assert_eq!(status, 202, "training {number}: {}", String::from_utf8_lossy(&body));
     let finished = request(worker, "GET", &format!("/v1/trainings/{name}?wait=80s"), b"").unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&finished).unwrap()["state"], "succeeded");
     predict(worker, &name, number);
