@@ -229,7 +229,7 @@ impl Node {
 
     /// Removes a resource without a tombstone, and sends its long polls to the remaining holders.
     fn drop_replica(&mut self, root: Digest) {
-        let watches = self.watches.extract_if(.., |_, watch| self.catalog.root(watch.request.0) == root);
+        let watches = self.watches.extract_if(.., |_, watch| self.catalog.root(watch.id) == root);
         let watches: Vec<_> = watches.collect();
         self.drop_children(root);
         self.close_job(root);
@@ -245,8 +245,7 @@ impl Node {
             if self.requesting_peer(ticket).is_some() {
                 self.respond(ticket, Response::Refused(Refusal::NoAnswer));
             } else {
-                let (id, seen) = watch.request;
-                self.route_request(ticket, Request::Watch { id, seen, wait_ms: 0 }, 0);
+                self.route_request(ticket, Request::Watch { id: watch.id, seen: watch.seen, wait_ms: 0 }, 0);
             }
         }
     }

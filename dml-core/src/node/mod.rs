@@ -32,11 +32,12 @@ mod results;
 mod rpc;
 mod stats;
 mod tombstone_gc;
+mod watches;
 mod workers;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
-    string::{String, ToString},
+    string::String,
     vec::Vec,
 };
 use core::time::Duration;
@@ -79,13 +80,8 @@ use removal::Removal;
 use replication::{Deltas, PendingWrite};
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
+use watches::PendingWatch;
 use workers::KnownWorker;
-
-/// A long poll that waits for a record to change.
-struct PendingWatch<T> {
-    request: T,
-    deadline: Duration,
-}
 
 /// The state machine of a db node.
 pub struct Node {
@@ -111,7 +107,7 @@ pub struct Node {
     /// The sequence number of the last change, incremented with each write.
     change_seq: u64,
     claims: BTreeMap<Ticket, PendingClaim>,
-    watches: BTreeMap<Ticket, PendingWatch<(Digest, u64)>>,
+    watches: BTreeMap<Ticket, PendingWatch>,
     /// The number of the last [`Effect::Persist`].
     write_seq: u64,
     /// The writes that are not durable yet, with the actions that wait for them.
@@ -316,7 +312,7 @@ impl Node {
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
         let claims =
             self.claims.values().filter(|waiting| !waiting.forwarded).map(|waiting| waiting.deadline);
-        let watches = self.watches.values().map(|waiting| waiting.deadline);
+        let watches = self.watches.values().map(PendingWatch::deadline);
         let waits = claims.chain(watches).chain(self.blob_gc.next_deadline()).chain(self.leases.deadline());
         let waits = waits.chain(self.rpc_deadline()).chain(self.replication_deadline());
         let waits = waits.chain(self.handovers_deadline()).chain(self.anti_entropy_deadline());
@@ -384,17 +380,7 @@ impl Node {
             Request::Cancel { id } => return self.cancel(ticket, id),
             Request::Delete { id, name } => return self.delete(ticket, id, name),
             Request::Redeem { id } => return self.redeem(ticket, id),
-            Request::Watch { id, seen, wait_ms } => {
-                let until = wait(wait_ms);
-                match self.watch_response(id, seen) {
-                    None if until > now => {
-                        self.watches.insert(ticket, PendingWatch { request: (id, seen), deadline: until });
-                        return;
-                    }
-                    None => self.watch_response(id, 0).expect("every version differs from 0"),
-                    Some(response) => response,
-                }
-            }
+            Request::Watch { id, seen, wait_ms } => return self.watch(ticket, id, seen, wait(wait_ms)),
             Request::Claim(claim) => {
                 let until = wait(claim.wait_ms);
                 self.on_worker_claim(&claim, self.request_extension(ticket).resources);
@@ -515,41 +501,6 @@ impl Node {
         self.record_change(id, None);
         self.placement_queue.insert(root);
         if self.owned.contains(&root) { self.refresh_jobs(root) } else { self.update_ownership(root) }
-    }
-
-    /// Responds to the watches whose resource has changed or whose deadline has passed.
-    fn notify_watchers(&mut self, changed: bool) {
-        let watches = self.watches.iter().filter(|(_, watch)| changed || watch.deadline <= self.now);
-        let due = watches.filter_map(|(ticket, PendingWatch { request: (id, seen), deadline: until })| {
-            let seen = if *until <= self.now { 0 } else { *seen };
-            Some((*ticket, self.watch_response(*id, seen)?))
-        });
-        for (ticket, response) in due.collect::<Vec<_>>() {
-            self.watches.remove(&ticket);
-            self.respond(ticket, response);
-        }
-    }
-
-    /// Returns the record and its children, or `None` if their version is still `seen`.
-    fn watch_response(&self, id: Digest, seen: u64) -> Option<Response> {
-        let root = self.catalog.root(id);
-        let version = self.versions.get(&root).copied().unwrap_or(self.first_version);
-        if self.catalog.body(&id).is_none() {
-            let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
-            return Some(Response::Refused(refusal));
-        }
-        if version == seen {
-            return None;
-        }
-        let records = if id == root { self.catalog.resource_records(id) } else { Vec::new() };
-        let ids = core::iter::once(id).chain(records.into_iter().filter(|child| *child != id));
-        let entries = ids.filter_map(|id| self.entry(id)).collect();
-        Some(Response::Family { version, entries })
-    }
-
-    fn entry(&self, id: Digest) -> Option<RecordEntry> {
-        let record = self.catalog.get(&id)?.clone();
-        Some(RecordEntry { id, created_ms: record.names.created_ms(), record, leased: self.leases.count(id) })
     }
 }
 

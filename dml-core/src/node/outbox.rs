@@ -136,6 +136,12 @@ impl Outbox {
         self.is_queued(root) || self.in_flight.values().any(|batch| batch.roots.contains_key(root))
     }
 
+    /// Returns `true` if deltas of the resource are queued or in flight.
+    pub(super) fn is_sending_deltas(&self, root: &Digest) -> bool {
+        self.deltas.contains_key(root)
+            || self.in_flight.values().any(|batch| matches!(batch.roots.get(root), Some(Some(_))))
+    }
+
     pub(super) fn is_sending_full_replica(&self, root: &Digest) -> bool {
         self.has_full_replica_queued(root)
             || self.in_flight.values().any(|batch| matches!(batch.roots.get(root), Some(None)))

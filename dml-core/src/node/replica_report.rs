@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// Returns `true` if this node has the routing row of every active peer's current incarnation.
-    pub(super) fn has_all_rows(&self) -> bool {
+    pub fn has_all_rows(&self) -> bool {
         self.peers.values().filter(|peer| peer.active).all(|peer| {
             self.routing.version(peer.member.id).is_some_and(|row| row.generation == peer.member.generation)
         })

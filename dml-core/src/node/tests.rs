@@ -10,7 +10,12 @@ mod records;
 mod replication;
 mod wire;
 
-use alloc::{format, string::String, vec, vec::Vec};
+use alloc::{
+    format,
+    string::{String, ToString},
+    vec,
+    vec::Vec,
+};
 use core::time::Duration;
 
 use proptest::prelude::*;

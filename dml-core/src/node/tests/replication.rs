@@ -372,3 +372,42 @@ fn large_transfer_does_not_block_other_replication() {
     let replicates = |letter: &Envelope| matches!(&letter.message, Message::Copy { families, .. } if families.iter().any(|family| family.root == id));
     assert!(net.in_flight.iter().any(|(_, letter, _)| replicates(letter)), "{:?}", net.in_flight);
 }
+
+/// Runs a training to its end on node 1, and reads it there while its last result is in flight to the other nodes.
+/// Returns the IDs of the training and of the read.
+fn read_unreplicated_outcome(net: &mut TestCluster) -> (Digest, Ticket) {
+    let (dataset, training) = dataset_and_training();
+    net.create(1, dataset);
+    let (id, _) = net.create(1, training);
+    let ticket = 1000;
+    while net.nodes[&1].is_unfinished(id) {
+        net.deliver_all();
+        let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("there is work") };
+        net.handle(1, Event::Request { ticket: 999, request: success_report(work[0].lease), time_ms: 0 });
+        net.handle(1, Event::Request { ticket, request: watch(id, 0), time_ms: 0 });
+        let is_answered = net.replies.remove(&ticket).is_some();
+        assert_eq!(is_answered, net.nodes[&1].is_unfinished(id), "only the outcome waits for replication");
+    }
+    (id, ticket)
+}
+
+#[test]
+fn outcome_is_shown_once_every_holder_has_it() {
+    let mut net = TestCluster::new(3);
+    let (id, ticket) = read_unreplicated_outcome(&mut net);
+    while !net.replies.contains_key(&ticket) {
+        let (to, envelope, _) = net.in_flight.pop_front().expect("the acknowledgements release the response");
+        net.handle(to.number() as u8, Event::Letter(envelope));
+    }
+    assert!(net.nodes.values().all(|node| !node.is_unfinished(id)));
+}
+
+#[test]
+fn silent_holders_delay_an_outcome_by_at_most_a_second() {
+    let mut net = TestCluster::new(3);
+    let (_, ticket) = read_unreplicated_outcome(&mut net);
+    // The holders are unreachable, but their failure has not been detected yet.
+    net.partitioned = [1].into();
+    net.advance(1);
+    assert!(matches!(net.replies.get(&ticket), Some(Response::Family { .. })), "{:?}", net.replies);
+}

@@ -1,0 +1,84 @@
+//! Reads of a resource, which may wait for it to change.
+//!
+//! Job progress is replicated asynchronously, and ownership can move at any time. A client that has seen a training
+//! succeed would therefore sometimes find it unfinished at the next owner. To prevent that, a response that shows a
+//! finished resource waits until the other active holders have acknowledged its changes.
+
+use alloc::{string::ToString, vec::Vec};
+use core::time::Duration;
+
+use super::{Node, RecordEntry, Refusal, Response, Ticket};
+use crate::id::Digest;
+
+/// An unanswered [`Request::Watch`](super::Request::Watch).
+pub(super) struct PendingWatch {
+    pub(super) id: Digest,
+    /// The version that the requester has.
+    pub(super) seen: u64,
+    /// The time at which it is answered even without a change.
+    deadline: Duration,
+    /// The time until which the response waits for replication, once that wait has begun.
+    held_until: Option<Duration>,
+}
+
+impl PendingWatch {
+    pub(super) fn deadline(&self) -> Duration {
+        self.held_until.unwrap_or(self.deadline)
+    }
+}
+
+impl Node {
+    /// Responds with a record and its children once their version differs from `seen`, or at `deadline`.
+    pub(super) fn watch(&mut self, ticket: Ticket, id: Digest, seen: u64, deadline: Duration) {
+        self.advance_watch(ticket, PendingWatch { id, seen, deadline, held_until: None });
+    }
+
+    /// Responds to the watches that need not wait any longer. `changed` is set if any record has changed.
+    pub(super) fn notify_watchers(&mut self, changed: bool) {
+        let now = self.now;
+        let may_be_due =
+            |watch: &PendingWatch| changed || watch.deadline <= now || watch.held_until.is_some();
+        let watches: Vec<_> = self.watches.extract_if(.., |_, watch| may_be_due(watch)).collect();
+        watches.into_iter().for_each(|(ticket, watch)| self.advance_watch(ticket, watch));
+    }
+
+    /// Responds to a watch, or stores it if it has to wait.
+    fn advance_watch(&mut self, ticket: Ticket, mut watch: PendingWatch) {
+        let id = watch.id;
+        if self.catalog.body(&id).is_none() {
+            let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
+            return self.respond(ticket, Response::Refused(refusal));
+        }
+        let root = self.catalog.root(id);
+        let version = self.versions.get(&root).copied().unwrap_or(self.first_version);
+        let mut must_wait = version == watch.seen && watch.deadline > self.now;
+        if !must_wait && self.is_replicating_outcome(root) {
+            // A slow holder must not fail the read, and a node that relays it waits only for `patience`.
+            must_wait = *watch.held_until.get_or_insert(self.now + self.settings.patience / 2) > self.now;
+        }
+        if must_wait {
+            self.watches.insert(ticket, watch);
+            return;
+        }
+        let records = if id == root { self.catalog.resource_records(id) } else { Vec::new() };
+        let ids = core::iter::once(id).chain(records.into_iter().filter(|child| *child != id));
+        let entries = ids.filter_map(|id| self.entry(id)).collect();
+        self.respond(ticket, Response::Family { version, entries });
+    }
+
+    /// Returns `true` if a resource's work has ended, and an active holder may lack some of its changes.
+    fn is_replicating_outcome(&self, root: Digest) -> bool {
+        let mut peers = self.peers.values().filter(|peer| peer.active && !peer.disk_full).peekable();
+        let is_unsent = || self.pending_deltas.keys().any(|id| self.catalog.root(*id) == root);
+        let is_replicating =
+            peers.peek().is_some() && is_unsent() || peers.any(|peer| peer.outbox.is_sending_deltas(&root));
+        is_replicating
+            && (self.catalog.parent(&root).is_some() || self.catalog.job(&root).is_some())
+            && !self.is_unfinished(root)
+    }
+
+    pub(super) fn entry(&self, id: Digest) -> Option<RecordEntry> {
+        let record = self.catalog.get(&id)?.clone();
+        Some(RecordEntry { id, created_ms: record.names.created_ms(), record, leased: self.leases.count(id) })
+    }
+}
