@@ -13,14 +13,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dml_core::Digest;
+use dml_core::{
+    Body, Digest, RecordKind, Scope, Token,
+    node::{Request, Response},
+};
 use dml_net::{
     transport::handshake::ClusterId,
     view::{RoutingView, TrainingView},
 };
 
 use crate::support::{
-    checks::{membership_converged, nodes, replica_count, until, until_replicated, verify_replicas},
+    checks::{ask, membership_converged, nodes, replica_count, until, until_replicated, verify_replicas},
     cluster::{
         DB, DML, DbCluster, Process, TIMEOUT, WORKER, chunks, program, read_back, responds_ok, upload,
     },
@@ -105,6 +108,39 @@ fn a_cluster_starts_in_any_order() {
             Ok(())
         });
         until_replicated(TIMEOUT, db_cluster.dbs[0], table.map(|table| table.id), 3);
+    }
+}
+
+#[test]
+fn a_restarted_node_answers_its_first_request_as_a_member_of_the_cluster() {
+    let _lock = lock_cluster();
+    let mut db_cluster = DbCluster::start();
+    let (_process, worker) = db_cluster.worker(0);
+    let restarted = db_cluster.dbs[2];
+    for number in 0..8 {
+        assert!(db_cluster.end(2).success());
+        let id = upload(worker, number, TIMEOUT).unwrap().id;
+        if number % 4 >= 2 {
+            fs::remove_dir_all(&db_cluster.data[2]).unwrap();
+        }
+        let is_read = number % 2 == 0;
+        let request = if is_read {
+            Request::Find { kind: RecordKind::Dataset, text: format!("t{number}") }
+        } else {
+            Request::Create { body: Body::Token(Token::new(&id.to_string(), Scope::Read, None)), name: None }
+        };
+        db_cluster.run(2);
+        // Polls without a pause, so that the request arrives before the node has reached its peers.
+        let started = Instant::now();
+        while TcpStream::connect(restarted).is_err() {
+            assert!(started.elapsed() < TIMEOUT, "the node does not listen");
+        }
+        match ask(restarted, &request).unwrap() {
+            Response::Found(found) => assert_eq!(found, id),
+            Response::Created { replicas, .. } => assert_eq!(replicas, 3, "restart {number}"),
+            other => panic!("restart {number}: {other:?}"),
+        }
+        db_cluster.wait_for_membership();
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) async fn dispatch_extended(
     db: &Db,
     extended: Extended<Request>,
 ) -> Result<Extended<Response>, Problem> {
+    db.state.startup.wait().await;
     let request = &extended.value;
     db.check_new_prefix(extended.extension.prefix.as_ref()).await?;
     let blobs = db.state.blobs.ensure(extended.required_blobs(), 0, None).await.map_err(store_problem)?;

@@ -25,6 +25,7 @@ mod probe;
 mod routes;
 mod runtime;
 mod scrub;
+mod startup;
 mod storage;
 
 use std::{
@@ -57,6 +58,7 @@ use self::{
     messaging::MessageSender,
     metrics::DbMetrics,
     runtime::Inbox,
+    startup::StartupGate,
     storage::Directories,
 };
 use crate::{
@@ -191,6 +193,7 @@ struct DbState {
     changes: ChangeTracker,
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
+    startup: StartupGate,
     /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
     membership: Option<Membership>,
@@ -279,6 +282,10 @@ impl Db {
         let blobs =
             BlobService::new(store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
         let inbox = Arc::new(inbox);
+        let startup = match &membership {
+            Some(membership) => StartupGate::spawn(membership.first_contact(), Arc::downgrade(&inbox)),
+            None => StartupGate::open(),
+        };
         let peers = Peers::new(me, membership.clone().zip(message_sender.clone()));
         let monitored = MonitoredStore { store, metrics: metrics.clone(), disk_health: disk_health.clone() };
         let ledger = LedgerService::start(ledger, replica, peers, Arc::new(monitored), inbox.clone());
@@ -295,6 +302,7 @@ impl Db {
             changes: ChangeTracker::default(),
             gather_sessions,
             metrics,
+            startup,
             leaving,
             membership,
             message_sender,

@@ -15,7 +15,7 @@ use dml_core::{
 };
 use hyper::Request;
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     task::JoinSet,
     time::Instant,
 };
@@ -62,6 +62,8 @@ pub(super) struct MembershipDriver {
     pub(super) seen: Arc<Mutex<Vec<MemberStatus>>>,
     publish_at: Option<Duration>,
     changes: mpsc::UnboundedSender<Change>,
+    /// The number of members that were reported as active when the first attempts to reach others had ended.
+    pub(super) first_contact: watch::Sender<Option<usize>>,
     discovery: Discovery,
     dial: Dialer,
     /// Timeout for sending a datagram while this node is healthy.
@@ -111,6 +113,7 @@ impl MembershipDriver {
             seen: Arc::default(),
             publish_at: None,
             changes,
+            first_contact: watch::Sender::new(None),
             discovery,
             dial,
             timeout: settings.period.min(Duration::from_secs(1)),
@@ -140,7 +143,11 @@ impl MembershipDriver {
             discovery.refresh().await
         };
         let mut discovering = Box::pin(find(Duration::ZERO));
+        let mut has_discovered = false;
         while !self.is_copy {
+            if has_discovered {
+                self.check_first_contact();
+            }
             let deadlines = [self.swim.deadline(self.start.elapsed()), self.publish_at];
             let deadline = deadlines.into_iter().flatten().min();
             let sleep = async {
@@ -177,6 +184,7 @@ impl MembershipDriver {
                     Err(error) => tracing::error!(%error, "membership task failed"),
                 },
                 addresses = &mut discovering => {
+                    has_discovered = true;
                     self.handle(Event::Discovered(addresses));
                     let alone = !self.swim.nodes().any(|seen| seen.health.is_active());
                     let pause = self.discovery.pause();
@@ -184,6 +192,13 @@ impl MembershipDriver {
                 }
                 () = sleep => self.handle(Event::Tick),
             }
+        }
+    }
+
+    /// Ends the first contact if no request is in flight, and every member that responded has accepted this node.
+    fn check_first_contact(&self) {
+        if self.first_contact.borrow().is_none() && self.tasks.is_empty() && self.reached == self.reported {
+            self.first_contact.send_replace(Some(self.reported.len()));
         }
     }
 

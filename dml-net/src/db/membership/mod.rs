@@ -29,7 +29,7 @@ use dml_core::{
 };
 use tokio::{
     runtime::Handle,
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     time::Instant,
 };
 
@@ -95,6 +95,7 @@ pub struct Membership {
     seen: Arc<Mutex<Vec<MemberStatus>>>,
     /// The nodes that have been removed from the cluster. SWIM still greets them, so that one that returns is told.
     removed: Arc<Mutex<BTreeSet<NodeId>>>,
+    first_contact: watch::Receiver<Option<usize>>,
     discovery: Discovery,
     start: Instant,
 }
@@ -150,8 +151,9 @@ impl Membership {
         let cluster = dial.cluster();
         let driver = MembershipDriver::new(me, known, discovery.clone(), dial, settings, change_sender);
         let (seen, start) = (Arc::clone(&driver.seen), driver.start);
+        let first_contact = driver.first_contact.subscribe();
         (
-            Self { me, cluster, inbox, seen, removed: Arc::default(), discovery, start },
+            Self { me, cluster, inbox, seen, removed: Arc::default(), first_contact, discovery, start },
             changes,
             driver.run(messages),
         )
@@ -191,6 +193,12 @@ impl Membership {
         };
         let removed = self.removed.lock().expect("lock poisoned");
         seen.iter().filter(|seen| !removed.contains(&seen.member.id)).map(to_neighbor).collect()
+    }
+
+    /// Waits until the first attempts to reach the other nodes have ended, and returns the number that became active.
+    pub(super) fn first_contact(&self) -> impl Future<Output = usize> + use<> {
+        let mut peers = self.first_contact.clone();
+        async move { peers.wait_for(Option::is_some).await.ok().and_then(|peers| *peers).unwrap_or(0) }
     }
 
     /// Hides these nodes, which have been removed from the cluster.
