@@ -153,6 +153,15 @@ impl Node {
         self.send(id, Message::Compare { number, summary });
     }
 
+    /// Sends an active peer the summary again, if it has not responded to it.
+    pub(super) fn repeat_comparison(&mut self, id: NodeId) {
+        let peer = self.peers.get(&id).filter(|peer| peer.active);
+        if let Some(number) = peer.and_then(|peer| peer.pending_comparison) {
+            let summary = self.summary(self.me.id, id);
+            self.send(id, Message::Compare { number, summary });
+        }
+    }
+
     /// Returns the summary of the resources that `owner` owns and `replica` holds. One of the two is this
     /// node.
     fn summary(&mut self, owner: NodeId, replica: NodeId) -> DigestSummary {

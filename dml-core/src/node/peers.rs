@@ -241,6 +241,11 @@ impl Node {
         }
         self.changed_peers.get_or_insert_default().insert(member.id);
         self.send_missing_members(member.id);
+        // If the peer learned of this node first, its row arrived from an unknown sender and was dropped.
+        let since = self.routing.version(member.id);
+        if since.is_none_or(|row| row.generation != member.generation) {
+            self.send(member.id, Message::RowWanted { since });
+        }
         self.schedule_anti_entropy();
     }
 
@@ -351,13 +356,14 @@ impl Node {
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
             Message::Offer(offer) => self.on_offer(from, offer, extension.offers),
             Message::Row { version, since, changes, full } => {
-                // A row that starts over means that the peer has only just learned of this node, and has
-                // dropped any earlier announcement.
-                if since.is_none() {
-                    self.send_missing_members(from);
-                }
                 self.on_peer_disk_full(from, version, full);
                 self.apply_peer_row(from, version, since, &changes);
+                // A row that starts over means that the peer has only just learned of this node, and has
+                // dropped any earlier message.
+                if since.is_none() {
+                    self.send_missing_members(from);
+                    self.repeat_comparison(from);
+                }
             }
             Message::RowWanted { since } => {
                 if let Some(peer) = self.peers.get_mut(&from) {

@@ -411,3 +411,30 @@ fn silent_holders_delay_an_outcome_by_at_most_a_second() {
     net.advance(1);
     assert!(matches!(net.replies.get(&ticket), Some(Response::Family { .. })), "{:?}", net.replies);
 }
+
+/// Two nodes never learn of each other at the same moment, and the later one drops the messages of the earlier.
+#[test]
+fn restarted_owner_catches_up_without_waiting_for_a_timer() {
+    for is_first_to_know in [true, false] {
+        let mut net = TestCluster::new(2);
+        let (dataset, training) = dataset_and_training();
+        net.create(1, dataset);
+        let (id, _) = net.create(1, training);
+        let catalog = &net.nodes[&1].catalog;
+        let records = catalog.ids().filter_map(|id| Some((id, catalog.get(&id)?.clone())));
+        let restarted = Node::new(Settings::default(), member(1, 2), records);
+        net.kill(1);
+        assert_eq!(net.run_workers(&[2]), 10);
+        net.nodes.insert(1, restarted);
+        let mut introductions = [(1, member(2, 1)), (2, member(1, 2))];
+        if !is_first_to_know {
+            introductions.reverse();
+        }
+        for (n, other) in introductions {
+            net.handle(n, Event::Active(other));
+            net.deliver_all();
+        }
+        assert!(net.nodes.values().all(Node::has_all_rows), "first to know: {is_first_to_know}");
+        assert!(!net.nodes[&1].is_unfinished(id), "first to know: {is_first_to_know}");
+    }
+}
