@@ -80,7 +80,7 @@ use removal::Removal;
 use replication::{Deltas, PendingWrite};
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
-use watches::PendingWatch;
+use watches::{PendingWatch, Recovery};
 use workers::KnownWorker;
 
 /// The state machine of a db node.
@@ -108,6 +108,7 @@ pub struct Node {
     change_seq: u64,
     claims: BTreeMap<Ticket, PendingClaim>,
     watches: BTreeMap<Ticket, PendingWatch>,
+    recovery: Recovery,
     /// The number of the last [`Effect::Persist`].
     write_seq: u64,
     /// The writes that are not durable yet, with the actions that wait for them.
@@ -184,6 +185,7 @@ impl Node {
             change_seq: first + 1,
             claims: BTreeMap::new(),
             watches: BTreeMap::new(),
+            recovery: Recovery::default(),
             write_seq: 0,
             in_flight_writes: BTreeMap::new(),
             journal: Journal::default(),
@@ -215,6 +217,9 @@ impl Node {
             let is_alive = node.catalog.body(&root).is_some();
             node.set_replica_state(root, if is_alive { ReplicaState::Alive } else { ReplicaState::Dead });
             node.update_ownership(root);
+            if node.is_unfinished(root) {
+                node.recovery.unfinished.insert(root);
+            }
         }
         node
     }
@@ -237,6 +242,7 @@ impl Node {
     pub fn ingest_extended(&mut self, now: Duration, event: Extended<Event>) {
         let Extended { value: event, extension } = event;
         self.now = now;
+        self.recovery.until.get_or_insert(now + self.settings.patience);
         if let Event::Request { time_ms, .. } = &event
             && injected_bugs::is_injected(Bug::WallClockLease)
         {

@@ -1,10 +1,13 @@
 //! Reads of a resource, which may wait for it to change.
 //!
 //! Job progress is replicated asynchronously, and ownership can move at any time. A client that has seen a training
-//! succeed would therefore sometimes find it unfinished at the next owner. To prevent that, a response that shows a
-//! finished resource waits until the other active holders have acknowledged its changes.
+//! succeed would therefore sometimes find it unfinished at the next owner. Two short waits prevent that:
+//!
+//! - A response that shows a finished resource waits until the other active holders have acknowledged its changes.
+//! - On a node that has just restarted, a response that shows an unfinished resource waits for the changes that the
+//!   node may have missed.
 
-use alloc::{string::ToString, vec::Vec};
+use alloc::{collections::BTreeSet, string::ToString, vec::Vec};
 use core::time::Duration;
 
 use super::{Node, RecordEntry, Refusal, Response, Ticket};
@@ -25,6 +28,15 @@ impl PendingWatch {
     pub(super) fn deadline(&self) -> Duration {
         self.held_until.unwrap_or(self.deadline)
     }
+}
+
+/// The period after a restart in which a node expects the other holders to update its replicas.
+#[derive(Default)]
+pub(super) struct Recovery {
+    /// The resources that were unfinished on disk.
+    pub(super) unfinished: BTreeSet<Digest>,
+    /// The end of the period, which starts with the first event.
+    pub(super) until: Option<Duration>,
 }
 
 impl Node {
@@ -52,7 +64,7 @@ impl Node {
         let root = self.catalog.root(id);
         let version = self.versions.get(&root).copied().unwrap_or(self.first_version);
         let mut must_wait = version == watch.seen && watch.deadline > self.now;
-        if !must_wait && self.is_replicating_outcome(root) {
+        if !must_wait && (self.is_replicating_outcome(root) || self.may_have_missed_outcome(root)) {
             // A slow holder must not fail the read, and a node that relays it waits only for `patience`.
             must_wait = *watch.held_until.get_or_insert(self.now + self.settings.patience / 2) > self.now;
         }
@@ -75,6 +87,14 @@ impl Node {
         is_replicating
             && (self.catalog.parent(&root).is_some() || self.catalog.job(&root).is_some())
             && !self.is_unfinished(root)
+    }
+
+    /// Returns `true` if a resource may have finished on other nodes while this one was down.
+    fn may_have_missed_outcome(&self, root: Digest) -> bool {
+        self.recovery.until.is_some_and(|until| self.now < until)
+            && !self.peers.is_empty()
+            && self.recovery.unfinished.contains(&root)
+            && self.is_unfinished(root)
     }
 
     pub(super) fn entry(&self, id: Digest) -> Option<RecordEntry> {

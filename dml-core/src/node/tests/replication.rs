@@ -6,6 +6,7 @@ use super::{
     net::{TestCluster, member},
     *,
 };
+use crate::member::KnownMember;
 
 #[test]
 fn write_is_acknowledged_at_its_quorum() {
@@ -412,29 +413,45 @@ fn silent_holders_delay_an_outcome_by_at_most_a_second() {
     assert!(matches!(net.replies.get(&ticket), Some(Response::Family { .. })), "{:?}", net.replies);
 }
 
+/// Finishes a training on node 2 while its owner is down, and restarts the owner. The nodes have not met again yet.
+fn restart_owner_after_outcome() -> (TestCluster, Digest) {
+    let mut net = TestCluster::new(2);
+    let (dataset, training) = dataset_and_training();
+    net.create(1, dataset);
+    let (id, _) = net.create(1, training);
+    let catalog = &net.nodes[&1].catalog;
+    let records = catalog.ids().filter_map(|id| Some((id, catalog.get(&id)?.clone())));
+    let mut restarted = Node::new(Settings::default(), member(1, 2), records);
+    restarted.restore_members([KnownMember { member: member(2, 1), moved: false }]);
+    net.kill(1);
+    assert_eq!(net.run_workers(&[2]), 10);
+    net.nodes.insert(1, restarted);
+    (net, id)
+}
+
 /// Two nodes never learn of each other at the same moment, and the later one drops the messages of the earlier.
 #[test]
-fn restarted_owner_catches_up_without_waiting_for_a_timer() {
-    for is_first_to_know in [true, false] {
-        let mut net = TestCluster::new(2);
-        let (dataset, training) = dataset_and_training();
-        net.create(1, dataset);
-        let (id, _) = net.create(1, training);
-        let catalog = &net.nodes[&1].catalog;
-        let records = catalog.ids().filter_map(|id| Some((id, catalog.get(&id)?.clone())));
-        let restarted = Node::new(Settings::default(), member(1, 2), records);
-        net.kill(1);
-        assert_eq!(net.run_workers(&[2]), 10);
-        net.nodes.insert(1, restarted);
-        let mut introductions = [(1, member(2, 1)), (2, member(1, 2))];
-        if !is_first_to_know {
-            introductions.reverse();
-        }
-        for (n, other) in introductions {
+fn restarted_owner_catches_up_before_it_shows_progress() {
+    let (owner_learns, peer_learns) = ((1, member(2, 1)), (2, member(1, 2)));
+    for order in [[owner_learns, peer_learns], [peer_learns, owner_learns]] {
+        let (mut net, id) = restart_owner_after_outcome();
+        let ticket = net.send(1, watch(id, 0));
+        for (n, other) in order {
             net.handle(n, Event::Active(other));
             net.deliver_all();
         }
-        assert!(net.nodes.values().all(Node::has_all_rows), "first to know: {is_first_to_know}");
-        assert!(!net.nodes[&1].is_unfinished(id), "first to know: {is_first_to_know}");
+        assert!(net.nodes.values().all(Node::has_all_rows), "{order:?}");
+        assert!(!net.nodes[&1].is_unfinished(id), "{order:?}");
+        assert_eq!(net.replies.remove(&ticket), Some(net.request(1, watch(id, 0))), "{order:?}");
     }
+}
+
+#[test]
+fn restarted_owner_shows_its_own_progress_if_no_peer_returns() {
+    let (mut net, id) = restart_owner_after_outcome();
+    let ticket = net.send(1, watch(id, 0));
+    net.advance(1);
+    let delayed = net.replies.remove(&ticket);
+    net.advance(1);
+    assert_eq!(delayed, Some(net.request(1, watch(id, 0))), "later reads are not delayed");
 }
