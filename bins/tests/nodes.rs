@@ -123,22 +123,19 @@ fn a_restarted_node_answers_its_first_request_as_a_member_of_the_cluster() {
         if number % 4 >= 2 {
             fs::remove_dir_all(&db_cluster.data[2]).unwrap();
         }
-        let is_read = number % 2 == 0;
-        let request = if is_read {
-            Request::Find { kind: RecordKind::Dataset, text: format!("t{number}") }
-        } else {
-            Request::Create { body: Body::Token(Token::new(&id.to_string(), Scope::Read, None)), name: None }
-        };
         db_cluster.run(2);
         // Polls without a pause, so that the request arrives before the node has reached its peers.
         let started = Instant::now();
         while TcpStream::connect(restarted).is_err() {
             assert!(started.elapsed() < TIMEOUT, "the node does not listen");
         }
-        match ask(restarted, &request).unwrap() {
-            Response::Found(found) => assert_eq!(found, id),
-            Response::Created { replicas, .. } => assert_eq!(replicas, 3, "restart {number}"),
-            other => panic!("restart {number}: {other:?}"),
+        if number % 2 == 0 {
+            let find = Request::Find { kind: RecordKind::Dataset, text: format!("t{number}") };
+            assert_eq!(ask(restarted, &find), Ok(Response::Found(id)));
+        } else {
+            let body = Body::Token(Token::new(&id.to_string(), Scope::Read, None));
+            let created = ask(restarted, &Request::Create { body, name: None });
+            assert!(matches!(created, Ok(Response::Created { replicas: 3, .. })), "{created:?}");
         }
         db_cluster.wait_for_membership();
     }
