@@ -283,7 +283,9 @@ impl Db {
             BlobService::new(store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
         let inbox = Arc::new(inbox);
         let startup = match &membership {
-            Some(membership) => StartupGate::spawn(membership.first_contact(), Arc::downgrade(&inbox)),
+            Some(membership) => {
+                StartupGate::spawn(Inbox::wait_for_peers(Arc::downgrade(&inbox), membership.first_contact()))
+            }
             None => StartupGate::open(),
         };
         let peers = Peers::new(me, membership.clone().zip(message_sender.clone()));

@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, HashMap},
     pin::Pin,
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -37,6 +37,9 @@ use crate::telemetry::trace::Trace;
 
 /// Capacity of the inbox. When it is full, senders wait.
 const INBOX_CAPACITY: usize = 1024;
+
+/// Interval at which a starting node checks whether it has reached its peers.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Maximum number of times the loop yields to collect more messages before it acts.
 const MAX_BATCHING_YIELDS: usize = 4;
@@ -116,6 +119,19 @@ impl Inbox {
         };
         self.sender.send(InboxMessage::Inspect(Box::new(inspect))).await.ok()?;
         result.await.ok()
+    }
+
+    /// Waits until the state machine can route requests to as many peers as `first_contact` counts, or has stopped.
+    pub(super) async fn wait_for_peers(inbox: Weak<Self>, first_contact: impl Future<Output = usize>) {
+        let peers = first_contact.await;
+        let has_joined = move |node: &Node| {
+            node.members().filter(|(_, is_active)| *is_active).count() >= peers && node.has_all_rows()
+        };
+        while let Some(inbox) = inbox.upgrade()
+            && inbox.inspect(has_joined).await == Some(false)
+        {
+            tokio::time::sleep(JOIN_POLL_INTERVAL).await;
+        }
     }
 
     /// Like [`Self::inspect`], for a function that changes the state machine. The loop then performs the effects.
