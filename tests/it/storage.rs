@@ -2,6 +2,7 @@
 
 mod collection;
 mod faults;
+mod forks;
 mod store;
 
 use std::{collections::BTreeSet, path::Path};
@@ -47,13 +48,18 @@ impl DiskCluster {
     }
 
     async fn restart(self, storage: Option<Storage>) -> Self {
+        let dbs = self.cluster.dbs().len();
+        Self::on(self.stop().await, dbs, storage)
+    }
+
+    /// Stops the cluster, and returns its data directory.
+    async fn stop(self) -> tempfile::TempDir {
         let Self { cluster, client, data } = self;
-        let dbs = cluster.dbs().len();
         drop(client);
         cluster.stop().await;
         let is_closed = async || dml::store::DiskStore::open(data.path()).ok().map(drop);
         until("the data directory is closed", is_closed).await;
-        Self::on(data, dbs, storage)
+        data
     }
 
     /// Runs the collector on every db node.

@@ -23,8 +23,8 @@ eventually() {
 remote() { "$programs/dml" --cluster "$api" "$@" 2>>dml.log; }
 on_disk() { "$programs/dml" --data local "$@" 2>>dml.log; }
 field() { "$python" -c "import json, sys; print(json.load(sys.stdin)$1)"; }
-# Prints all keys, except for the one in each db node's directory.
-keys() { s3_request 'dml?list-type=2' | grep -oP '(?<=<Key>)[^<]+(?<!/owner)(?<!/)(?=</Key>)'; }
+# Prints all keys, except for the db nodes' metadata.
+keys() { s3_request 'dml?list-type=2' | grep -oP '(?<=<Key>)[^<]+(?<!/owner)(?<!/token)(?<!/)(?=</Key>)'; }
 has_none_of() { keys >remaining && ! grep -qxFf "$1" remaining; }
 has_three_db_nodes() { [[ $(remote --json cluster | grep -c '"under_replicated"') == 3 ]]; }
 
@@ -112,5 +112,12 @@ remote file purge table.csv >/dev/null
 eventually has_none_of first-cluster
 other predict table-y table --output predicted.csv
 cmp expected.csv predicted.csv
+
+step "an old copy of a data directory spares newer tables"
+cp -R other backup
+other dataset add --example penguins >/dev/null
+DML_STORAGE=$storage "$programs/dml" --data backup dataset rm table >/dev/null 2>backup.log
+grep -q /forked backup.log || fail "the copy was not reported"
+other snapshot after-fork >/dev/null
 stop_seaweedfs
 step "passed"

@@ -2,6 +2,8 @@
 //!
 //! ```text
 //! URL/DIRECTORY/owner            written by the db node that created the directory
+//! URL/DIRECTORY/token            a random value that is also in that node's data directory
+//! URL/DIRECTORY/forked           written if a copy of that data directory has replaced the token
 //! URL/DIRECTORY/UPLOAD/DIGEST    a chunk; DIRECTORY/UPLOAD is the prefix that its record lists
 //! URL/DIRECTORY/UPLOAD/sealed    written once the record exists
 //! ```
@@ -25,6 +27,12 @@ use crate::protocol::{
 
 /// The name of the object that shows that a directory is in this bucket.
 pub(crate) const OWNER: &str = "owner";
+
+/// The name of the object by which a db node detects copies of its data directory.
+pub(crate) const TOKEN: &str = "token";
+
+/// The name of the object that stops collection after such a copy has been detected.
+pub(crate) const FORKED: &str = "forked";
 
 /// The name of the object that shows that a prefix has had a record.
 pub(crate) const SEALED: &str = "sealed";
@@ -225,7 +233,12 @@ impl Storage {
 
     /// Returns the digest of a directory's owner object, or `None` if it has none.
     pub(crate) async fn owner(&self, directory: &str) -> Result<Option<Digest>, Problem> {
-        let path = self.path(&format!("{directory}/{OWNER}"));
+        self.digest(&format!("{directory}/{OWNER}")).await
+    }
+
+    /// Returns the digest of a small object, or `None` if it does not exist.
+    pub(crate) async fn digest(&self, key: &str) -> Result<Option<Digest>, Problem> {
+        let path = self.path(key);
         Ok(self.retry(|| self.read(&path)).await?.map(|(digest, _)| digest))
     }
 

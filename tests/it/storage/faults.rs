@@ -133,7 +133,8 @@ async fn a_node_with_another_setting_is_named_and_stores_nothing() {
     let ours = || Some(store.storage("dml"));
     let current = db(ours());
     // The other store holds a copy from before the db node's start.
-    let owner = until("the directory exists", async || store.state().objects.keys().next().cloned()).await;
+    let find_owner = async || store.state().objects.keys().find(|key| key.ends_with("/owner")).cloned();
+    let owner = until("the directory exists", find_owner).await;
     elsewhere.state().objects.insert(owner, ("an earlier start".into(), 0));
     let without_route = Router::new().route("/v1/storage", get(async || StatusCode::NOT_FOUND));
     for (db, storage, text) in [

@@ -59,15 +59,19 @@ impl MockStore {
         storage
     }
 
-    /// Returns the keys of all objects but the one in each db node's directory.
+    /// Returns the keys of all objects except the db nodes' metadata.
     pub(super) fn keys(&self) -> BTreeSet<String> {
-        self.state().objects.keys().filter(|key| !key.ends_with("/owner")).cloned().collect()
+        self.state().objects.keys().filter(|key| !is_metadata(key)).cloned().collect()
     }
 
     /// Returns the keys of the chunks.
     pub(super) fn chunks(&self) -> BTreeSet<String> {
         self.keys().into_iter().filter(|key| !key.ends_with("/sealed")).collect()
     }
+}
+
+fn is_metadata(key: &str) -> bool {
+    matches!(key.rsplit('/').next(), Some("owner" | "token" | "forked"))
 }
 
 fn error(status: u16, code: &str) -> Response {
@@ -110,7 +114,7 @@ async fn handle(
             };
             let modified = format!("{:02} Jan 2026 00:00:00 GMT", day + 1);
             let headers = [("etag", etag(&bytes)), ("last-modified", modified)];
-            if head.method == Method::GET && !key.ends_with("/owner") && state.garbled_reads > 0 {
+            if head.method == Method::GET && !is_metadata(key) && state.garbled_reads > 0 {
                 state.garbled_reads -= 1;
                 bytes = bytes.iter().map(|byte| !byte).collect();
             }

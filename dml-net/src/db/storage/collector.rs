@@ -17,7 +17,7 @@ use object_store::ObjectMeta;
 use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
-use super::directories::Directories;
+use super::{directories::Directories, forks::ensure_unforked};
 use crate::{
     db::{DbState, unwrap_join},
     protocol::{
@@ -27,7 +27,7 @@ use crate::{
     },
     transport::{
         rpc::{RpcRequest, call},
-        storage::{OWNER, SEALED},
+        storage::{OWNER, SEALED, TOKEN},
     },
 };
 
@@ -47,9 +47,10 @@ pub(super) struct Collector<'a> {
 }
 
 impl Collector<'_> {
-    /// Removes the garbage if this node has the lowest ID. The others only learn the cluster's directories.
+    /// Removes the garbage if this node has the lowest ID. The others only learn directories and check for a fork.
     pub(super) async fn run(&self) -> Result<(), Problem> {
         let statuses = self.learn_directories().await?;
+        self.detect_fork().await?;
         let peers = self.peers().await?;
         self.check_statuses(&peers, &statuses)?;
         if peers.iter().any(|peer| *peer < self.db.me.id) {
@@ -64,10 +65,20 @@ impl Collector<'_> {
                 garbage.retain(|(prefix, _)| !referenced.contains(prefix));
             }
         }
+        if !garbage.is_empty() {
+            // A copy may have started, and written some of these objects, since the first check.
+            self.detect_fork().await?;
+            ensure_unforked(&self.directories.storage, &self.directories.known()).await?;
+        }
         for (prefix, objects) in garbage {
             self.remove(&prefix, &objects).await?;
         }
         Ok(())
+    }
+
+    async fn detect_fork(&self) -> Result<(), Problem> {
+        let local = references(self.db).await?;
+        self.directories.fork_detector.check(&local.prefixes).await
     }
 
     /// Returns the other db nodes. Fails unless all are active.
@@ -195,7 +206,7 @@ impl Collector<'_> {
         for prefix in storage.prefixes(own).await? {
             self.remove(&prefix, &storage.list(&prefix).await?).await?;
         }
-        storage.delete(own, &[OWNER.into()]).await
+        storage.delete(own, &[OWNER.into(), TOKEN.into()]).await
     }
 
     async fn remove(&self, prefix: &str, objects: &[ObjectMeta]) -> Result<(), Problem> {

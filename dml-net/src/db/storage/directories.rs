@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard},
 };
 
 use axum::body::Bytes;
@@ -15,6 +15,7 @@ use dml_store::{Store, StoreError};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
 
+use super::forks::ForkDetector;
 use crate::{
     protocol::{problem::Problem, random::random, storage::StorageStatus},
     transport::storage::{OWNER, Storage},
@@ -45,6 +46,7 @@ pub(in crate::db) struct Directories {
     pub(super) own: String,
     /// The outcome of the attempts to create `own` in the bucket. `None` until the first has ended.
     pub(super) created: watch::Sender<Option<Result<(), Problem>>>,
+    pub(super) fork_detector: ForkDetector,
     /// The content of the owner object, which is different after each start.
     owner: Bytes,
     saved: Mutex<SavedDirectories>,
@@ -53,15 +55,16 @@ pub(in crate::db) struct Directories {
 }
 
 impl Directories {
-    pub(super) fn open(storage: Storage, store: &dyn Store) -> Result<Self, StoreError> {
+    pub(super) fn open(storage: Storage, store: &Arc<dyn Store>) -> Result<Self, StoreError> {
         let saved = store.setting(SETTING_KEY)?.and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let mut saved = saved.unwrap_or_else(|| SavedDirectories { disk: random(), ..Default::default() });
         // With the URL in the name, a mistyped URL does not come to look like the one that holds the data.
         let own = Digest::of_value(&(saved.disk, storage.url())).to_string()[..16].to_string();
         if saved.known.insert(own.clone()) {
-            saved.save(store)?;
+            saved.save(&**store)?;
         }
         Ok(Self {
+            fork_detector: ForkDetector::new(storage.clone(), own.clone(), Arc::downgrade(store)),
             storage,
             own,
             created: watch::Sender::new(None),
@@ -123,15 +126,21 @@ impl Directories {
 
     /// Creates this node's directory in the bucket, or renews its owner object.
     pub(super) async fn create(&self) -> Result<(), Problem> {
-        let outcome = match self.storage.owner(&self.own).await {
-            Ok(found) if found != Some(Digest::of(&self.owner)) => self.write_owner().await,
-            found => found.map(drop),
-        };
+        let outcome = self.try_create().await;
         // A later outage does not undo the creation.
         if !matches!(*self.created.borrow(), Some(Ok(()))) {
             self.created.send_replace(Some(outcome.clone()));
         }
         outcome
+    }
+
+    async fn try_create(&self) -> Result<(), Problem> {
+        // No upload may use the directory while an earlier copy of this node would still recognize the token.
+        self.fork_detector.start().await?;
+        if self.storage.owner(&self.own).await? != Some(Digest::of(&self.owner)) {
+            self.write_owner().await?;
+        }
+        Ok(())
     }
 
     /// Returns the time on the object store's clock, which dates all objects, in milliseconds since the Unix epoch.

@@ -2,6 +2,7 @@
 
 mod collector;
 mod directories;
+mod forks;
 
 use std::{
     sync::{Arc, Weak},
@@ -35,7 +36,7 @@ impl Db {
     /// node serves requests. Only the first call has an effect.
     pub fn set_storage(&self, storage: Storage) -> Result<(), DbError> {
         if self.state.storage.get().is_none() {
-            let directories = Arc::new(Directories::open(storage, &*self.store())?);
+            let directories = Arc::new(Directories::open(storage, &self.store())?);
             if self.state.storage.set(directories.clone()).is_ok() {
                 tokio::spawn(maintain(Arc::downgrade(&self.state), directories));
             }
