@@ -96,9 +96,7 @@ pub(crate) async fn run(
         () = server.serve_with(proxy, listener, cluster.workers()[0].router(), shutdown) => Ok(()),
         error = cluster.failed() => Err(CliError::failed(error.to_string())),
     };
-    if result.is_err() {
-        cluster.stop().await;
-    }
+    cluster.stop().await;
     result
 }
 

@@ -113,6 +113,16 @@ eventually has_none_of first-cluster
 other predict table-y table --output predicted.csv
 cmp expected.csv predicted.csv
 
+step "dml up in memory removes its objects when it stops"
+keys >before-up
+"$programs/dml" up --in-memory --listen 127.0.0.1:7441 --storage "$storage" >up.log 2>&1 &
+up=$!
+eventually "$programs/dml" --cluster http://127.0.0.1:7441 dataset add --example penguins
+keys | grep -vxFf before-up >of-up
+kill "$up"
+wait "$up"
+has_none_of of-up || fail "the objects remain"
+
 step "an old copy of a data directory spares newer tables"
 cp -R other backup
 other dataset add --example penguins >/dev/null
