@@ -162,15 +162,16 @@ fn ensure_absent(path: &Path) -> Result<(), CliError> {
     Err(CliError::failed(message).hint("choose another file with --out"))
 }
 
+fn create_public(path: &Path) -> std::io::Result<File> {
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o644);
+    options.write(true).create_new(true).open(path)
+}
+
 /// Creates a file, failing if it exists. A secret file is readable only by its owner.
 fn write_new_file(path: &Path, text: &str, secret: bool) -> std::io::Result<()> {
-    let mut options = File::options();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, if secret { 0o600 } else { 0o644 });
-    #[cfg(not(unix))]
-    let _ = secret;
-    let mut file = options.open(path)?;
+    let mut file = if secret { program::identity::create_private(path)? } else { create_public(path)? };
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }

@@ -73,17 +73,36 @@ pub fn read(file: &Path) -> Result<Credentials, IdentityFileError> {
     Ok(Credentials::from_pem(&fs::read(file).map_err(IdentityFileError::Unreadable)?)?)
 }
 
+/// Creates a file that only its owner can read. Fails if it exists.
+#[cfg(unix)]
+pub fn create_private(path: &Path) -> io::Result<File> {
+    use std::os::unix::fs::OpenOptionsExt;
+    File::options().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Creates a file that only its owner can read. Fails if it exists.
+#[cfg(windows)]
+pub fn create_private(path: &Path) -> io::Result<File> {
+    let file = File::create_new(path)?;
+    // S-1-3-4 is the well-known SID of a file's owner.
+    let mut icacls = std::process::Command::new("icacls");
+    icacls.arg(std::path::absolute(path)?).args(["/inheritance:r", "/grant:r", "*S-1-3-4:F"]);
+    if icacls.output().is_ok_and(|output| output.status.success()) {
+        return Ok(file);
+    }
+    fs::remove_file(path)?;
+    Err(io::Error::other(
+        "icacls cannot restrict the file to its owner: choose a directory on an NTFS volume",
+    ))
+}
+
 /// Replaces the content of an identity file atomically, keeping its permissions and its owner.
 pub fn save(file: &Path, identity: &Identity) -> io::Result<()> {
     // Resolve symlinks so that the rename replaces the target and not the link.
     let file = fs::canonicalize(file)?;
     let original = fs::metadata(&file)?;
     let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
-    let mut options = File::options();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut output = options.open(&temporary)?;
+    let mut output = create_private(&temporary)?;
     let mut replace = || {
         // Root may renew the file of a node that runs as another user.
         #[cfg(unix)]

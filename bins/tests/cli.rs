@@ -1,5 +1,6 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
+#[cfg(target_os = "linux")] // Finds processes in /proc.
 mod commands;
 mod deployments;
 mod explanations;

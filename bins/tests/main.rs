@@ -1,7 +1,8 @@
 //! Tests of the programs as real processes. They share one binary, which saves compiling and linking their helpers again.
 //!
 //! Tests that need more than Rust and a C compiler are `#[ignore]`d with the reason, and fail if run without it. `.ci/run`
-//! runs them.
+//! runs them. The processes are controlled with signals, so none of the tests exists on Windows.
+#![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod annotations;

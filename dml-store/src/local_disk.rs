@@ -111,7 +111,13 @@ impl Disk for LocalDisk {
         Ok(Some(DiskSpace { free: bytes(free), total: bytes(used.saturating_add(free)) }))
     }
 
-    #[cfg(not(unix))]
+    #[cfg(windows)]
+    fn room(&self) -> io::Result<Option<DiskSpace>> {
+        let stats = fs4::statvfs(&self.root)?;
+        Ok(Some(DiskSpace { free: stats.available_space(), total: stats.total_space() }))
+    }
+
+    #[cfg(not(any(unix, windows)))]
     fn room(&self) -> io::Result<Option<DiskSpace>> {
         Ok(None)
     }

@@ -39,6 +39,7 @@ mod studies;
 mod tasks;
 mod transfers;
 mod whole;
+#[cfg(unix)]
 mod workflow_commands;
 mod workflow_definitions;
 mod workflow_http;

@@ -49,8 +49,9 @@ async fn line_in(file: &Path) -> String {
 
 async fn until_dead(pid: &str) {
     // An orphan stays a zombie if the init process of a container does not reap it.
-    let is_dead =
-        || fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| stat.contains(") Z"));
+    let is_zombie = || fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") Z"));
+    let process = rustix::process::Pid::from_raw(pid.parse().unwrap()).unwrap();
+    let is_dead = || rustix::process::test_kill_process(process).is_err() || is_zombie();
     until("the process is dead", async || is_dead().then_some(())).await;
 }
 

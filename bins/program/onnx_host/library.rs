@@ -17,7 +17,7 @@ const FIND_PACKAGE: &str =
 /// Opens the library at `configured`, or else that of an installed wheel. An error says what to install.
 pub(super) fn open(configured: Option<&Path>) -> Result<(Environment, PathBuf), String> {
     if cfg!(all(target_os = "linux", target_feature = "crt-static")) {
-        return Err("this statically linked program cannot load ONNX Runtime: use the worker image built with `--target onnx`, or a program from `cargo install`".into());
+        return Err("this statically linked program cannot load ONNX Runtime: use the image dml-worker-onnx, or a program from the wheel, the archive without `static` in its name or `cargo install`".into());
     }
     let library = match configured {
         Some(path) => {
@@ -49,13 +49,18 @@ fn installed() -> Option<PathBuf> {
 fn under_prefix(prefix: &Path) -> Option<PathBuf> {
     let lib = prefix.join("lib");
     let pythons = entries(&lib, |name| name.starts_with("python"));
-    let mut packages = pythons.iter().map(|python| python.join("site-packages/onnxruntime"));
+    // On Windows, the path has no Python version.
+    let mut packages = pythons
+        .into_iter()
+        .chain([prefix.join("Lib")])
+        .map(|python| python.join("site-packages/onnxruntime"));
     packages.find_map(|package| at_path(&package)).or_else(|| in_directory(&lib))
 }
 
-/// Asks the `python3` on the `PATH`. The working directory, which it would search first, is empty.
+/// Asks the Python on the `PATH`. The working directory, which it would search first, is empty.
 fn of_python() -> Option<PathBuf> {
-    let output = Command::new("python3").args(["-c", FIND_PACKAGE]).stdin(Stdio::null()).output().ok()?;
+    let python = if cfg!(windows) { "python" } else { "python3" };
+    let output = Command::new(python).args(["-c", FIND_PACKAGE]).stdin(Stdio::null()).output().ok()?;
     at_path(Path::new(str::from_utf8(&output.stdout).ok()?.lines().last()?))
 }
 
@@ -76,6 +81,15 @@ fn entries(directory: &Path, matches: impl Fn(&str) -> bool) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_library_is_found_in_a_windows_environment() {
+        let prefix = tempfile::tempdir().unwrap();
+        let library = prefix.path().join("Lib/site-packages/onnxruntime/capi/onnxruntime.dll");
+        fs::create_dir_all(library.parent().unwrap()).unwrap();
+        fs::write(&library, "").unwrap();
+        assert_eq!(under_prefix(prefix.path()), Some(library));
+    }
 
     #[test]
     fn the_library_is_found_in_a_wheel_and_not_confused_with_its_providers() {

@@ -176,3 +176,57 @@ fn a_split_by_time_trains_only_on_earlier_rows() {
     assert!(report.rows == 200 && report.get("mae").unwrap() > 50.0, "{report:?}");
     assert_eq!(training.model(0).rows, 300);
 }
+
+/// Returns a table with an ID, a date, many categories, free text, missing values, weights and two targets.
+fn orders() -> Vec<u8> {
+    let line = |row: u64| {
+        let draw = |column, count| rng::draw(rng::draw(2, column), row) % count;
+        let day = chrono::NaiveDate::from_ymd_opt(2024, 1, 1).unwrap() + chrono::Days::new(row * 3);
+        let store = draw(0, 30);
+        let words = ["great", "fast", "très", "bien", "broken", "late", "wrong", "small", "box", "price"];
+        let review = [1, 2, 3, 4, 5].map(|column| words[draw(column, 10) as usize]).join(" ");
+        let items = draw(6, 9);
+        let total = 10 + 12 * items + store + draw(7, 20);
+        let is_returned = draw(8, 10) < if review.contains("broken") { 7 } else { 1 };
+        let items = if draw(9, 20) == 0 { String::new() } else { items.to_string() };
+        format!(
+            "{},{day},s{store},{review},{items},{},{total}.5,{is_returned}\n",
+            1000 + row,
+            1 + draw(10, 3)
+        )
+    };
+    let header = "order_id,day,store,review,items,weight,total,returned\n";
+    (header.to_string() + &(0..300).map(line).collect::<String>()).into_bytes()
+}
+
+/// A cluster may mix architectures, so every job of the recipe must give these bytes on all of them.
+#[test]
+fn the_results_of_recipe_2_are_golden() {
+    let classifiers = ["logistic", "random_forest", "gradient_boosting"];
+    let regressors = ["ridge", "extra_trees", "gradient_boosting"];
+    let mut tuned = Recipe::new(Effort::Best);
+    tuned.weight = Some("weight".into());
+    tuned.threshold = Some(Threshold::Tuned("f1".into()));
+    let mut timed = Recipe::new(Effort::Default);
+    timed.time = Some("day".into());
+    let cases = [
+        (
+            Task::Classification,
+            "returned",
+            classifiers,
+            Recipe::new(Effort::Default),
+            Validation::Holdout(0.2),
+        ),
+        (Task::Classification, "returned", classifiers, tuned, Validation::Folds(2)),
+        (Task::Regression, "total", regressors, timed, Validation::Folds(2)),
+        (Task::Regression, "total", regressors, Recipe::new(Effort::Best), Validation::Folds(2)),
+    ];
+    let digests = cases.map(|(task, target, kinds, recipe, validation)| {
+        let mut fixture = Fixture::new(&orders(), task, target);
+        fixture.problem.features.retain(|name| name != "weight");
+        let training = Finished::run(fixture, &recipe, validation, &kinds);
+        let results: Vec<u8> = training.jobs.keys().flat_map(|job| training.result(*job)).collect();
+        Digest::of(&results).to_string()[..16].to_string()
+    });
+    assert_eq!(digests, ["48516370294fdd16", "9ba5b099503c4abc", "33836fa244d04020", "ef7fc241e715dc19"]);
+}

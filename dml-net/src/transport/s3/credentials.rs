@@ -216,9 +216,15 @@ async fn within(
 
 /// Runs `credential_process`. It keeps stderr for its prompts, but not stdin, which may carry a table.
 async fn run_process(command: &str) -> Result<CachedCredentials, String> {
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", command]).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
-    let mut child = shell.spawn().map_err(|error| format!("cannot start /bin/sh: {error}"))?;
+    const SHELL: &str = if cfg!(windows) { "cmd.exe" } else { "/bin/sh" };
+    let mut shell = Command::new(SHELL);
+    #[cfg(not(windows))]
+    shell.args(["-c", command]);
+    // With /S, cmd.exe removes the outer quotes and keeps the others. It does not understand escaped ones.
+    #[cfg(windows)]
+    shell.raw_arg(format!("/D /S /C \"{command}\""));
+    shell.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut child = shell.spawn().map_err(|error| format!("cannot start {SHELL}: {error}"))?;
     let mut output = Vec::new();
     let stdout = child.stdout.take().expect("stdout is piped");
     stdout

@@ -95,10 +95,9 @@ impl<'a> Environment<'a> {
 
     /// Expands a leading `~`. Returns `None` if that needs a home directory and there is none.
     fn path(&self, text: &str) -> Option<PathBuf> {
-        match text.strip_prefix("~/") {
-            Some(rest) => Some(PathBuf::from(self.variable("HOME")?.value).join(rest)),
-            None => Some(text.into()),
-        }
+        let Some(rest) = text.strip_prefix("~/") else { return Some(text.into()) };
+        let home = self.variable("HOME").or_else(|| self.variable("USERPROFILE"))?;
+        Some(PathBuf::from(home.value).join(rest))
     }
 
     /// Returns an environment variable. An empty value counts as unset.
@@ -168,5 +167,19 @@ impl<'a> Environment<'a> {
         let roots =
             roots.ok_or_else(|| invalid(format!("{} holds no valid PEM certificates", path.display())))?;
         Ok(Network { roots, proxies })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn profiles_are_found_in_the_home_directory_of_windows() {
+        let home = tempfile::tempdir().unwrap();
+        std::fs::create_dir(home.path().join(".aws")).unwrap();
+        std::fs::write(home.path().join(".aws/config"), "[default]\r\nregion = eu-west-3\r\n").unwrap();
+        let variables = |name: &str| (name == "USERPROFILE").then(|| home.path().display().to_string());
+        assert_eq!(Environment::load(&variables).unwrap().region().unwrap(), "eu-west-3");
     }
 }
