@@ -7,6 +7,7 @@ use std::{
 
 use axum::body::{Body, Bytes};
 use dml_core::{RecordKind, training::State};
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::{Method, Request, Response, StatusCode, header};
 use serde::{Serialize, de::DeserializeOwned};
@@ -154,7 +155,19 @@ impl Client {
     /// Retrying is safe because every request is idempotent; an idempotency key covers changes to the ledger and the
     /// responses that contain a secret. A 503, or a 404 for a GET, also moves on to the next worker, which may be on the other side of a
     /// network partition.
-    pub(super) async fn send(
+    pub(super) fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        body: Bytes,
+        content_type: Option<&'a str>,
+        accept: &'a str,
+    ) -> BoxFuture<'a, Result<Response<Body>, ClientError>> {
+        // Unboxed, this future would be part of every caller's, and be compiled again in each crate.
+        Box::pin(self.try_each_worker(method, path, body, content_type, accept))
+    }
+
+    async fn try_each_worker(
         &self,
         method: Method,
         path: &str,

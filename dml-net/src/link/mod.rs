@@ -35,6 +35,7 @@ use dml_core::{
     Digest,
     node::{Extended, Request, Response},
 };
+use futures_util::future::BoxFuture;
 use hyper::{Method, StatusCode, header::HeaderValue};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
@@ -286,7 +287,12 @@ impl Link {
 
     /// Tries the nodes in order of preference until one serves the request. A node that lacks a blob, has a
     /// full disk or is partitioned fails requests that another node can serve.
-    async fn call(&self, rpc: &RpcRequest, timeout: Duration) -> Result<Bytes, LinkError> {
+    fn call<'a>(&'a self, rpc: &'a RpcRequest, timeout: Duration) -> BoxFuture<'a, Result<Bytes, LinkError>> {
+        // Unboxed, this future would be part of every handler's.
+        Box::pin(self.try_each_node(rpc, timeout))
+    }
+
+    async fn try_each_node(&self, rpc: &RpcRequest, timeout: Duration) -> Result<Bytes, LinkError> {
         let start = Instant::now();
         let mut idle_timeout = IDLE_TIMEOUT;
         let mut backoff = INITIAL_BACKOFF;

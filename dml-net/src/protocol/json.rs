@@ -1,6 +1,7 @@
 //! JSON request and response bodies, with errors as problem details.
 
 use axum::{
+    body::Bytes,
     extract::{FromRequest, Request, rejection::JsonRejection},
     response::{IntoResponse, Response},
 };
@@ -28,13 +29,19 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
         if request.headers().get(header::CONTENT_TYPE).is_none_or(|value| value != "application/json") {
             return Err(not_json());
         }
-        match axum::Json::from_request(request, state).await {
-            Ok(axum::Json(value)) => Ok(Self(value)),
-            Err(JsonRejection::BytesRejection(error)) => {
-                Err(Problem::new(error.status(), "bad-body", error.body_text()))
-            }
-            Err(rejection) => Err(rejection_to_problem(&rejection)),
-        }
+        let body = Bytes::from_request(request, state).await;
+        let body = body.map_err(|error| Problem::new(error.status(), "bad-body", error.body_text()))?;
+        // `axum::Json` tracks the path of each field, which would compile a second deserializer for every `T`.
+        serde_json::from_slice(&body).map(Self).map_err(|error| malformed(&error))
+    }
+}
+
+fn malformed(error: &serde_json::Error) -> Problem {
+    let detail = format!("cannot read the JSON body: {error}");
+    if error.is_data() {
+        Problem::unprocessable("bad-field", detail)
+    } else {
+        Problem::bad_request("bad-json", detail)
     }
 }
 

@@ -24,6 +24,7 @@ use std::{
 use axum::Router;
 use dml_compute::Engine;
 use dml_core::node::Request;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
 use self::{metrics::WorkerMetrics, slots::SlotTable};
@@ -158,10 +159,14 @@ impl Worker {
     }
 
     /// Implements [`Worker::run`]. Steps reach the API through `connect`.
-    pub(crate) async fn run_with(&self, connect: Connector) {
-        let serving = serving::run(self.shared.serving.clone(), self.shared.stop.subscribe());
-        let steps = self.shared.steps.run(connect, self.shared.draining.subscribe());
-        tokio::join!(executor::run(self.shared.clone()), serving, steps);
+    ///
+    /// The future is boxed so that it is compiled here, and not again in every crate that awaits it.
+    pub(crate) fn run_with(&self, connect: Connector) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let serving = serving::run(self.shared.serving.clone(), self.shared.stop.subscribe());
+            let steps = self.shared.steps.run(connect, self.shared.draining.subscribe());
+            tokio::join!(executor::run(self.shared.clone()), serving, steps);
+        })
     }
 
     /// Stops [`Worker::run`]. Running work units and steps have until `timeout` to finish, and are stopped and released otherwise.

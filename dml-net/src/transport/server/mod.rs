@@ -193,12 +193,7 @@ impl Server {
             match accepted {
                 Ok((stream, from)) => match limiter.try_acquire(from.ip(), is_local(&stream, from.ip())) {
                     Some(permit) => {
-                        connections.spawn(shared.clone().connection(
-                            stream,
-                            router.clone(),
-                            shutdown.clone(),
-                            permit,
-                        ));
+                        shared.spawn(&mut connections, stream, router.clone(), shutdown.clone(), permit)
                     }
                     None => {
                         tracing::debug!(%from, "connection limit reached; rejecting a connection");
@@ -231,6 +226,19 @@ struct Shared {
 }
 
 impl Shared {
+    /// Starts serving a connection. This is neither generic nor async, so callers in other crates do not compile the HTTP
+    /// and TLS stacks again.
+    fn spawn(
+        self: &Arc<Self>,
+        connections: &mut JoinSet<()>,
+        stream: TcpStream,
+        router: Router,
+        shutdown: watch::Receiver<()>,
+        permit: ConnectionPermit,
+    ) {
+        connections.spawn(self.clone().connection(stream, router, shutdown, permit));
+    }
+
     /// Serves one connection until it closes.
     async fn connection(
         self: Arc<Self>,
