@@ -1,4 +1,4 @@
-//! Checks the programs against the frozen fixtures of release 0.1.0. See `tests/compat/README.md`.
+//! Checks the programs against the frozen fixtures of every release. See `tests/compat/README.md`.
 
 mod bucket;
 mod checksums;
@@ -7,6 +7,7 @@ mod compare;
 mod errors;
 mod fixtures;
 mod help;
+mod ledger;
 mod metrics;
 mod model_files;
 mod openapi;
@@ -14,3 +15,4 @@ mod rest;
 mod server;
 mod snapshot;
 mod stored;
+mod unfinished;

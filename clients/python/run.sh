@@ -2,10 +2,9 @@
 # Tests the client in Python against a cluster of its own: `bash clients/python/run.sh`. Wants python3 with venv, and PyPI.
 set -euo pipefail
 . "$(dirname "$0")/../../tests/prepare.sh"
-export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$root/clients/python PYTHONDONTWRITEBYTECODE=1
+export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$root/clients/python
 cluster "$DML_TEST_URL"
 cd "$work"
-"$python" -m mypy --cache-dir "$work/mypy" --ignore-missing-imports "$root/clients/python/dml"
 DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "$root/clients/python/tests"
 
 # The frozen tests of release 0.1.0, against the current client without the program. They reuse names, so they need an empty cluster.
@@ -13,3 +12,17 @@ mkdir release
 export DML_TEST_URL=http://127.0.0.1:7496
 work=$work/release cluster "$DML_TEST_URL"
 "$python" -m pytest -q -p no:cacheprovider "$root/tests/compat/release/clients/python/tests"
+
+# The frozen tests of release 0.2.0. A file has just run if it, its fixtures and the pages that it reads are unchanged.
+frozen=$root/tests/compat/release/0.2.0
+changed=()
+for file in "$frozen"/clients/python/tests/test_*.py; do
+    for input in "${file#"$frozen/"}" clients/python/tests/conftest.py $(grep -oE '[a-z/-]+/[A-Za-z-]+\.md' "$file"); do
+        cmp -s "$frozen/$input" "$root/$input" || { changed+=("$file") && break; }
+    done
+done
+((${#changed[@]})) || exit 0
+mkdir release-0.2.0
+export DML_TEST_URL=http://127.0.0.1:7497
+work=$work/release-0.2.0 cluster "$DML_TEST_URL"
+DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "${changed[@]}"

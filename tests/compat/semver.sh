@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Compares the library crates with release 0.1.0 using cargo-semver-checks: `bash tests/compat/semver.sh`.
+# Compares the library crates with each release using cargo-semver-checks: `bash tests/compat/semver.sh`.
 # Needs the full git history. Checks the working tree, including uncommitted changes.
 set -euo pipefail
-release=0f58d66
 crates=(dml dml-core dml-store dml-compute dml-net)
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
@@ -19,8 +18,7 @@ if ! command -v cargo-semver-checks >/dev/null; then
     cargo install --locked --debug --version 0.51.0 --root "$cache/tools" cargo-semver-checks
 fi
 
-mkdir "$work/release" "$work/current"
-git archive "$release" | tar -x -C "$work/release"
+mkdir "$work/current"
 git ls-files -z --cached --others --exclude-standard |
     tar -c --null --ignore-failed-read --files-from - | tar -x -C "$work/current"
 
@@ -28,5 +26,8 @@ git ls-files -z --cached --others --exclude-standard |
 find "$work/current" -name '*.rs' -exec sed -i 's/#!\?\[doc(hidden)\]//' {} +
 
 cd "$work/current"
-CARGO_TARGET_DIR=$cache/build cargo semver-checks --baseline-root "$work/release" --release-type minor \
-    "${crates[@]/#/--package=}"
+while read -r -u 3 version commit; do
+    git -C "$root" archive --prefix "$version/" "$commit" | tar -x -C "$work"
+    CARGO_TARGET_DIR=$cache/build cargo semver-checks --baseline-root "$work/$version" --release-type minor \
+        "${crates[@]/#/--package=}"
+done 3<"$root/tests/compat/releases.txt"

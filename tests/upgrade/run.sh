@@ -1,16 +1,21 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of release 0.1.0 to this version, one node at a time and under load: `bash tests/upgrade/run.sh`.
-# Needs the full git history. The release's programs are built once, in target/release-0.1.0.
+# Upgrades a cluster of each release to this version, one node at a time and under load: `bash tests/upgrade/run.sh`.
+# Needs the full git history. Each release's programs are built once, and kept in target/releases/VERSION.
 set -euo pipefail
-release=0f58d66
+cd "$(dirname "$0")/../.."
+source .ci/tools.sh
 
-root=$(cd "$(dirname "$0")/../.." && pwd)
-cd "$root"
-cache=$(realpath -m "${CARGO_TARGET_DIR:-target}")/release-0.1.0
-if [[ ! -x $cache/target/debug/db || ! -x $cache/target/debug/worker ]]; then
-    mkdir -p "$cache/source"
-    git archive "$release" | tar -x -C "$cache/source"
-    cargo build --locked --manifest-path "$cache/source/Cargo.toml" --target-dir "$cache/target" --workspace --bin db --bin worker
-fi
-DML_RELEASE=$cache/target/debug cargo test --workspace --locked --test programs -- --ignored --exact \
-    ledger::upgrade::a_cluster_of_the_release_is_upgraded_one_node_at_a_time
+DML_RELEASES=$(realpath -m "${CARGO_TARGET_DIR:-target}")/releases
+export DML_RELEASES
+while read -r -u 3 version commit; do
+    release=$DML_RELEASES/$version
+    [[ ! -x $release/db || ! -x $release/worker ]] || continue
+    mkdir -p "$release/source"
+    git archive "$commit" | tar -x -C "$release/source"
+    # The load is light, so nothing needs optimizing.
+    cargo build --locked --manifest-path "$release/source/Cargo.toml" --target-dir "$release/target" \
+        --config profile.dev.opt-level=0 --config 'profile.dev.package."*".opt-level=0' --workspace --bin db --bin worker
+    cp "$release"/target/debug/{db,worker} "$release"
+    rm -r "$release"/{source,target}
+done 3<tests/compat/releases.txt
+run_tests --test programs ledger::upgrade:: -- --ignored

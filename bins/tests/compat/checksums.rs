@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use super::{
     compare::assert_none,
-    fixtures::{RELEASE, sha256},
+    fixtures::{FROZEN, sha256},
 };
 
 /// In the format of `sha256sum`.
@@ -13,10 +13,10 @@ const MANIFEST: &str = "SHA256SUMS";
 #[test]
 fn frozen_files_are_unchanged() {
     let mut digests = BTreeMap::new();
-    hash_files(Path::new(RELEASE), &mut digests);
+    hash_files(Path::new(FROZEN), &mut digests);
     digests.remove(MANIFEST);
 
-    let manifest = fs::read_to_string(Path::new(RELEASE).join(MANIFEST)).unwrap();
+    let manifest = fs::read_to_string(Path::new(FROZEN).join(MANIFEST)).unwrap();
     let mut problems = Vec::new();
     for line in manifest.lines() {
         let (expected, name) = line.split_once("  ").unwrap();
@@ -41,7 +41,7 @@ fn hash_files(directory: &Path, digests: &mut BTreeMap<String, String>) {
         if path.is_dir() {
             hash_files(&path, digests);
         } else {
-            let name = path.strip_prefix(RELEASE).unwrap().display().to_string();
+            let name = path.strip_prefix(FROZEN).unwrap().display().to_string();
             digests.insert(name, sha256(&fs::read(&path).unwrap()));
         }
     }

@@ -8,7 +8,7 @@ pub(super) fn assert_none(problems: &[String]) {
     let shown = problems[..problems.len().min(100)].join("\n");
     assert!(
         problems.is_empty(),
-        "{} differences from release 0.1.0 (see tests/compat/README.md):\n{shown}",
+        "{} differences from the release (see tests/compat/README.md):\n{shown}",
         problems.len()
     );
 }
@@ -32,6 +32,9 @@ fn differences(old: &Value, new: &Value, location: &str) -> Vec<String> {
                 }
             }
         }
+        (Value::Array(old), Value::Array(new)) if location.ends_with("/notes") => {
+            found.extend(differences(&notes_by_subject(old), &notes_by_subject(new), location));
+        }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
             for (index, (old, new)) in old.iter().zip(new).enumerate() {
                 found.extend(differences(old, new, &format!("{location}/{index}")));
@@ -45,6 +48,15 @@ fn differences(old: &Value, new: &Value, location: &str) -> Vec<String> {
         _ => found.push(format!("{location} was {:.200}, is {:.200}", old.to_string(), new.to_string())),
     }
     found
+}
+
+/// Indexes notes by their code and columns, without their messages, so that notes can be added and reworded.
+fn notes_by_subject(notes: &[Value]) -> Value {
+    let entry = |mut note: Value| {
+        note["message"].take();
+        (format!("{} {}", note["code"], note["columns"]), note)
+    };
+    notes.iter().cloned().map(entry).collect()
 }
 
 /// Compares to nine significant digits, which tolerates rounding differences between platforms.
@@ -82,4 +94,12 @@ fn removed_fields_and_changed_values_are_reported() {
         "training/time was 1800000000000, is 1800000000001",
     ];
     assert_eq!(differences(&old, &new, "training"), expected);
+}
+
+#[test]
+fn notes_may_be_added_and_reworded_but_not_removed() {
+    let one = json!({"notes": [{"code": "a", "message": "old"}]});
+    let two = json!({"notes": [{"code": "b", "message": "new"}, {"code": "a", "message": "new"}]});
+    assert_preserved(&one, &two, "dataset");
+    assert_eq!(differences(&two, &one, "dataset").len(), 1);
 }

@@ -1,11 +1,11 @@
-//! Loads the frozen files of the release.
+//! Loads the frozen files of the releases.
 
 use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::Read,
     path::{Path, PathBuf},
-    sync::LazyLock,
+    sync::OnceLock,
 };
 
 use flate2::read::GzDecoder;
@@ -14,10 +14,37 @@ use serde::Deserialize;
 use serde_json::Value;
 
 /// The directory of all frozen files.
-pub(super) const RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/release");
+pub(super) const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/release");
 
-pub(super) static EXPECTED: LazyLock<Expected> =
-    LazyLock::new(|| serde_json::from_slice(&decompress("expected.json.gz")).unwrap());
+pub(super) static V0_1: Release = Release::new("0.1.0", "fixtures", 1);
+pub(super) static V0_2: Release = Release::new("0.2.0", "0.2.0/fixtures", 2);
+pub(super) static RELEASES: [&Release; 2] = [&V0_1, &V0_2];
+
+/// Makes a test for each release out of functions that take a [`Release`].
+macro_rules! test_each_release {
+    ($($check:ident),+ $(,)?) => {$(
+        mod $check {
+            #[test]
+            fn v0_1() {
+                super::$check(&crate::compat::fixtures::V0_1);
+            }
+
+            #[test]
+            fn v0_2() {
+                super::$check(&crate::compat::fixtures::V0_2);
+            }
+        }
+    )+};
+}
+pub(super) use test_each_release;
+
+pub(super) struct Release {
+    pub(super) version: &'static str,
+    directory: &'static str,
+    /// The recipe of the requests that name none.
+    pub(super) recipe: u32,
+    expected: OnceLock<Expected>,
+}
 
 /// The recorded inputs and outputs of the release.
 #[derive(Deserialize)]
@@ -35,6 +62,16 @@ pub(super) struct Expected {
     pub(super) algorithms: Value,
     pub(super) model_files: Predictions,
     pub(super) snapshot_models: Predictions,
+    /// Responses to [`Inputs::reads`], by data directory or for the `restored` snapshot. Release 0.1.0 had no ledger,
+    /// and so lacks this field and the following ones.
+    #[serde(default)]
+    pub(super) reads: Value,
+    /// Results of [`Inputs::queries`], by data directory.
+    #[serde(default)]
+    pub(super) queries: Value,
+    /// Results of [`Inputs::changes`], by data directory.
+    #[serde(default)]
+    pub(super) changes: Value,
 }
 
 /// The name of a table and the predictions for its test rows, by model file.
@@ -57,40 +94,72 @@ pub(super) struct Inputs {
     pub(super) table_of: BTreeMap<String, String>,
     /// Test rows, by table.
     pub(super) rows: BTreeMap<String, Value>,
+    #[serde(default)]
+    pub(super) deployments: Vec<String>,
+    /// Path, body (null for a `GET`) and recorded form of each request that changes nothing, by label.
+    #[serde(default)]
+    pub(super) reads: BTreeMap<String, (String, Value, Form)>,
+    /// Requests for runs of the stored SQL workflows, by label.
+    #[serde(default)]
+    pub(super) queries: BTreeMap<String, Value>,
+    /// Method, path, body and recorded fields of the requests that continue the stored work, in order.
+    #[serde(default)]
+    pub(super) changes: Vec<(String, String, Value, Vec<String>)>,
 }
 
-pub(super) fn path(name: &str) -> PathBuf {
-    Path::new(RELEASE).join("fixtures").join(name)
+/// The form in which a response is recorded.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Form {
+    Json,
+    /// Its SHA-256 digest.
+    Bytes,
+    /// The rows of its CSV.
+    Table,
 }
 
-pub(super) fn text(name: &str) -> String {
-    fs::read_to_string(path(name)).unwrap()
-}
+impl Release {
+    const fn new(version: &'static str, directory: &'static str, recipe: u32) -> Self {
+        Self { version, directory, recipe, expected: OnceLock::new() }
+    }
 
-pub(super) fn table(name: &str) -> Vec<u8> {
-    fs::read(path(&format!("tables/{name}.csv"))).unwrap()
-}
+    pub(super) fn expected(&self) -> &Expected {
+        self.expected.get_or_init(|| serde_json::from_slice(&self.decompress("expected.json.gz")).unwrap())
+    }
 
-pub(super) fn openapi() -> Value {
-    serde_json::from_slice(&decompress("openapi.json.gz")).unwrap()
-}
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        Path::new(FROZEN).join(self.directory).join(name)
+    }
 
-/// Extracts `NAME.tar.gz` into `destination`, and returns the directory `NAME` that it contains.
-pub(super) fn unpack(name: &str, destination: &Path) -> PathBuf {
-    let archive = decompress(&format!("{name}.tar.gz"));
-    tar::Archive::new(archive.as_slice()).unpack(destination).unwrap();
-    destination.join(name)
+    pub(super) fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    pub(super) fn table(&self, name: &str) -> Vec<u8> {
+        fs::read(self.path(&format!("tables/{name}.csv"))).unwrap()
+    }
+
+    pub(super) fn openapi(&self) -> Value {
+        serde_json::from_slice(&self.decompress("openapi.json.gz")).unwrap()
+    }
+
+    /// Extracts `NAME.tar.gz` into `destination`, and returns the directory `NAME` that it contains.
+    pub(super) fn unpack(&self, name: &str, destination: &Path) -> PathBuf {
+        let archive = self.decompress(&format!("{name}.tar.gz"));
+        tar::Archive::new(archive.as_slice()).unpack(destination).unwrap();
+        destination.join(name)
+    }
+
+    /// Reads a gzip file to its end, which verifies its CRC.
+    fn decompress(&self, name: &str) -> Vec<u8> {
+        let mut decoder = GzDecoder::new(File::open(self.path(name)).unwrap());
+        let mut bytes = Vec::new();
+        decoder.read_to_end(&mut bytes).unwrap_or_else(|error| panic!("{name} is damaged: {error}"));
+        bytes
+    }
 }
 
 /// Returns the SHA-256 digest in hexadecimal.
 pub(super) fn sha256(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// Reads a gzip file to its end, which verifies its CRC.
-fn decompress(name: &str) -> Vec<u8> {
-    let mut decoder = GzDecoder::new(File::open(path(name)).unwrap());
-    let mut bytes = Vec::new();
-    decoder.read_to_end(&mut bytes).unwrap_or_else(|error| panic!("{name} is damaged: {error}"));
-    bytes
 }

@@ -2,15 +2,20 @@
 
 use std::{collections::BTreeSet, fs};
 
-use super::{cli, compare::assert_none, fixtures};
+use super::{
+    cli,
+    compare::assert_none,
+    fixtures::{Release, V0_1, test_each_release},
+};
 use crate::support::cluster::{DB, DML, WORKER};
 
-#[test]
-fn every_command_flag_variable_and_value_exists() {
+test_each_release!(every_command_flag_variable_and_value_exists);
+
+fn every_command_flag_variable_and_value_exists(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
     let mut problems = Vec::new();
     // The file `dml.model.ls.txt` holds the output of `dml model ls --help`.
-    for entry in fs::read_dir(fixtures::path("help")).unwrap() {
+    for entry in fs::read_dir(release.path("help")).unwrap() {
         let path = entry.unwrap().path();
         let command: Vec<&str> = path.file_stem().unwrap().to_str().unwrap().split('.').collect();
         let executable = match command[0] {
@@ -140,7 +145,7 @@ fn features_are_parsed_from_both_layouts() {
 
 #[test]
 fn a_removed_flag_is_reported() {
-    let old = fixtures::text("help/dml.up.txt");
+    let old = V0_1.text("help/dml.up.txt");
     let kept: Vec<&str> = old.lines().filter(|line| !line.contains("--dbs <N>")).collect();
     assert_eq!(removed(&old, &kept.join("\n")), ["flag --dbs", "variable DML_DBS of --dbs"]);
 }

@@ -1,31 +1,40 @@
-//! The release's Prometheus metrics are still served, with their types and labels.
+//! The releases' Prometheus metrics are still served, with their types and labels.
 
 use std::collections::BTreeSet;
 
-use super::{compare::assert_none, fixtures, server::Server};
+use serde_json::json;
+
+use super::{
+    fixtures::{RELEASES, V0_2},
+    ledger,
+    server::{Server, TIMEOUT},
+};
+use crate::support::checks::until;
 
 #[test]
 fn every_metric_is_served() {
     let directory = tempfile::tempdir().unwrap();
-    let db = Server::db(directory.path());
+    let db = Server::db(&V0_2.unpack("db", directory.path()));
     let worker = Server::worker(&db);
-    // Some series appear only after the first write or task.
-    worker.upload("shop");
+    // Some series appear only after the first write, work unit, query or error.
     worker.train_new_model();
+    ledger::wait_for_deployments(&V0_2, &worker);
+    let rows = vec![&V0_2.expected().inputs.rows["orders"][0]; 300];
+    worker.post("/v1/deployments/returns/predict", &json!({"rows": [{"items": "many"}]}));
 
-    let mut problems = Vec::new();
     for (program, server) in [("db", &db), ("worker", &worker)] {
-        let page = String::from_utf8(server.download("/metrics", "*/*")).unwrap();
-        let served = features(&page);
-        for feature in fixtures::text(&format!("metrics-{program}.txt")).lines() {
-            // Process metrics are read from /proc.
-            let is_available = cfg!(target_os = "linux") || !feature.starts_with("process_");
-            if is_available && !served.contains(feature) {
-                problems.push(format!("{program} does not serve {feature}"));
-            }
-        }
+        let lists = RELEASES.map(|release| release.text(&format!("metrics-{program}.txt"))).concat();
+        // Process metrics are read from /proc.
+        let expected =
+            lists.lines().filter(|line| cfg!(target_os = "linux") || !line.starts_with("process_"));
+        until(TIMEOUT, &format!("{program} serves every metric"), || {
+            // Drift is reported once enough queries have been sampled.
+            worker.post("/v1/deployments/returns/predict", &json!({"rows": rows}));
+            let served = features(str::from_utf8(&server.download("/metrics", "*/*")).unwrap());
+            let missing: Vec<&str> = expected.clone().filter(|line| !served.contains(*line)).collect();
+            if missing.is_empty() { Ok(()) } else { Err(missing.join(", ")) }
+        });
     }
-    assert_none(&problems);
 }
 
 /// Returns the lines `METRIC TYPE`, `METRIC LABEL=` and `METRIC LABEL="VALUE"` for a page in the text format.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{compare::assert_none, fixtures};
+use super::{compare::assert_none, fixtures::V0_1};
 
 /// Describes each change from `old` to `new` that can break a client. Descriptions and schema names are ignored.
 pub(super) fn breaking_changes(old: &Value, new: &Value) -> Vec<String> {
@@ -179,7 +179,7 @@ fn items(value: &Value) -> &[Value] {
 
 /// Returns the breaking changes that `edit` makes to the release's document.
 fn changes_after(edit: impl FnOnce(&mut Value)) -> Vec<String> {
-    let old = fixtures::openapi();
+    let old = V0_1.openapi();
     let mut new = old.clone();
     edit(&mut new);
     breaking_changes(&old, &new)

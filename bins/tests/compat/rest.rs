@@ -4,37 +4,45 @@ use serde_json::json;
 
 use super::{
     compare::{assert_none, assert_preserved},
-    fixtures::{self, EXPECTED},
+    fixtures::{Release, test_each_release},
     openapi,
     server::Server,
 };
 
-#[test]
-fn the_openapi_document_covers_the_release() {
+test_each_release!(
+    the_openapi_document_covers_the_release,
+    every_route_is_served,
+    every_algorithm_and_hyperparameter_is_offered
+);
+
+fn the_openapi_document_covers_the_release(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
-    assert_none(&openapi::breaking_changes(&fixtures::openapi(), &server.get("/openapi.json")));
+    assert_none(&openapi::breaking_changes(&release.openapi(), &server.get("/openapi.json")));
 }
 
 /// The OpenAPI document is written separately from the router, so it may describe a route that was removed.
-#[test]
-fn every_route_is_served() {
+fn every_route_is_served(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
     let db = Server::db(directory.path());
     let worker = Server::worker(&db);
     db.download("/healthz", "*/*");
 
     // A missing route and a missing resource have the same status and code, so compare the whole response.
-    let fallback = worker.send("GET", "/v1/no-such-route", &[], &[]);
+    // The inference protocols have an error format of their own.
+    let fallbacks = ["/v1/no-such-route", "/v2/no-such-route"].map(|path| worker.send("GET", path, &[], &[]));
     let is_served = |method: &str, path: &str| {
-        let response = worker.send(method, &path.replace("{id}", "missing"), &[], &[]);
-        response != fallback && response.0 != 405
+        let segments =
+            path.split('/').map(|segment| if segment.starts_with('{') { "missing" } else { segment });
+        let response = worker.send(method, &Vec::from_iter(segments).join("/"), &[], &[]);
+        !fallbacks.contains(&response) && response.0 != 405
     };
+    assert!(!is_served("POST", "/v2/models/{name}/no-such-action"), "a missing route must be detected");
     assert!(!is_served("POST", "/v1/models/{id}/no-such-action"), "a missing route must be detected");
     assert!(!is_served("DELETE", "/v1/kinds"), "a missing method must be detected");
 
     let mut problems = Vec::new();
-    for (method, path, _) in openapi::operations(&fixtures::openapi()) {
+    for (method, path, _) in openapi::operations(&release.openapi()) {
         if !is_served(&method, path) {
             problems.push(format!("{method} {path} is not served"));
         }
@@ -42,8 +50,7 @@ fn every_route_is_served() {
     assert_none(&problems);
 }
 
-#[test]
-fn every_algorithm_and_hyperparameter_is_offered() {
+fn every_algorithm_and_hyperparameter_is_offered(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
     let mut offered = json!({});
@@ -52,5 +59,5 @@ fn every_algorithm_and_hyperparameter_is_offered() {
         let names = hyperparameters.map(|hyperparameter| (hyperparameter["name"].as_str().unwrap(), true));
         offered[algorithm["name"].as_str().unwrap()] = names.collect();
     }
-    assert_preserved(&EXPECTED.algorithms, &offered, "algorithms");
+    assert_preserved(&release.expected().algorithms, &offered, "algorithms");
 }

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, time::Duration
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use super::fixtures;
+use super::{
+    compare::csv_rows,
+    fixtures::{Form, Release, sha256},
+};
 use crate::support::{
     checks::until,
     cluster::{DB, DML, Process, WORKER},
@@ -14,7 +17,7 @@ use crate::support::{
 
 const JSON: &str = "application/json";
 const ANY_PORT: &str = "127.0.0.1:0";
-const TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A running program, which is killed when dropped.
 pub(super) struct Server {
@@ -75,20 +78,42 @@ impl Server {
         body
     }
 
+    /// Sends `body` as JSON unless it is null, and returns the response in the given form.
+    pub(super) fn request(&self, method: &str, path: &str, body: &Value, form: Form) -> Value {
+        let accept = match form {
+            Form::Json => JSON,
+            Form::Bytes => "*/*",
+            Form::Table => "text/csv",
+        };
+        let response = match body.is_null() {
+            true => self.send(method, path, &[("accept", accept)], &[]),
+            false => self.send(
+                method,
+                path,
+                &[("accept", accept), ("content-type", JSON)],
+                body.to_string().as_bytes(),
+            ),
+        };
+        match (form, response) {
+            (Form::Bytes, (200, body)) => sha256(&body).into(),
+            (Form::Table, (200, body)) => csv_rows(&body),
+            (_, response) => parse(response),
+        }
+    }
+
     pub(super) fn get(&self, path: &str) -> Value {
-        parse(self.send("GET", path, &[("accept", JSON)], &[]))
+        self.request("GET", path, &Value::Null, Form::Json)
     }
 
     pub(super) fn post(&self, path: &str, body: &Value) -> Value {
-        let headers = [("accept", JSON), ("content-type", JSON)];
-        parse(self.send("POST", path, &headers, body.to_string().as_bytes()))
+        self.request("POST", path, body, Form::Json)
     }
 
-    /// Uploads one of the release's tables under its own name.
-    pub(super) fn upload(&self, table: &str) -> Value {
+    /// Uploads one of a release's tables under its own name.
+    pub(super) fn upload(&self, release: &Release, table: &str) -> Value {
         let path = format!("/v1/datasets?name={table}");
         let headers = [("accept", JSON), ("content-type", "text/csv")];
-        parse(self.send("POST", &path, &headers, &fixtures::table(table)))
+        parse(self.send("POST", &path, &headers, &release.table(table)))
     }
 
     /// Returns the items on all pages of a collection, by ID.
@@ -106,7 +131,7 @@ impl Server {
         }
     }
 
-    /// Waits for a training or study to finish, and returns it.
+    /// Waits for a training, study, task or run to finish, and returns it.
     pub(super) fn wait(&self, path: &str) -> Value {
         self.get(&format!("{path}?wait=60s"))
     }

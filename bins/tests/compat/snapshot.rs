@@ -5,19 +5,21 @@ use serde_json::Value;
 use super::{
     cli,
     compare::assert_preserved,
-    fixtures::{self, EXPECTED, sha256},
+    fixtures::{Release, sha256, test_each_release},
+    ledger,
     server::Server,
 };
 use crate::support::{cluster::DML, eprint_uncaptured};
 
-#[test]
-fn a_snapshot_restores() {
+test_each_release!(a_snapshot_restores);
+
+fn a_snapshot_restores(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
-    fixtures::unpack("snapshot", directory.path());
+    release.unpack("snapshot", directory.path());
     let server = Server::embedded(&directory.path().join("restored"));
     cli::run(DML, directory.path(), ["--cluster", &server.url(), "restore", "snapshot"]);
 
-    let original = &EXPECTED.embedded;
+    let original = &release.expected().embedded;
     for (path, id) in original["names"].as_object().unwrap() {
         let id = id.as_str().unwrap();
         let collection = path.split('/').nth(2).unwrap();
@@ -28,7 +30,7 @@ fn a_snapshot_restores() {
                 let csv = server.download(&format!("{path}/content"), "text/csv");
                 assert_preserved(&original["tables"][id], &sha256(&csv).into(), &format!("{path}/content"));
             }
-            "trainings" | "studies" if is_restorable(resource) => {
+            "trainings" | "studies" if is_restorable(original, resource) => {
                 assert_preserved(&select(resource, &["id", "state", "target"]), &server.wait(path), path);
             }
             _ => {}
@@ -39,19 +41,22 @@ fn a_snapshot_restores() {
     let restored = server.list("models");
     for (id, model) in original["models"].as_object().unwrap() {
         let digest = restored.get(id).map(|model| &model["digest"]);
-        if is_restorable(model) && digest != Some(&model["digest"]) {
+        if is_restorable(original, model) && digest != Some(&model["digest"]) {
             eprint_uncaptured(&format!(
-                "note: the restored model {} differs from that of release 0.1.0",
-                model["name"]
+                "note: the restored model {} differs from that of release {}",
+                model["name"], release.version
             ));
         }
     }
+
+    ledger::check_reads(release, &server, "restored");
+    ledger::check_queries(release, &server, "embedded");
 }
 
 /// A resource can be recomputed only if its dataset still existed when the snapshot was taken.
-fn is_restorable(resource: &Value) -> bool {
+fn is_restorable(original: &Value, resource: &Value) -> bool {
     let dataset = resource["dataset"].as_str().unwrap();
-    EXPECTED.embedded["datasets"].get(dataset).is_some()
+    original["datasets"].get(dataset).is_some()
 }
 
 fn select(resource: &Value, fields: &[&str]) -> Value {

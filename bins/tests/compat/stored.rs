@@ -7,77 +7,92 @@ use serde_json::{Value, json};
 use super::{
     cli,
     compare::{assert_preserved, csv_rows},
-    fixtures::{self, EXPECTED, sha256},
+    fixtures::{Release, sha256, test_each_release},
+    ledger,
     server::Server,
 };
 use crate::support::cluster::DML;
 
-#[test]
-fn an_embedded_directory_opens_with_dml_up() {
+test_each_release!(
+    an_embedded_directory_opens_with_dml_up,
+    a_db_directory_opens_with_a_db_node_and_a_worker,
+    commands_print_the_same_json,
+    old_requests_with_their_recipe_get_the_same_ids_on_an_empty_cluster
+);
+
+fn an_embedded_directory_opens_with_dml_up(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
-    let server = Server::embedded(&fixtures::unpack("embedded", directory.path()));
-    check_contents(&server, "embedded", &EXPECTED.embedded);
+    let server = Server::embedded(&release.unpack("embedded", directory.path()));
+    check_contents(release, &server, "embedded", &release.expected().embedded);
 }
 
-#[test]
-fn a_db_directory_opens_with_a_db_node_and_a_worker() {
+fn a_db_directory_opens_with_a_db_node_and_a_worker(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
-    let db = Server::db(&fixtures::unpack("db", directory.path()));
+    let db = Server::db(&release.unpack("db", directory.path()));
     let worker = Server::worker(&db);
-    check_contents(&worker, "db", &EXPECTED.db);
+    check_contents(release, &worker, "db", &release.expected().db);
 }
 
-#[test]
-fn commands_print_the_same_json() {
+fn commands_print_the_same_json(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
-    fixtures::unpack("embedded", directory.path());
-    for (command, expected) in &EXPECTED.commands {
+    release.unpack("embedded", directory.path());
+    for (command, expected) in &release.expected().commands {
+        let expected = &ledger::without_live_fields(command, expected);
         let command = format!("--data embedded --json {command}");
         let output = cli::run(DML, directory.path(), command.split(' '));
         assert_preserved(expected, &serde_json::from_str(&output).unwrap(), &format!("dml {command}"));
     }
 }
 
-#[test]
-fn old_requests_with_recipe_1_get_the_same_ids_on_an_empty_cluster() {
+fn old_requests_with_their_recipe_get_the_same_ids_on_an_empty_cluster(release: &Release) {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
-    EXPECTED.inputs.uploads.keys().for_each(|table| drop(server.upload(table)));
-    for (path, body, id) in EXPECTED.inputs.requests.iter().filter(|(path, ..)| path != "/v1/predictions") {
+    release.expected().inputs.uploads.keys().for_each(|table| drop(server.upload(release, table)));
+    for (path, body, id) in
+        release.expected().inputs.requests.iter().filter(|(path, ..)| path != "/v1/predictions")
+    {
         let mut body = body.clone();
-        body["recipe"] = 1.into();
+        body.as_object_mut().unwrap().entry("recipe").or_insert(release.recipe.into());
         assert_eq!(server.post(path, &body)["id"], **id, "POST {path} {}", body["name"]);
     }
 }
 
-fn check_contents(server: &Server, name: &str, expected: &Value) {
-    let contents = read_contents(server);
+fn check_contents(release: &Release, server: &Server, name: &str, expected: &Value) {
+    ledger::check_reads(release, server, name);
+    let contents = read_contents(release, server);
     // Kept for diagnosing a failure, and for recording a new fixture.
-    let recording = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("compat-{name}.json"));
+    let recording =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("compat-{}-{name}.json", release.version));
     fs::write(recording, format!("{contents:#}")).unwrap();
     assert_preserved(expected, &contents, name);
+    ledger::check_queries(release, server, name);
+    ledger::check_changes(release, server, name);
 
     // IDs derive from content, so repeating an old request must find the old resource.
-    for (path, body, id) in &EXPECTED.inputs.requests {
+    for (path, body, id) in &release.expected().inputs.requests {
         let location = format!("POST {path} {}", body["name"]);
         assert_preserved(&json!({"id": id}), &server.post(path, body), &location);
     }
-    for (table, id) in &EXPECTED.inputs.uploads {
-        assert_preserved(&json!({"id": id}), &server.upload(table), &format!("upload of {table}.csv"));
+    for (table, id) in &release.expected().inputs.uploads {
+        assert_preserved(
+            &json!({"id": id}),
+            &server.upload(release, table),
+            &format!("upload of {table}.csv"),
+        );
     }
 
     server.train_new_model();
 }
 
 /// Reads everything that the API exposes of the stored resources, in the layout of `expected.json`.
-fn read_contents(server: &Server) -> Value {
+fn read_contents(release: &Release, server: &Server) -> Value {
     let mut contents = json!({});
     for collection in ["datasets", "trainings", "studies", "models", "predictions"] {
         let ids: Vec<String> = server.list(collection).into_keys().collect();
         for id in &ids {
             let path = format!("/v1/{collection}/{id}");
             let resource = server.get(&path);
-            for (section, value) in read_subresources(server, collection, &path, &resource) {
+            for (section, value) in read_subresources(release, server, collection, &path, &resource) {
                 contents[section][id] = value;
             }
             contents[collection][id] = resource;
@@ -85,7 +100,7 @@ fn read_contents(server: &Server) -> Value {
         contents["ids"][collection] = json!(ids);
     }
 
-    let inputs = &EXPECTED.inputs;
+    let inputs = &release.expected().inputs;
     for path in &inputs.names {
         contents["names"][path] = server.get(path)["id"].take();
     }
@@ -101,6 +116,7 @@ fn read_contents(server: &Server) -> Value {
 
 /// Reads the routes below one resource. Each result is paired with its section of `expected.json`.
 fn read_subresources(
+    release: &Release,
     server: &Server,
     collection: &str,
     path: &str,
@@ -114,8 +130,8 @@ fn read_subresources(
         "studies" => vec![("trials", server.get(&format!("{path}/trials")))],
         "models" => {
             let file = server.download(&format!("{path}/download?format=native"), "*/*");
-            let table = &EXPECTED.inputs.table_of[resource["target"].as_str().unwrap()];
-            let request = json!({"rows": EXPECTED.inputs.rows[table]});
+            let table = &release.expected().inputs.table_of[resource["target"].as_str().unwrap()];
+            let request = json!({"rows": release.expected().inputs.rows[table]});
             let predictions = server.post(&format!("{path}/predict"), &request);
             vec![("bytes", sha256(&file).into()), ("predicted", predictions)]
         }

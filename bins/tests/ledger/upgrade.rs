@@ -1,4 +1,4 @@
-//! A rolling upgrade from release 0.1.0 under load, with that release's own programs.
+//! A rolling upgrade from each release under load, with that release's own programs.
 
 use std::{
     net::SocketAddr,
@@ -47,10 +47,70 @@ fn predict(worker: SocketAddr, model: &str, number: usize) -> Vec<u8> {
     body
 }
 
+/// The two workers of a cluster that is being upgraded, and the file versions written so far.
+struct MixedCluster {
+    old_api: SocketAddr,
+    new_api: SocketAddr,
+    acknowledged: Acknowledged,
+}
+
 #[test]
-#[ignore = "needs the programs of release 0.1.0 in DML_RELEASE: run tests/upgrade/run.sh"]
-fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
-    let release = std::env::var("DML_RELEASE").unwrap();
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn from_0_1_0() {
+    // The ledger needs all db nodes to be upgraded, and recipe 2 also all workers.
+    upgrade("0.1.0", |MixedCluster { new_api, acknowledged, .. }, upgraded| {
+        if upgraded < 3 {
+            let refusal = acknowledged.put(*new_api, "too early".into()).unwrap_err();
+            assert!(refusal.contains("upgrade-incomplete"), "with {upgraded} nodes upgraded: {refusal}");
+        }
+        assert_eq!(request_effort(*new_api), 503, "with {upgraded} nodes upgraded");
+    });
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn from_0_2_0() {
+    // Files, the registry, deployments and workflows work throughout, through workers of either version.
+    upgrade("0.2.0", |MixedCluster { old_api, new_api, acknowledged }, upgraded| {
+        if upgraded == 0 {
+            send(*old_api, "POST", "/v1/registry/early/versions", &json!({"model": "m0"}));
+            send(*old_api, "PUT", "/v1/deployments/early", &json!({"model": "early@1"}));
+            send(
+                *old_api,
+                "POST",
+                "/v1/workflows",
+                &json!({"source": "name = 'early'\nsteps.one.set.value = 1"}),
+            );
+            request(*old_api, "GET", "/v1/deployments/early?wait=80s", b"").unwrap();
+        }
+        wait_for_voters(*new_api, 3);
+        for api in [*old_api, *new_api] {
+            acknowledged.put(api, format!("through {api} with {upgraded} nodes upgraded")).unwrap();
+            acknowledged.verify(api);
+            let rows = json!({"rows": [{"x": 3, "n": 0}]});
+            let served = send(api, "POST", "/v1/deployments/early/predict", &rows);
+            assert_eq!(
+                served["predictions"],
+                send(api, "POST", "/v1/models/m0/predict", &rows)["predictions"]
+            );
+            let run = send(api, "POST", "/v1/runs", &json!({"workflow": "early"}));
+            let run = request(api, "GET", &format!("/v1/runs/{}?wait=80s", run["id"].as_str().unwrap()), b"");
+            assert_eq!(serde_json::from_slice::<Value>(&run.unwrap()).unwrap()["state"], "succeeded");
+        }
+    });
+}
+
+fn send(worker: SocketAddr, method: &str, path: &str, body: &Value) -> Value {
+    let (status, body) =
+        http::send(worker, method, path, "application/json", body.to_string().as_bytes(), TIMEOUT).unwrap();
+    assert!(status < 300, "{method} {path}: {}", String::from_utf8_lossy(&body));
+    serde_json::from_slice(&body).unwrap()
+}
+
+/// Upgrades three db nodes one at a time, and then a worker. Before each of these steps, calls `check` with the number
+/// of upgraded db nodes.
+fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
+    let release = format!("{}/{version}", std::env::var("DML_RELEASES").unwrap());
     let mut cluster = DbCluster::<3>::allocate();
     (0..3).for_each(|n| cluster.run_program(&format!("{release}/db"), n));
     cluster.wait_for_membership();
@@ -68,7 +128,8 @@ fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
     let workers = RwLock::new(vec![old_api, new_api]);
     let done = AtomicUsize::new(0);
     let is_stopped = AtomicBool::new(false);
-    let acknowledged = Acknowledged::default();
+    let mixed = MixedCluster { old_api, new_api, acknowledged: Acknowledged::default() };
+    let acknowledged = &mixed.acknowledged;
     let wait_for_load = || {
         let wanted = done.load(Ordering::Relaxed) + 4;
         until(TIMEOUT, "the load continues", || {
@@ -87,14 +148,12 @@ fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
         });
         for n in 0..3 {
             wait_for_load();
-            let refusal = acknowledged.put(new_api, "too early".into()).unwrap_err();
-            assert!(refusal.contains("upgrade-incomplete"), "with {n} nodes upgraded: {refusal}");
-            assert_eq!(request_effort(new_api), 503, "with {n} nodes upgraded");
+            check(&mixed, n);
             assert!(cluster.end(n).success());
             cluster.run(n);
             cluster.wait_for_membership();
         }
-        until(TIMEOUT, "the ledger is created", || acknowledged.put(new_api, "first".into()).map(drop));
+        until(TIMEOUT, "the ledger accepts writes", || acknowledged.put(new_api, "first".into()).map(drop));
         wait_for_voters(new_api, 3);
         // The old worker keeps working beside the ledger, and does not mistake content for datasets.
         wait_for_load();
@@ -103,7 +162,7 @@ fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
             datasets["items"].as_array().unwrap().iter().all(|dataset| dataset["rows"] == 60),
             "{datasets}"
         );
-        assert_eq!(request_effort(new_api), 503, "with an old worker");
+        check(&mixed, 3);
         workers.write().unwrap().remove(0);
         old_worker.terminate();
         assert!(old_worker.0.wait().unwrap().success());

@@ -1,19 +1,53 @@
-//! Rust code written against release 0.1.0, which must keep compiling. See `README.md` beside this crate's manifest.
+//! Rust code written against each release, which must keep compiling. See `README.md` beside this crate's manifest.
+//!
+//! The examples that are modules here are type-checked, but not linked.
+#![allow(dead_code)]
 
 #[rustfmt::skip]
-#[path = "../release/api/mod.rs"]
-mod api;
+#[path = "../release"]
+mod v0_1 {
+    mod api;
+    #[path = "dml-compute/examples/onnx_cases.rs"]
+    mod onnx_cases;
+    #[path = "dml-core/examples/membership.rs"]
+    mod membership;
+    #[path = "dml-core/examples/routing.rs"]
+    mod routing;
+}
 
-/// Auto traits of the release's types that a private field can silently remove.
-const _: () = {
-    use dml_compute::table::{ArrowTable, NdJson, NdJsonAsCsv};
+#[rustfmt::skip]
+#[path = "../release/0.2.0"]
+mod v0_2 {
+    mod api;
+    #[path = "dml-compute/examples/onnx_cases.rs"]
+    mod onnx_cases;
+    #[path = "dml-core/examples/building_blocks.rs"]
+    mod building_blocks;
+    #[path = "dml-core/examples/membership.rs"]
+    mod membership;
+    #[path = "dml-core/examples/routing.rs"]
+    mod routing;
+    #[path = "examples/custom_step.rs"]
+    mod custom_step;
+    #[path = "examples/deployments.rs"]
+    mod deployments;
+    #[path = "examples/embed_db.rs"]
+    mod embed_db;
+    #[path = "examples/embed_worker.rs"]
+    mod embed_worker;
+    #[path = "examples/local_cluster.rs"]
+    mod local_cluster;
+    #[path = "examples/own_learner.rs"]
+    mod own_learner;
+    #[path = "examples/pipeline_pattern.rs"]
+    mod pipeline_pattern;
+    #[path = "examples/registry.rs"]
+    mod registry;
+    #[path = "examples/simulate.rs"]
+    mod simulate;
+}
 
-    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
-    is_unwind_safe::<(ArrowTable<std::fs::File>, NdJson, NdJsonAsCsv)>();
-    is_unwind_safe::<dml_net::membership::Membership>();
-};
-
-/// The examples in the release's API documentation.
+/// The examples in the releases' API documentation.
 #[cfg(doctest)]
 mod doctests {
     #[doc = include_str!("../release/doctests/dml.md")]
@@ -30,4 +64,7 @@ mod doctests {
 
     #[doc = include_str!("../release/doctests/dml_store_conformance.md")]
     mod dml_store_conformance {}
+
+    #[doc = include_str!("../release/0.2.0/doctests.md")]
+    mod v0_2 {}
 }

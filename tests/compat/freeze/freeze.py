@@ -1,0 +1,111 @@
+"""Freezes the interfaces of a release in tests/compat/release/VERSION. See tests/compat/README.md."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+from collections.abc import Iterator
+
+import consumer
+import unfinished
+from rustdoc import Api, Crate
+
+CRATES = ["dml_core", "dml_store", "dml_compute", "dml_net", "dml"]
+# The examples and Python tests, and the files that they read.
+COPIED = [
+    "examples/*.rs",
+    "dml-*/examples/*.rs",
+    "dml-core/tests/membership/world.rs",
+    "clients/python/README.md",
+    "clients/python/tests/*.py",
+    "docs/python*.md",
+    "data/README.md",
+    "data/*.csv",
+    "data/**/*.json",
+]
+
+
+def write(file: pathlib.Path, text: str) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(text)
+
+
+def freeze_rust(documents: pathlib.Path, out: pathlib.Path) -> None:
+    crates = [Crate(documents / f"{name}.json") for name in CRATES]
+    api = Api(crates)
+    for name in CRATES:
+        write(out / f"api/{name}.rs", consumer.generate(api, name))
+    modules = "".join(f"mod {name};\n" for name in sorted(CRATES))
+    write(out / "api/mod.rs", f"#![allow(warnings)]\n\n{modules}")
+
+    items = (item for crate in crates for item in crate.document["index"].values() if item["crate_id"] == 0)
+    blocks = {block for item in items for block in re.findall(r"(?ms)^```.*?^```$", item["docs"] or "")}
+    rust = (block for block in sorted(blocks) if re.match(r"```(rust|no_run)?\n", block))
+    write(out / "doctests.md", "\n\n".join(rust) + "\n")
+
+
+def freeze_sources(checkout: pathlib.Path, out: pathlib.Path) -> None:
+    for pattern in COPIED:
+        for file in checkout.glob(pattern):
+            copy = out / file.relative_to(checkout)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(file, copy)
+
+    reference = (checkout / "docs/reference.md").read_text()
+    rows = sorted(set(re.findall(r"(?m)^\| `([a-z0-9-]+)` \| (\d{3}[^|]*)\|", reference)))
+    codes = (" ".join([code, *re.findall(r"\d{3}", statuses)]) + "\n" for code, statuses in rows)
+    write(out / "fixtures/error-codes.txt", "".join(codes))
+    for program, heading in (("db", "Db nodes"), ("worker", "Workers")):
+        lines = sorted([*metrics(reference, "All nodes"), *metrics(reference, heading)])
+        write(out / f"fixtures/metrics-{program}.txt", "".join(lines))
+
+
+def metrics(reference: str, heading: str) -> Iterator[str]:
+    """Gives a line for the type and for each label of the metrics under a heading of the reference."""
+    section = reference.split("\n## Metrics\n")[1].split(f"### {heading}\n")[1].split("\n#")[0]
+    for names, type in re.findall(r"(?m)^\| (`.*?`) \| (counter|gauge|histogram) \|", section):
+        for name, labels in re.findall(r"`(\w+)(?:\{(.*?)\})?`", names):
+            yield f"{name} {type}\n"
+            yield from (f"{name} {label}=\n" for label in re.findall(r"\w+", labels))
+
+
+def freeze_help(programs: pathlib.Path, out: pathlib.Path, program: str, *words: str) -> None:
+    environment = {**os.environ, "NO_COLOR": "1", "COLUMNS": "120"}
+    text = subprocess.check_output([programs / program, *words, "--help"], env=environment, text=True)
+    write(out / f"fixtures/help/{'.'.join([program, *words])}.txt", text)
+    for section in re.findall(r"(?ims)commands:$(.*?)^$", text):
+        for command in re.findall(r"(?m)^  (?!help\b)([a-z][\w-]*)", section):
+            freeze_help(programs, out, program, *words, command)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("version")
+    parser.add_argument("checkout", type=pathlib.Path, help="a checkout of the release, which is built")
+    arguments = parser.parse_args()
+    out = pathlib.Path(__file__).resolve().parents[1] / "release" / arguments.version
+    if (out / "api").exists():
+        parser.error(f"release {arguments.version} is already frozen")
+    checkout = arguments.checkout.resolve()
+    target = checkout / "target"
+
+    def cargo(*command: str, **variables: str) -> None:
+        options = ["--locked", "--workspace", "--target-dir", str(target)]
+        subprocess.run(["cargo", *command, *options], cwd=checkout, env=os.environ | variables, check=True)
+
+    flags = "-Z unstable-options --output-format json --document-hidden-items"
+    cargo("doc", "--no-deps", "--all-features", RUSTC_BOOTSTRAP="1", RUSTDOCFLAGS=flags)
+    cargo("build", "--bins")
+    freeze_rust(target / "doc", out)
+    freeze_sources(checkout, out)
+    for program in ("dml", "db", "worker"):
+        freeze_help(target / "debug", out, program)
+    unfinished.record(target / "debug", out / "fixtures")
+
+
+if __name__ == "__main__":
+    main()
