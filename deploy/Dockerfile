@@ -1,4 +1,4 @@
-# An image that contains one DML binary and nothing else. PROGRAM is db, worker or dml.
+# An image that contains one DML binary and root certificates. PROGRAM is db, worker or dml.
 #
 # To compile from source (requires BuildKit):
 #
@@ -35,10 +35,10 @@ HEALTHCHECK --interval=5s --timeout=10s --start-period=8760h CMD ["/program", "-
 FROM ${PROGRAM} AS prebuilt
 ARG PROGRAM
 COPY --chown=65532:65532 data /var/lib/dml
+COPY root /
 COPY ${PROGRAM} /program
 
 FROM prebuilt AS onnx-prebuilt
-COPY root /
 ENV DML_ONNX_RUNTIME=/opt/onnxruntime
 
 FROM rust:1.95-slim-bookworm AS build-onnx
@@ -62,4 +62,5 @@ RUN deploy/dist.sh
 FROM ${PROGRAM}
 ARG PROGRAM
 COPY --from=build --chown=65532:65532 /source/dist/data /var/lib/dml
+COPY --from=build /source/dist/root /
 COPY --from=build /source/dist/${PROGRAM} /program

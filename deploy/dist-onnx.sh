@@ -6,13 +6,14 @@
 set -eu
 cd "$(dirname "$0")/.."
 if [ -z "${PROGRAMS:-}" ]; then
-    cargo build --locked --release -p dml "$@"
-    PROGRAMS=${CARGO_TARGET_DIR:-target}/release
+    cargo build --locked --profile dist -p dml "$@"
+    PROGRAMS=${CARGO_TARGET_DIR:-target}/dist
 fi
 out=dist/onnx
 runtime=$out/root/opt/onnxruntime
 rm -rf $out
-mkdir -p $out/data $runtime
+deploy/image-files.sh $out
+mkdir -p $runtime
 cp "$PROGRAMS/dml" "$PROGRAMS/worker" $out
 
 # The version that the tests run against.
@@ -25,3 +26,8 @@ rm -r $out/wheel
 for library in $(ldd $out/dml $out/worker $runtime/libonnxruntime.so* | grep -o '[[:space:]]/[^ ]*' | sort -u); do
     install -D "$library" "$out/root$library"
 done
+
+# The operator StringNormalizer, as in scikit-learn's text vectorizers, changes case in the locale en_US.UTF-8. C.UTF-8 has
+# the same case mappings, and comes with the C library.
+mkdir -p $out/root/usr/lib/locale
+cp -RL /usr/lib/locale/C.[uU][tT][fF]*8 $out/root/usr/lib/locale/en_US.utf8

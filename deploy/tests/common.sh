@@ -22,16 +22,13 @@ build_images() {
     for program in dml db worker; do
         image=dml-$program
         image=${image%-dml}
-        mkdir -p "$context/data"
+        deploy/image-files.sh "$context" || return
         strip -o "$context/$program" "$programs/$program" || return
-        docker build -q -f deploy/Dockerfile --build-arg "PROGRAM=$program" -t "$image" --target prebuilt "$context" || return
-        rm -r "$context"
         # A dynamically linked program also needs its libraries.
         for library in $(ldd "$programs/$program" 2>/dev/null | grep -o '/[^ ]*'); do
-            install -D "$library" "$context$library"
+            install -D "$library" "$context/root$library"
         done
-        [[ -d $context ]] || continue
-        printf 'FROM %s\nCOPY . /\n' "$image" | docker build -q -f - -t "$image" "$context" || return
+        docker build -q -f deploy/Dockerfile --build-arg "PROGRAM=$program" -t "$image" --target prebuilt "$context" || return
         rm -r "$context"
     done
 }

@@ -4,7 +4,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 name=dmltest-onnx
-trap 'docker volume rm $name >/dev/null; docker rmi $name >/dev/null' EXIT
+work=$(mktemp -d)
+trap 'rm -r "$work"; docker volume rm $name >/dev/null; docker rmi $name >/dev/null' EXIT
 
 deploy/dist-onnx.sh
 docker build -q -f deploy/Dockerfile --build-arg PROGRAM=dml -t $name --target onnx-prebuilt dist/onnx
@@ -12,7 +13,7 @@ docker build -q -f deploy/Dockerfile --build-arg PROGRAM=dml -t $name --target o
 # As restricted as the containers of deploy/compose.yaml.
 dml() {
     docker run --rm --network none --read-only --cap-drop ALL --security-opt no-new-privileges:true \
-        -v $name:/var/lib/dml -v "$PWD/data/penguins.csv:/penguins.csv:ro" $name "$@"
+        -v $name:/var/lib/dml -v "$PWD/data/penguins.csv:/penguins.csv:ro" -v "$work:/text:ro" $name "$@"
 }
 dml train /penguins.csv --target species --model logistic
 dml model download penguins-species --format onnx -o /var/lib/dml/exported.onnx
@@ -20,3 +21,9 @@ dml deploy /var/lib/dml/exported.onnx --name imported
 imported=$(dml deployment query imported /penguins.csv | cut -d, -f1)
 native=$(dml predict penguins-species /penguins.csv -o - | cut -d, -f1)
 [[ $(wc -l <<<"$imported") == 345 && $imported == "$native" ]]
+
+# A text vectorizer needs a locale.
+"$(.ci/python-env)/bin/python" tests/onnx/text_model.py "$work"
+chmod -R a+rX "$work"
+dml deploy /text/model.onnx --name text
+dml deployment query text /text/rows.csv | cut -d, -f1 | diff - "$work/expected.csv"

@@ -1,4 +1,4 @@
-"""Uses the installed package `dml` with no server and no Rust. `run.sh` runs this."""
+"""Uses the installed package `dml-cluster` with no server and no Rust. `run.sh` runs this."""
 
 import pathlib
 import pickle

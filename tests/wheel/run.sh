@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs both Python packages as a user would, each from a wheel and from a git URL, into new virtual environments
 # outside the checkout: `bash tests/wheel/run.sh`. The git URL has the current commit, not uncommitted changes.
-# DML_WHEEL names a built wheel of `dml`, and skips the two steps that need Rust.
+# DML_WHEEL names a built wheel of `dml-cluster`, and skips the two steps that need Rust.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/../.." && pwd)
 wheel=${DML_WHEEL:+$(realpath "$DML_WHEEL")}
@@ -28,12 +28,12 @@ assert_no_process() {
 
 if [[ -z $wheel ]]; then
     echo "== build the wheel"
-    (cd "$root" && "$tools/maturin" build --release --out "$work/dist")
-    wheel=$(echo "$work"/dist/dml-*.whl)
+    (cd "$root" && "$tools/maturin" build --profile dist --out "$work/dist")
+    wheel=$(echo "$work"/dist/dml_cluster-*.whl)
     has_rust=true
 fi
 
-echo "== install dml from the wheel"
+echo "== install dml-cluster from the wheel"
 python3 -m venv full
 without_rust full/bin/pip install --constraint <(grep -v '\[' "$root/.ci/requirements.txt") "$wheel" pandas
 [[ -x full/bin/dml && ! -e full/bin/db && ! -e full/bin/worker ]]
@@ -55,10 +55,11 @@ for source in pure/dml_client-*.whl "git+file://$root#subdirectory=clients/pytho
 done
 
 if [[ ${has_rust:-} ]]; then
-    echo "== install dml from a git URL"
+    echo "== install dml-cluster from a git URL"
     python3 -m venv from-git
     # This tests packaging, so nothing needs optimizing.
     CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0 from-git/bin/pip install --no-deps "git+file://$root"
     without_rust from-git/bin/python -c 'import dml; assert dml.local().kinds()'
+    from-git/bin/python "$root/tests/release/try_program.py" from-git/bin/dml
 fi
 echo "all installations work"

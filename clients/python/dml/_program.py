@@ -10,8 +10,9 @@ import pathlib
 import shutil
 
 NOT_INSTALLED = (
-    "the dml program is not installed: install the package 'dml' instead of 'dml-client', put the program on "
-    "PATH, or set DML_PROGRAM to its path"
+    "the dml program is not installed: put it on PATH, set DML_PROGRAM to its path, or use the package "
+    "'dml-cluster' instead of 'dml-client': run `pip uninstall dml-client`, then "
+    "`pip install dml_cluster-*.whl` or `pip install git+URL`, where URL is DML's repository"
 )
 
 
@@ -48,7 +49,7 @@ def error_message(output: bytes) -> str:
 def _bundled() -> str | None:
     # The installer's record covers every layout, and the environment need not be activated.
     try:
-        files = importlib.metadata.files("dml") or []
+        files = importlib.metadata.files("dml-cluster") or []
     except importlib.metadata.PackageNotFoundError:
         return None
     # `pip install --target` moves the scripts without correcting the record.

@@ -89,7 +89,7 @@ def test_failures_to_start_give_the_reason(monkeypatch):
 
 
 def test_the_pure_client_says_how_to_get_the_program(without_program):
-    with pytest.raises(dml.ProgramError, match="instead of 'dml-client'"):
+    with pytest.raises(dml.ProgramError, match="'dml-cluster' instead of 'dml-client'"):
         dml.local()
 
 

@@ -1,0 +1,80 @@
+# Builds and tests the artifacts of every platform. A tag such as v1.2.3 also attaches them to a draft release.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  build:
+    name: ${{ matrix.platform }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          # The oldest runners give the programs that need the oldest glibc.
+          - { platform: linux-x86_64, runner: ubuntu-22.04 }
+          - { platform: linux-aarch64, runner: ubuntu-22.04-arm }
+          - { platform: macos-aarch64, runner: macos-15 }
+          - { platform: windows-x86_64, runner: windows-2022 }
+    env:
+      RUSTUP_TOOLCHAIN: 1.95.0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - name: Install Rust
+        run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
+      - name: Run the golden tests
+        run: cargo test --locked --profile dist -p dml-core -p dml-compute --lib -- _golden
+      - name: Build the artifacts
+        env:
+          TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
+        run: python deploy/release.py --tag "$TAG"
+      - name: Train and predict with the archives and the wheel
+        run: python tests/release/check.py
+      - name: Check the images
+        if: runner.os == 'Linux'
+        run: bash tests/release/images.sh
+      - uses: actions/upload-artifact@v5
+        with:
+          name: ${{ matrix.platform }}
+          path: dist/release
+          if-no-files-found: error
+
+  draft:
+    if: github.ref_type == 'tag'
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          path: platforms
+      - name: Verify and merge the checksums
+        run: |
+          mkdir release
+          for platform in platforms/*; do
+            (cd "$platform" && sha256sum --check SHA256SUMS && rm SHA256SUMS)
+            cp "$platform"/* release
+          done
+          (cd release && sha256sum -- *) >SHA256SUMS
+      - name: Create the draft
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." release/* SHA256SUMS
