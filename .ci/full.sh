@@ -1,9 +1,11 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(simulation injected-bugs fuzz otlp disks chaos memory static containers kubernetes install wheel upgrade semver advisories)
+FULL=(simulation injected-bugs fuzz openapi otlp disks chaos memory static release containers kubernetes install wheel upgrade
+    aarch64 type-check semver advisories)
+source tests/platforms/toolchain.sh
 
 full_simulation() {
-    DML_SEEDS=5000 run_tests --test cluster
-    DML_SEEDS=2000 run_tests --test changes
+    DML_SEEDS=5000 run_tests --test it cluster::
+    DML_SEEDS=2000 run_tests --test it changes::
 }
 
 full_injected-bugs() {
@@ -12,6 +14,11 @@ full_injected-bugs() {
 
 full_fuzz() {
     DML_FUZZ_SECONDS=30 run_tests --test it corpus::
+}
+
+full_openapi() {
+    packages curl
+    bash tests/openapi/run.sh
 }
 
 full_otlp() {
@@ -48,6 +55,14 @@ full_static() {
     rm -r "$work"
 }
 
+full_release() {
+    packages ca-certificates openssl
+    docker_engine
+    python3 deploy/release.py
+    python3 -B tests/release/check.py
+    bash tests/release/images.sh
+}
+
 full_containers() {
     packages binutils curl iproute2 iptables jq nginx-light
     docker_engine
@@ -80,12 +95,36 @@ full_upgrade() {
     bash tests/upgrade/run.sh
 }
 
+full_aarch64() {
+    packages gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
+    cross_toolchain
+    cargo test --locked --ignore-rust-version --target aarch64-unknown-linux-gnu -p dml-core -p dml-compute --lib -- _golden
+}
+
+full_type-check() {
+    cross_toolchain
+    cargo check --locked --ignore-rust-version --workspace --lib --bins --tests --examples --keep-going \
+        --target aarch64-apple-darwin --target x86_64-pc-windows-msvc
+}
+
 full_semver() {
     bash tests/compat/semver.sh
 }
 
-# Needs network access to the RustSec advisory database.
+# Downloads the RustSec advisory database, unless DML_ADVISORY_DB is the path of a git clone of it.
 full_advisories() {
     python_tools
-    cargo deny --locked check advisories
+    if [[ -z ${DML_ADVISORY_DB:-} ]]; then
+        cargo deny --locked check advisories
+        return
+    fi
+    local copy
+    copy=$(realpath "$DML_ADVISORY_DB")
+    git -C "$copy" cat-file -e HEAD:crates || { echo "DML_ADVISORY_DB: $copy is not a clone of the database" >&2 && return 1; }
+    git -C "$copy" log -1 --format='advisories up to %cs'
+    # cargo-deny fetches with git, which is redirected to the copy. A cache of its own keeps the two sources apart.
+    rm -rf "$target/advisories"
+    sed "/^\[advisories\]/a db-path = \"$target/advisories\"" deny.toml >"$target/deny.toml"
+    GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$copy.insteadOf" GIT_CONFIG_VALUE_0=https://github.com/RustSec/advisory-db \
+        cargo deny --locked --config "$target/deny.toml" check advisories
 }

@@ -1,12 +1,30 @@
-# Sourced by .ci/run: the steps of the gate, in order. Step NAME is the function gate_NAME.
-GATE=(tools format python-lint dependencies clippy docs build tests examples external-tools fair-scaling portability onnx clients
-    console openapi s3 storage transfers balancer python manifests simulation fuzz)
+# Sourced by .ci/run: the stages of the gate; see stages.sh. Step NAME is the function gate_NAME.
+GATE=(
+    "runner compiler format"
+    "build, tools"
+    # Clippy locks the build directory, which the tests need only as they start.
+    "tests, python-lint dependencies clippy docs"
+    # Each of these keeps about one core busy. Steps with fixed ports must not share any.
+    "console external-tools s3 storage transfers manifests simulation fuzz,
+     openapi python onnx clients examples portability balancer"
+    "fair-scaling"
+)
 
-gate_tools() {
+gate_runner() { bash .ci/test-stages.sh; }
+
+gate_compiler() {
     command -v cc >/dev/null || packages gcc libc6-dev
-    python3 -c 'import ensurepip' || packages python3-venv
-    packages bsdutils chromium-driver curl nginx-light openssl prometheus qemu-user systemd
     cargo clippy --version && cargo fmt --version || rustup component add clippy rustfmt
+}
+
+# Installs everything that later steps use, because two lanes cannot install at once.
+gate_tools() {
+    python3 -c 'import ensurepip' || packages python3-venv
+    packages bsdutils chromium-driver curl nginx-light openssl prometheus qemu-user systemd tinyproxy-bin
+    database_servers
+    conda_tools seaweedfs=4.18
+    conda_tools actionlint=1.7.12
+    bash tests/clients/venv.sh clients tests/clients/requirements.txt
     python_tools
 }
 
@@ -21,6 +39,7 @@ gate_python-lint() {
     # Source files that ruff checks, and the client, must also pass mypy. Tests need no annotations.
     local sources
     mapfile -t sources < <(ruff check --no-cache --show-files | grep '\.py$' | grep -v -e '/tests/' -e '/clients/python/dml/')
+    sources+=(tests/compat/freeze/*.py)
     mypy --cache-dir "$target/mypy" --ignore-missing-imports clients/python/dml "${sources[@]}"
 }
 
@@ -36,10 +55,12 @@ gate_dependencies() {
 }
 
 gate_clippy() {
+    lower_priority
     cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
 }
 
 gate_docs() {
+    lower_priority
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
 }
 
@@ -49,7 +70,12 @@ gate_build() {
 
 # The README's test command. It includes the compatibility suite and 300 fixed simulation seeds.
 gate_tests() {
-    cargo test --workspace --locked
+    local host
+    host=$(rustc --print host-tuple | tr a-z- A-Z_)
+    export "CARGO_TARGET_${host}_RUNNER=$PWD/.ci/time-tests"
+    cargo test --workspace --locked --no-fail-fast | tee "$target/ci/tests.log"
+    echo "slowest tests:"
+    sed -nE 's/^test (\S+) .* <([0-9]+)\.[0-9]+s>$/\2 s  \1/p' "$target/ci/tests.log" | sort -rn | sed -n 1,20p
 }
 
 gate_examples() {
@@ -75,7 +101,7 @@ gate_portability() { bash tests/baseline/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }
 gate_console() { bash tests/console/run.sh; }
-gate_openapi() { bash tests/openapi/run.sh; }
+gate_openapi() { bash tests/openapi/run.sh 10; }
 gate_s3() { packages tinyproxy-bin && conda_tools seaweedfs=4.18 && bash tests/s3/run.sh; }
 gate_storage() { conda_tools seaweedfs=4.18 && bash tests/s3/storage.sh; }
 gate_transfers() { bash tests/transfers/run.sh; }
@@ -83,6 +109,9 @@ gate_balancer() { bash tests/balancer/run.sh && bash tests/balancer/proxies.sh; 
 gate_python() { bash clients/python/run.sh; }
 
 gate_manifests() {
+    conda_tools actionlint=1.7.12
+    actionlint .github/workflows/*.yml
+
     python_tools
     # Each Kubernetes object against its schema, then the references between them.
     find deploy/kubernetes deploy/autoscale/kubernetes -name '*.yaml' ! -name kustomization.yaml -exec kubernetes-validate --strict --no-warn {} +
@@ -106,7 +135,7 @@ gate_simulation() {
     commit=$(git rev-parse HEAD)
     export DML_FIRST=$((16#${commit:0:12})) DML_SEEDS=100
     echo "seeds $DML_FIRST to $((DML_FIRST + DML_SEEDS - 1))"
-    run_tests --test cluster clusters_survive_everything
+    run_tests --test it cluster::clusters_survive_everything
 }
 
 gate_fuzz() {

@@ -33,6 +33,12 @@ conda_tools() {
     PATH=$PATH:$prefix/bin
 }
 
+# Installs PostgreSQL and MariaDB.
+database_servers() {
+    packages openssl mariadb-server-core mariadb-client-core
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || packages postgresql
+}
+
 # Makes sure that a Docker engine answers.
 docker_engine() {
     if docker info &>/dev/null; then return; fi

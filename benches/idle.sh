@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # How long each program takes to be ready, and its memory and processor time while idle. Fails above 100 ms (the best of
-# five starts) or 30 MB.
+# five starts) or 30 MB of anonymous memory. Pages of the executable do not count: they are shared and reclaimable.
 #   deploy/dist.sh && benches/idle.sh [SECONDS]
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -30,16 +30,16 @@ measure() {
         ((took >= best)) || best=$took
     done
     sleep 2
-    local before resident
+    local before anonymous
     before=$(ticks)
     sleep "$seconds"
-    resident=$(awk '/VmRSS/ { print $2 }' "/proc/$running/status")
-    awk -v name="$name" -v ms="$best" -v kib="$resident" -v ticks=$(($(ticks) - before)) -v hz="$(getconf CLK_TCK)" -v s="$seconds" \
-        'BEGIN { printf "%-8s ready after %3d ms; idle: %4.1f MB resident, %.2f %% of a core\n", name, ms, kib * 1.024 / 1000, ticks / hz / s * 100 }'
+    anonymous=$(awk '/RssAnon/ { print $2 }' "/proc/$running/status")
+    awk -v name="$name" -v ms="$best" -v kib="$anonymous" -v ticks=$(($(ticks) - before)) -v hz="$(getconf CLK_TCK)" -v s="$seconds" \
+        'BEGIN { printf "%-8s ready after %3d ms; idle: %4.1f MB anonymous, %.2f %% of a core\n", name, ms, kib * 1.024 / 1000, ticks / hz / s * 100 }'
     kill "$running" && wait "$running" || true
     running=
     ((best <= 100)) || { echo "$name is ready too late" >&2 && exit 1; }
-    ((resident * 1024 <= 30000000)) || { echo "$name takes too much memory" >&2 && exit 1; }
+    ((anonymous * 1024 <= 30000000)) || { echo "$name takes too much memory" >&2 && exit 1; }
 }
 
 measure "dml up" "$programs/dml" --data "$directory/up" up --listen $at

@@ -9,6 +9,8 @@ trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 programs=${DML_BIN:-${CARGO_TARGET_DIR:-$root/target}/debug}
 venv=$("$root/.ci/python-env")
 python=$venv/bin/python
+# Keeps bytecode, outside the sources. Without it, every process would compile pandas and scikit-learn again.
+export PYTHONPYCACHEPREFIX=$venv/pycache
 
 # Starts a whole cluster of one process there, and waits until it is ready.
 cluster() {

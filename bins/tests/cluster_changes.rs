@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     process::Output,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -117,7 +117,7 @@ fn replacing_every_node_as_soon_as_the_check_passes_loses_nothing() {
         fs::remove_dir_all(&cluster.data[n]).unwrap();
         // The peers cannot tell that a node with a new address replaces the old one.
         if n > 0 {
-            cluster.dbs[n] = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+            cluster.dbs[n] = crate::support::reserve_address();
         }
         let survivor = cluster.dbs[(n + 1) % 3];
         assert!(responds_ok(survivor, "/replicatedz").is_err(), "the killed node's replicas still count");

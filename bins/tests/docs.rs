@@ -5,12 +5,11 @@
 use std::{
     collections::BTreeMap,
     fs,
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
-use crate::support::clean;
+use crate::support::{clean, reserve_address};
 
 /// Maximum number of `sh no-run` blocks.
 const MAX_UNTESTED: usize = 12;
@@ -111,7 +110,7 @@ fn run(page: &str) {
 
 /// Replaces each port marked with `@` by a free port.
 fn remap_ports(script: &str) -> String {
-    let mut held: BTreeMap<String, TcpListener> = BTreeMap::new();
+    let mut reserved = BTreeMap::new();
     let mut parts = script.split('@');
     let mut text = parts.next().unwrap().to_string();
     for part in parts {
@@ -120,8 +119,8 @@ fn remap_ports(script: &str) -> String {
             text = text + "@" + part;
             continue;
         }
-        let listener = held.entry(port).or_insert_with(|| TcpListener::bind("127.0.0.1:0").unwrap());
-        text += &(listener.local_addr().unwrap().port().to_string() + &part[4..]);
+        let address = reserved.entry(port).or_insert_with(reserve_address);
+        text += &(address.port().to_string() + &part[4..]);
     }
     text
 }

@@ -6,6 +6,7 @@ pub(crate) mod http;
 
 use std::{
     io::Write,
+    net::SocketAddr,
     process::{Child, Command},
 };
 
@@ -32,6 +33,19 @@ pub(crate) fn clean(command: &mut Command) -> &mut Command {
         ("AWS_CONFIG_FILE", "/dev/null"),
         ("AWS_SHARED_CREDENTIALS_FILE", "/dev/null"),
     ])
+}
+
+/// Returns a free loopback address for a program that starts later, or more than once.
+pub(crate) fn reserve_address() -> SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    let address = socket.local_addr().unwrap();
+    // While this socket is open, Linux lets a program listen on the port, but never picks the port for another test.
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    address
 }
 
 /// Sends a signal to a child process.

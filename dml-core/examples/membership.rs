@@ -6,7 +6,7 @@
 //! milliseconds. `LARGE` is the smallest size that uses `Settings::large`.
 #![allow(clippy::print_stdout, dead_code)]
 
-#[path = "../tests/membership/world.rs"]
+#[path = "../tests/it/membership/world.rs"]
 mod world;
 
 use std::{env, time::Duration};

@@ -5,7 +5,7 @@
 //!
 //! # Layers
 //!
-//! Each row imports only from the rows below it, which `tests/layers.rs` checks.
+//! Each row imports only from the rows below it, which `tests/it/layers.rs` checks.
 //!
 //! | Modules | Responsibility |
 //! |---|---|

@@ -16,7 +16,7 @@ journeys=()
 for screen in desktop phone; do
     mkdir "$work/$screen"
     work=$work/$screen cluster "http://${!screen}"
-    "$python" -B "$root/tests/console/journey.py" "$screen" "http://${!screen}" "$table" "$screenshots" &
+    "$python" "$root/tests/console/journey.py" "$screen" "http://${!screen}" "$table" "$screenshots" &
     journeys+=($!)
 done
 

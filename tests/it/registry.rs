@@ -192,7 +192,9 @@ async fn model_files_of_several_chunks_are_registered_and_other_bytes_are_not() 
         (header + &(0..14_000).map(line).collect::<String>()).into(),
     )
     .await;
-    train(client, &request("near", &["knn_regressor"])).await;
+    // Each validation row is compared with all of them, so there are few.
+    let validation = Some(dml::view::NewValidation::Holdout(0.005));
+    train(client, &NewTraining { validation, ..request("near", &["knn_regressor"]) }).await;
     let bytes = client.download("near", "native").await.unwrap();
     assert!(bytes.len() > 4 << 20, "{} bytes", bytes.len());
 

@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use dml::{
@@ -18,6 +18,7 @@ use dml::{
     store::MemoryStore,
     view::{ChangeState, NewRebalance, NewRemoval},
 };
+use tokio::time::Instant;
 
 use crate::common::{penguins, upload};
 
@@ -42,7 +43,9 @@ async fn deploy(stores: &[Arc<MemoryStore>], first_port: u16) -> Vec<Db> {
     let start = |(port, store): (u16, &Arc<MemoryStore>)| {
         let dialer = network.clone();
         let address = SocketAddr::from(([127, 0, 0, 1], port));
-        let options = Network::new(move || dialer.dial(), address, vec![Box::new(dns.clone())]);
+        let mut options = Network::new(move || dialer.dial(), address, vec![Box::new(dns.clone())]);
+        // Another thread would not share the paused clock.
+        options.thread = false;
         let db =
             Db::start(store.clone(), db::Options { network: Some(options), ..Default::default() }).unwrap();
         network.insert(address, db.router());
@@ -67,7 +70,7 @@ async fn deploy(stores: &[Arc<MemoryStore>], first_port: u16) -> Vec<Db> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn neither_a_first_start_nor_a_restart_on_new_addresses_deadlocks() {
     let stores = [(); 3].map(|()| Arc::new(MemoryStore::default()));
     let first: Vec<String> = deploy(&stores, 1).await.iter().map(|db| db.id().into()).collect();

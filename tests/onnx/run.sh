@@ -8,4 +8,4 @@ diamonds=("${@:1:1}")
 [ ${#diamonds[@]} -eq 0 ] || diamonds=("$(realpath "${diamonds[0]}")")
 "$programs/examples/onnx_cases" "$work/cases" "${diamonds[@]}"
 "$python" "$root/tests/onnx/check.py" "$work/cases"
-DML_PROGRAMS=$programs "$python" -B -m pytest -q -p no:cacheprovider --basetemp "$work/pytest" "$root/tests/onnx"
+DML_PROGRAMS=$programs "$python" -m pytest -q -p no:cacheprovider --basetemp "$work/pytest" "$root/tests/onnx"

@@ -7,8 +7,7 @@ set -euo pipefail
 . "$root/tests/transfers/servers.sh"
 cd "$root"
 
-packages openssl mariadb-server-core mariadb-client-core
-compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || packages postgresql
+database_servers
 
 make_certificates
 s3_port=$(free_port)

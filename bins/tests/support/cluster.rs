@@ -3,7 +3,7 @@
 use std::{
     fs::File,
     io::{BufRead, BufReader},
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     time::Duration,
@@ -18,7 +18,7 @@ use rustix::process::Signal;
 
 use super::{
     checks::{ask, membership_converged, until},
-    clean, http, signal,
+    clean, http, reserve_address, signal,
 };
 
 /// Time limit for a node to start, join the cluster or be repaired.
@@ -98,8 +98,7 @@ impl<const N: usize> DbCluster<N> {
     /// Allocates addresses and directories without starting the nodes.
     pub(crate) fn allocate() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let mut dbs = listeners.map(|listener| listener.local_addr().unwrap());
+        let mut dbs = [(); N].map(|()| reserve_address());
         // The last node gets the lowest address, so it owns everything that it holds.
         dbs.sort_by_key(|db| std::cmp::Reverse(db.port()));
         let data = std::array::from_fn(|n| directory.path().join(format!("db-{n}")));

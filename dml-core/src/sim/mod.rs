@@ -181,7 +181,7 @@ impl fmt::Display for Violation {
         write!(
             f,
             "replay it with the same seed and setup; for the default setup, run: \
-             DML_SEED={seed} cargo test -p dml-core --test cluster -- --nocapture"
+             DML_SEED={seed} cargo test -p dml-core --test it cluster:: -- --nocapture"
         )
     }
 }

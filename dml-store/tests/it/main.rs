@@ -1,0 +1,6 @@
+//! The integration tests of this crate. They share one binary, which is linked once and runs them side by side.
+
+mod conformance;
+mod directory;
+mod faults;
+mod power_loss;
