@@ -18,6 +18,8 @@ mod v0_1 {
 #[rustfmt::skip]
 #[path = "../release/0.2.0"]
 mod v0_2 {
+    // `SwarmService` exists only on Unix.
+    #[cfg(unix)]
     mod api;
     #[path = "dml-compute/examples/onnx_cases.rs"]
     mod onnx_cases;
