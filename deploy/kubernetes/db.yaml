@@ -48,7 +48,8 @@ spec:
           livenessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 5, failureThreshold: 6}
           # Fails while any data lacks a replica, which holds both rolling updates and evictions.
           readinessProbe: {httpGet: {path: /replicatedz, port: https, scheme: HTTPS}, periodSeconds: 5, timeoutSeconds: 5}
-          resources: {requests: {cpu: 100m, memory: 64Mi}}
+          # Covers the peak with a ledger near its default quota. Raise it along with --ledger-quota.
+          resources: {requests: {cpu: 100m, memory: 384Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
             - {name: data, mountPath: /var/lib/dml}
@@ -62,7 +63,7 @@ spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 20Gi}}
 ---
-# Drain one db node at a time. Two more may fail in the meantime.
+# Drain one db node at a time. The ledger needs a majority of them.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
