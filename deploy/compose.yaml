@@ -4,7 +4,7 @@
 #   docker compose -f deploy/compose.yaml cp secrets:/var/lib/dml/admin.pem .
 #   dml --cluster https://127.0.0.1:7300,https://127.0.0.1:7301 --identity admin.pem cluster
 #
-# The cluster tolerates the failure of any two db nodes and all but one worker. The workers listen on ports 7300, 7301
+# The cluster tolerates the failure of any one db node and all but one worker. The workers listen on ports 7300, 7301
 # and 7302 of this machine, or on PORT1, PORT2 and PORT3. `up -d --scale worker=5` adds five more, without ports.
 #
 # Replace db nodes one at a time. Each command returns when the cluster can spare the next node:

@@ -202,5 +202,6 @@ pub use dml_store as store;
 pub use dml_compute::{Learner, Model, Registry};
 pub use dml_core::Digest;
 pub use dml_net::{
-    Client, ClientError, Cluster, Db, Peer, Problem, Storage, StorageError, Worker, cluster, view, workflows,
+    Client, ClientError, Cluster, Db, Peer, Problem, Storage, StorageError, Worker, cluster, snapshot, view,
+    workflows,
 };

@@ -264,29 +264,40 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml up --workers 2 --listen 127.0.0.1:8080
   dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
     Up(UpArgs),
-    /// Back up all datasets, trainings, studies, models, files, deployments and workflows to a directory
+    /// Back up the whole cluster to a directory or a bucket
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 snapshot backup
+  dml snapshot s3://backups/dml && dml snapshot s3://backups/dml --verify
   dml --data old snapshot backup && dml --data new restore backup
 
-Snapshots are incremental: reusing a directory downloads only new data.")]
+Snapshots are incremental: reusing a place transfers only new data.")]
     Snapshot {
-        /// The output directory, created if missing
+        /// The output directory, created if missing, or s3://BUCKET/PREFIX
         #[arg(value_name = "DIR")]
         directory: PathBuf,
         /// Remove resources from the snapshot that are no longer in the cluster
         #[arg(long)]
         prune: bool,
+        /// Check every file of an existing snapshot instead of taking one; needs no cluster
+        #[arg(long, conflicts_with = "prune")]
+        verify: bool,
     },
     /// Restore a snapshot into the same or another cluster
-    #[command(after_help = "Example:
+    #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 restore backup
+  dml --data drill restore backup --paused
 
-Existing resources are left unchanged. Models are retrained and checked to be bit-identical.")]
+The snapshot is verified first. What the cluster already has is left unchanged.")]
     Restore {
-        /// The snapshot directory
+        /// The snapshot directory, or s3://BUCKET/PREFIX
         #[arg(value_name = "DIR")]
         directory: PathBuf,
+        /// Pause the restored workflows and cancel their unfinished runs, as for a drill
+        #[arg(long)]
+        paused: bool,
+        /// Restore the intact part of a damaged snapshot, and list the rest
+        #[arg(long)]
+        skip_damaged: bool,
     },
     /// Generate a shell completion script
     #[command(

@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use dml_net::{
     transport::identity::{JoinToken, Principal},
-    view::{DiskView, NewToken, Role},
+    view::{DiskView, LevelView, NewToken, Role},
 };
 use serde_json::json;
 
@@ -20,9 +20,10 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
     // Nodes of an embedded cluster may have no address.
     let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
     let has_db = nodes.iter().any(|node| node.role == Role::Db && node.active);
-    // Nodes of an earlier version have no ledger.
+    // Nodes of an earlier version have no ledger, and state no feature level.
     let ledger = if has_db { session.client.ledger().await.ok() } else { None };
-    session.console.show(&json!({ "items": nodes, "ledger": ledger }), || {
+    let level = if has_db { session.client.feature_level().await.ok() } else { None };
+    session.console.show(&json!({ "items": nodes, "ledger": ledger, "feature_level": level }), || {
         let headings = [
             "node",
             "role",
@@ -48,7 +49,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
                 Cell::new(&node.id),
                 Cell::new(role),
                 Cell::new(node.address.as_deref().unwrap_or(no_address)),
-                Cell::new(&node.state),
+                Cell::new(if node.slow_disk { "slow disk" } else { &node.state }),
                 right_aligned(if is_worker { String::new() } else { node.data.to_string() }),
                 right_aligned(node.under_replicated.filter(|n| *n > 0).map(count).unwrap_or_default()),
                 right_aligned(node.disk.map(format_disk).unwrap_or_default()),
@@ -77,12 +78,28 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             1 => Some("1 resource is under-replicated".into()),
             _ => Some(format!("{} resources are under-replicated", count(under_replicated))),
         };
-        let sections = [Some(table.trim_fmt()), ledger.as_ref().map(ledger::describe), replication];
+        let sections = [
+            Some(table.trim_fmt()),
+            ledger.as_ref().map(ledger::describe),
+            level.as_ref().map(describe_level),
+            replication,
+        ];
         sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     })?;
     match has_db {
         true => Ok(()),
         false => Err(CliError::unreachable("no db node is reachable; the list shows the last known nodes")),
+    }
+}
+
+fn describe_level(view: &LevelView) -> String {
+    let nodes = view.held_back_by.iter().map(|node| match node.level {
+        Some(level) => format!("{} (level {level})", node.node),
+        None => format!("{} (not responding)", node.node),
+    });
+    match nodes.collect::<Vec<_>>().join(", ") {
+        nodes if nodes.is_empty() => format!("feature level {}", view.level),
+        nodes => format!("feature level {}; level {} is held back by {nodes}", view.level, view.latest),
     }
 }
 

@@ -114,6 +114,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             certificate::join(console, &token, &at, &certificate.initial_options(), &out).await
         }
         // These commands do not need a cluster.
+        Command::Snapshot { directory, verify: true, .. } => snapshot::verify(console, &directory).await,
         Command::Workflow { command: WorkflowCommand::Check(options) } => {
             workflow::definition::check(console, &options.file)
         }
@@ -205,8 +206,10 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
             )
             | None => cluster::show(session).await,
         },
-        Command::Snapshot { directory, prune } => snapshot::create(session, &directory, prune).await,
-        Command::Restore { directory } => snapshot::restore(session, &directory).await,
+        Command::Snapshot { directory, prune, .. } => snapshot::create(session, &directory, prune).await,
+        Command::Restore { directory, paused, skip_damaged } => {
+            snapshot::restore(session, &directory, paused, skip_damaged).await
+        }
         Command::Token { command } => token::run(session, command).await,
         Command::Explain { id } => explain::run(session, &id).await,
         Command::Lineage { name } => lineage::run(session, &name).await,

@@ -63,6 +63,13 @@ pub(crate) fn files(console: &Console, action: &'static str, files: usize) -> Pr
     bar.with_message(action)
 }
 
+/// Returns a bar whose message and length change with each phase.
+pub(crate) fn items(console: &Console) -> ProgressBar {
+    let bar = bar(console, "");
+    keep_spinning(&bar, "{msg} {bar:30} {human_pos} of {human_len}");
+    bar
+}
+
 /// Returns a spinner that counts the workers that have loaded `model`.
 pub(crate) fn rollout(console: &Console, model: &str) -> ProgressBar {
     let bar = bar(console, "").with_message(sanitize(model));

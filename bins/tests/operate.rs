@@ -410,22 +410,10 @@ fn snapshots_restore_across_cluster_sizes() {
     };
     let (code, message) = refused(&path("nowhere"));
     assert!(code == Some(3) && message.contains("`dml snapshot`"), "{code:?} {message}");
-    // A training that this version rejects does not block the rest of the restore.
-    let file = path(&format!("backup/trainings/{}.json", penguins["id"].as_str().unwrap()));
-    let described = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, described.replace("decision_tree", "no_such_kind")).unwrap();
+    assert_eq!(dml(&["snapshot", &backup, "--verify"])["models"], 5);
+    std::fs::write(path("backup/snapshot.json"), "{").unwrap();
     let (code, message) = refused(&backup);
-    assert!(
-        code == Some(1) && message.contains("the cluster rejected: p") && message.contains("no_such_kind"),
-        "{message}"
-    );
-    assert_eq!(dml(&["--data", &path("none"), "training", "show", "houses-price"])["state"], "succeeded");
-    std::fs::write(path("backup/trainings/broken.json"), "{").unwrap();
-    let (code, message) = refused(&backup);
-    assert!(
-        code == Some(1) && message.contains("broken.json") && message.contains("remove this file"),
-        "{message}"
-    );
+    assert!(code == Some(4) && message.contains("snapshot.json is invalid"), "{message}");
 }
 
 #[test]
@@ -454,8 +442,9 @@ fn a_snapshot_repairs_itself_and_a_restore_keeps_existing_names() {
         at(&here, &["dataset", "add", &path("table.csv"), "--name", name])["id"].as_str().unwrap().to_string()
     };
     let first = add(0, "first");
+    at(&here, &["snapshot", &backup]);
+    let file = std::fs::read_dir(path("backup/tables")).unwrap().next().unwrap().unwrap().path();
     let second = add(1, "second");
-    let file = path(&format!("backup/datasets/{first}.arrows"));
     let damage = || {
         let mut bytes = std::fs::read(&file).unwrap();
         *bytes.last_mut().unwrap() ^= 1;
@@ -463,10 +452,16 @@ fn a_snapshot_repairs_itself_and_a_restore_keeps_existing_names() {
     };
     at(&here, &["snapshot", &backup]);
     damage();
-    let partly =
-        cluster::program(DML).args(["--data", &path("partly"), "restore", &backup]).output().unwrap();
-    let message = String::from_utf8(partly.stderr).unwrap();
-    assert!(partly.status.code() == Some(4) && message.contains("not be restored: first"), "{message}");
+    for (option, code, text) in
+        [("--json", 4, "(dataset first)"), ("--skip-damaged", 1, "not restored: dataset first")]
+    {
+        let partly = cluster::program(DML)
+            .args(["--data", &path("partly"), "restore", &backup, option])
+            .output()
+            .unwrap();
+        let message = String::from_utf8([partly.stdout, partly.stderr].concat()).unwrap();
+        assert!(partly.status.code() == Some(code) && message.contains(text), "{message}");
+    }
     assert_eq!(
         at(&path("partly"), &["dataset", "show", "second"])["id"],
         *second,

@@ -11,7 +11,7 @@ use crate::{
     ledger::{wait_for_voters, worker},
     support::{
         checks::{nodes, until},
-        cluster::{DbCluster, Process},
+        cluster::{DbCluster, Process, responds_ok},
     },
 };
 
@@ -101,4 +101,24 @@ fn the_step_of_a_killed_or_stopped_worker_continues_on_another() {
             .map(|log| log.error.as_deref().and_then(|error| error.split_once(' ')).map(|(_, event)| event)),
     );
     assert_eq!(errors, [Some("was lost"), Some("was shut down"), None]);
+}
+
+#[test]
+fn a_run_without_retries_outlasts_the_loss_of_the_majority() {
+    let mut cluster = DbCluster::start();
+    let (_worker, api) = worker(&cluster);
+    let source = "name = 'w'\nsteps.a.wait = { file = 'go', every = '1s' }";
+    let id = call::<RunView>(api, "POST", "/v1/runs", json!({ "source": source })).summary.id;
+    let status =
+        |wait| get::<RunView>(api, &format!("/v1/runs/{id}?wait={wait}s")).steps.remove("a").unwrap().status;
+    until(TIMEOUT, "the attempt waits", || {
+        (status(0).state == StepState::Waiting).then_some(()).ok_or(String::new())
+    });
+    (0..2).for_each(|n| cluster.kill(n));
+    // The step's own requests fail in the same time.
+    (0..2).for_each(|_| assert!(responds_ok(api, "/v1/files").is_err()));
+    (0..2).for_each(|n| cluster.run(n));
+    wait_for_voters(api, 3);
+    call::<Value>(api, "PUT", "/v1/files/go", json!("now"));
+    assert_eq!((status(170).state, status(0).attempts), (StepState::Succeeded, 1));
 }

@@ -4,7 +4,7 @@
 #   docker compose -f deploy/ensemble/compose.yaml up --build -d
 #   curl -X POST localhost:80/v1/ml-distributed/fit
 #
-# The cluster tolerates the failure of any two db nodes, any two workers and either nginx. Only nginx is exposed. It does
+# The cluster tolerates the failure of any one db node, any two workers and either nginx. Only nginx is exposed. It does
 # not authenticate clients, so it is bound to loopback. To admit remote clients, require tokens (see ../compose.yaml).
 
 x-node: &node

@@ -108,6 +108,35 @@ pub(crate) const fn is_handoff_bug_injected(_: HandoffBug) -> bool {
     false
 }
 
+/// A bug that breaks a promise of an acknowledgement. [`crate::sim::run`] must detect each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+#[non_exhaustive]
+pub enum AckBug {
+    /// Any batch of a resource counts for a write, even one that lacks the changed record.
+    CountsAnyBatch = 192,
+    /// A node that has located a record ignores who has it, and trusts its routing table.
+    ForgetsLocatedHolders,
+    /// A name resolves among the reachable resources alone.
+    IgnoresUnreachableNames,
+}
+
+impl AckBug {
+    /// Like [`inject`], for this bug.
+    #[cfg(feature = "planted")]
+    pub fn inject(self) {
+        INJECTED.store(self as u8, core::sync::atomic::Ordering::SeqCst);
+    }
+
+    /// Returns `true` if this bug is currently injected.
+    pub(crate) fn is_injected(self) -> bool {
+        #[cfg(feature = "planted")]
+        return INJECTED.load(core::sync::atomic::Ordering::Relaxed) == self as u8;
+        #[cfg(not(feature = "planted"))]
+        false
+    }
+}
+
 #[cfg(feature = "planted")]
 #[doc(hidden)]
 #[deprecated(note = "renamed to `inject`")]

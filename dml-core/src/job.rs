@@ -14,6 +14,7 @@ use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
     lease::WorkUnit,
+    level::FeatureLevel,
     merge::{self, Merge},
     param::Params,
     recipe::Stage,
@@ -181,6 +182,15 @@ impl Work {
         }
     }
 
+    /// Returns the feature level that is needed to run the job. See [`Params::feature_level`].
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self {
+            Self::Fit { params, .. } => params.feature_level(),
+            Self::Search { study, .. } => study.feature_level(),
+            Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => FeatureLevel::FIRST,
+        }
+    }
+
     /// Returns `true` if the job's result is a model.
     pub fn produces_model(&self) -> bool {
         matches!(self, Self::Fit { .. }) && Stage::of(self).is_none_or(|stage| stage.produces_model())
@@ -323,7 +333,11 @@ impl Job {
 
     /// Returns `true` if two replicas contradict each other. See [`Progress::diverges`].
     pub fn diverges(&self, other: &Self) -> bool {
-        self.spec != other.spec || self.progress.diverges(&other.progress)
+        if self.spec == other.spec {
+            self.progress.diverges(&other.progress)
+        } else {
+            self.spec.variant().is_none()
+        }
     }
 
     /// Returns `true` if the job has neither finished nor failed.
@@ -345,8 +359,8 @@ impl Job {
 
 impl Merge for Job {
     /// Merges progress and failure. Two specs can share an ID only if an input of one was corrupt, or if a selection
-    /// left out a model that failed on only one side of a partition. In that case the spec with the lexicographically
-    /// smaller JSON wins on every node, together with its progress.
+    /// left out a model that failed on only one side of a partition. Unless the generations of their records decide,
+    /// the spec with the lexicographically smaller JSON wins on every node, together with its progress.
     fn merge(&mut self, other: Self) -> bool {
         if self.spec != other.spec {
             let json = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");

@@ -13,6 +13,7 @@ use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
     job::{Job, Work},
+    level::FeatureLevel,
     merge::Merge,
     revocation::Revocation,
     study::Study,
@@ -149,6 +150,18 @@ impl Body {
             }
             Self::Job(job) => job.spec.plan.is_within_limits(),
             Self::Dataset(_) | Self::Token(_) | Self::Revocation(_) => true,
+        }
+    }
+
+    /// Returns the feature level that is needed to run the record's recipe. See [`crate::Params::feature_level`].
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self {
+            Self::Training(training) => {
+                training.spec.models.first().map_or(FeatureLevel::FIRST, |model| model.params.feature_level())
+            }
+            Self::Study(study) => study.spec.feature_level(),
+            Self::Job(job) => job.spec.work.feature_level(),
+            Self::Dataset(_) | Self::Token(_) | Self::Revocation(_) => FeatureLevel::FIRST,
         }
     }
 

@@ -38,6 +38,11 @@ const MIN_TRANSFER_RATE: u64 = 4 << 20;
 /// The write timeout as a multiple of the timeout for one replica, which leaves time to try other nodes.
 pub(crate) const REPLICATION_ATTEMPTS: u32 = 3;
 
+/// Returns the extra time that a write with `bytes` of blobs may take to reach its quorum.
+pub fn write_transfer_time(bytes: u64) -> Duration {
+    transfer_time(bytes) * REPLICATION_ATTEMPTS
+}
+
 /// Returns the extra time allowed for transferring `bytes` of blobs.
 pub(crate) fn transfer_time(bytes: u64) -> Duration {
     Duration::from_secs(bytes / MIN_TRANSFER_RATE)

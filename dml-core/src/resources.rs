@@ -7,7 +7,10 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::Names;
+use crate::{
+    level::FeatureLevel,
+    record::{Body, Names, Record},
+};
 
 /// The memory up to which a work unit counts as needing none. Each worker sets this much aside per slot.
 pub const NEGLIGIBLE_MEMORY: u64 = 16 << 20;
@@ -37,12 +40,15 @@ pub struct Requirements {
     pub slots: u32,
     /// The peak memory of a work unit, in bytes.
     pub memory: u64,
+    /// The feature level that the worker must have, if release 0.2.0 cannot run the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<FeatureLevel>,
 }
 
 impl Default for Requirements {
     /// Returns the default class, which any worker can run.
     fn default() -> Self {
-        Self { labels: BTreeSet::new(), slots: 1, memory: 0 }
+        Self { labels: BTreeSet::new(), slots: 1, memory: 0, level: None }
     }
 }
 
@@ -107,6 +113,14 @@ impl JobRequirements {
         names.annotation(ANNOTATION_KEY).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
 
+    /// Returns the stored requirements of a root record, with at least the feature level of its recipe.
+    pub fn of_record(root: &Record) -> Self {
+        let mut requirements = Self::from_names(&root.names);
+        let level = root.body.as_ref().map(Body::feature_level).and_then(FeatureLevel::stated);
+        requirements.declared.level = requirements.declared.level.max(level);
+        requirements
+    }
+
     /// Returns the name to assign to a root record in order to store these requirements.
     pub fn to_name(&self) -> String {
         let json = serde_json::to_string(self).expect("requirements have string keys");
@@ -137,7 +151,7 @@ impl JobRequirements {
             0 => estimate.copied().unwrap_or(0),
             declared => declared,
         };
-        Requirements { labels: self.declared.labels.clone(), slots: self.declared.slots.max(1), memory }
+        Requirements { slots: self.declared.slots.max(1), memory, ..self.declared.clone() }
     }
 }
 
@@ -163,12 +177,18 @@ pub struct WorkerResources {
     pub threads: u32,
     /// The latest [recipe version](crate::recipe::VERSION) that it can run, or 0 if it does not state one.
     pub recipe: u32,
+    /// Its feature level, if it states one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub level: Option<FeatureLevel>,
 }
 
 impl WorkerResources {
     /// Returns `true` if the worker can run a work unit of this class when it is otherwise idle.
     pub fn can_hold(&self, class: &Requirements) -> bool {
-        class.labels.is_subset(&self.labels) && class.slots <= self.slots && class.memory <= self.memory
+        class.labels.is_subset(&self.labels)
+            && class.slots <= self.slots
+            && class.memory <= self.memory
+            && class.level <= self.level
     }
 }
 
@@ -196,8 +216,12 @@ mod tests {
     fn the_latest_annotation_is_current() {
         let mut names = Names::default();
         assert_eq!(JobRequirements::from_names(&names), JobRequirements::default());
-        let labeled =
-            JobRequirements::new(Requirements { labels: ["a=b".into()].into(), slots: 2, memory: 0 });
+        let labeled = JobRequirements::new(Requirements {
+            labels: ["a=b".into()].into(),
+            slots: 2,
+            memory: 0,
+            level: None,
+        });
         for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {
             names.assign(requirements.to_name(), at);
             assert_eq!(JobRequirements::from_names(&names), *requirements);

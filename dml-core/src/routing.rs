@@ -109,6 +109,16 @@ impl LocalRow {
         true
     }
 
+    /// Logs a live replica again, because metadata that is sent with its entry has changed.
+    pub(crate) fn republish(&mut self, datum: Digest) {
+        if let Some((ReplicaState::Alive, change)) = self.held.get_mut(&datum) {
+            self.changes.remove(change);
+            self.last += 1;
+            *change = self.last;
+            self.changes.insert(self.last, datum);
+        }
+    }
+
     fn trim_removals(&mut self) {
         while self.gone.len() > MAX_REMOVALS
             && let Some(oldest) = self.gone.pop_first()

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::Digest,
     job::{Job, JobSpec, Plan, Work},
+    level::FeatureLevel,
     merge::{self, Merge},
     param::{Params, Value},
     recipe::{Recipe, graph::survey_id},
@@ -102,6 +103,11 @@ pub struct StudySpec {
 const SEARCH: &str = "search";
 
 impl StudySpec {
+    /// Returns the feature level that is needed to run the study's recipe.
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.spaces.first().map_or(FeatureLevel::FIRST, |space| space.fixed.feature_level())
+    }
+
     /// Returns the study's ID.
     pub fn id(&self) -> Digest {
         Digest::of_value(self)

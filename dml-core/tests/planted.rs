@@ -16,7 +16,7 @@ use std::{
 };
 
 use dml_core::{
-    injected_bugs::{self, BUGS, Bug, HandoffBug},
+    injected_bugs::{self, AckBug, BUGS, Bug, HandoffBug},
     sim::{self, Invariant, Setup},
 };
 
@@ -102,5 +102,24 @@ fn every_injected_handoff_bug_is_detected() {
         eprintln!("{bug:?}: detected by seed {}: {}", violation.seed, violation.what);
         assert_eq!(violation.invariant, Invariant::AcknowledgedIsDurable, "{violation}");
         assert!(sim::run_with_changes(violation.seed, &setup).is_ok(), "the seed also fails without {bug:?}");
+    }
+}
+
+#[test]
+fn every_injected_acknowledgement_bug_is_detected() {
+    let _exclusive = INJECTION.lock();
+    let setup = Setup::default();
+    for (bug, evidence) in [
+        (AckBug::CountsAnyBatch, "acknowledged a change on"),
+        (AckBug::ForgetsLocatedHolders, "lacks the acknowledged"),
+        (AckBug::IgnoresUnreachableNames, "although it knows of"),
+    ] {
+        bug.inject();
+        let mut violations = (0..5 * BATCH_SIZE).filter_map(|seed| sim::run(seed, &setup).err());
+        let violation = violations.find(|violation| violation.what.contains(evidence));
+        injected_bugs::inject(None);
+        let violation = violation.unwrap_or_else(|| panic!("no seed detected {bug:?}"));
+        eprintln!("{bug:?}: detected by seed {}: {}", violation.seed, violation.what);
+        assert!(sim::run(violation.seed, &setup).is_ok(), "the seed also fails without {bug:?}");
     }
 }

@@ -31,6 +31,7 @@ pub mod link;
 pub mod protocol;
 mod service;
 pub mod serving;
+pub mod snapshot;
 pub mod sql;
 pub mod telemetry;
 pub mod transport;

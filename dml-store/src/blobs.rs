@@ -189,6 +189,7 @@ impl BlobStore {
 
     /// Returns whether a blob exists. If it does, resets its age and ensures that it survives a power loss.
     pub(crate) fn touch(&self, digest: Digest) -> Result<bool, StoreError> {
+        self.health.check()?;
         let exists = self.touch_file(&bucket_and_path(digest).1)?;
         if exists {
             self.sync_bucket(digest)?;

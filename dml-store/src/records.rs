@@ -172,16 +172,12 @@ impl RecordStore {
 
     /// Writes changes that are too large for a log segment directly to the table.
     fn write_through(&self, writer: &mut LogWriter, changes: ChangeSet) -> Result<(), StoreError> {
-        // Everything in the log is older than `changes` and must not be replayed over them. So finish the previous
-        // epoch's checkpoint, include the current epoch in this transaction, and move the replay epoch past it.
+        // Everything in the log is older than `changes` and must not be replayed over them, so the log is emptied first. That
+        // takes a transaction of its own: one can be durable although it reports an error, and if this one moved the replay
+        // epoch, replay would skip the frames that follow.
+        self.start_checkpoint(writer)?;
         self.finish_checkpoint(writer)?;
-        let mut merged = lock(&self.memtables).active.clone();
-        merged.extend(changes);
-        self.table.checkpoint(&merged, writer.log.epoch() + 1)?;
-        // Replay now skips the current epoch, so later frames must go to the next one.
-        writer.log.rotate();
-        lock(&self.memtables).active.clear();
-        Ok(())
+        self.table.checkpoint(&changes, writer.log.epoch())
     }
 
     /// Rotates the log and checkpoints the full segment in the background.

@@ -43,6 +43,8 @@ struct SimState {
     power: PowerState,
     mutations: u64,
     capacity: Option<u64>,
+    /// The number of the one mutation that fails for lack of space.
+    full_at: Option<u64>,
     read_only: bool,
     syncs_fail: bool,
     syncs_lie: bool,
@@ -137,6 +139,13 @@ impl SimDisk {
         self.state().capacity = bytes;
     }
 
+    /// Fails the `mutations`-th mutation from now for lack of space. On a copy-on-write file system, even truncation can.
+    #[doc(hidden)]
+    pub fn fill_once_after(&self, mutations: u64) {
+        let mut state = self.state();
+        state.full_at = Some(state.mutations + mutations);
+    }
+
     /// Returns the total size of all files, in bytes.
     pub fn used_bytes(&self) -> u64 {
         self.state().used()
@@ -211,6 +220,9 @@ impl SimState {
             return Err(ErrorKind::ReadOnlyFilesystem.into());
         }
         self.mutations += 1;
+        if self.full_at == Some(self.mutations) {
+            return Err(ErrorKind::StorageFull.into());
+        }
         if let PowerState::FailsAfter(remaining) = &mut self.power {
             *remaining -= 1;
             if *remaining == 0 {

@@ -3,7 +3,7 @@
 mod collection;
 mod faults;
 mod forks;
-mod store;
+pub(crate) mod store;
 
 use std::{collections::BTreeSet, path::Path};
 

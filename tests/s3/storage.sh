@@ -97,11 +97,12 @@ grep -q "$chunk does not match its digest" dml.log || fail "the corrupt object w
 remote training rm corrupt >/dev/null
 remote dataset add table.csv >/dev/null
 
-step "a snapshot restores into another cluster on the same bucket"
-remote snapshot snapshot >/dev/null
+step "a snapshot in the bucket restores into another cluster on the same bucket"
 keys >first-cluster
+remote snapshot s3://dml/snapshots >/dev/null
+remote snapshot --verify s3://dml/snapshots >/dev/null
 other() { DML_STORAGE=$storage "$programs/dml" --data other "$@" 2>>dml.log; }
-other restore snapshot >/dev/null
+other restore s3://dml/snapshots >/dev/null
 [[ $(other --json "${train[@]}" | field '["models"][0]["digest"]') == "$model" ]] || fail "another model after the restore"
 (($(du -sm other | cut -f1) < disk_mib)) || fail "the restored table is on the local disk"
 

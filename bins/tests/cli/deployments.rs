@@ -215,8 +215,7 @@ fn a_snapshot_restores_deployments_and_leaves_existing_ones_alone() {
     ] {
         run(at, line).done();
     }
-    assert_contains(&run(at, "snapshot backup").err, &["kept 1 deployment"]);
-    assert_eq!(run(at, "--json snapshot backup --prune").json()["deployments"], 3);
+    assert_contains(&run(at, "snapshot backup").err, &["its index is kept as"]);
     assert_contains(&run(at, "--data restored restore backup").done(), &["3 deployments"]);
     assert_eq!(settings(at, "restored"), settings(at, ".dml"));
 
@@ -229,7 +228,7 @@ fn a_snapshot_restores_deployments_and_leaves_existing_ones_alone() {
     run(at, "--data other model register bayes.dml birds").done();
     let partial = run(at, "--data other restore backup");
     assert_eq!(partial.code, 1);
-    assert_contains(&partial.err, &["cannot restore the deployment default:birds", "is another model"]);
+    assert_contains(&partial.err, &["skipped deployment default:birds", "is another model"]);
     assert_eq!(settings(at, "other"), [json!(["zoo:birds", "zoo:birds@1", null, null, 2])]);
 }
 
@@ -237,27 +236,29 @@ fn a_snapshot_restores_deployments_and_leaves_existing_ones_alone() {
 fn a_failed_rollout_is_reported_and_the_old_version_keeps_serving() {
     let directory = trained();
     let at = directory.path();
-    for line in [
-        "deploy birds/logistic",
-        "model register birds/gaussian_nb birds",
-        "training rm birds",
-        "snapshot backup",
-    ] {
-        run(at, line).done();
-    }
+    run(at, "deploy birds/logistic").done();
     // Registration rejects a model that cannot be loaded, so this one enters the registry through a snapshot.
-    let digest = run(at, "--json model versions birds").json()["items"][0]["digest"].clone();
+    let fixture =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/bins/tests/fixtures/ledger-snapshot-1/ledger/versions.json");
+    let list: Value = serde_json::from_slice(&fs::read(fixture).unwrap()).unwrap();
+    let mut item = list["items"].as_array().unwrap().last().unwrap().clone();
     let unloadable = dml::Digest::of(b"not a model").to_string();
-    fs::write(at.join("backup/ledger/content").join(&unloadable), "not a model").unwrap();
-    let list = at.join("backup/ledger/versions.json");
-    fs::write(&list, fs::read_to_string(&list).unwrap().replace(digest.as_str().unwrap(), &unloadable))
+    item["key"] = "model:default:birds".into();
+    item["version"]["number"] = 2.into();
+    item["version"]["created_ms"] = (1_u64 << 45).into();
+    item["version"]["content"]["digest"] = unloadable.clone().into();
+    for directory in ["datasets", "trainings", "ledger/content"] {
+        fs::create_dir_all(at.join("backup").join(directory)).unwrap();
+    }
+    fs::write(at.join("backup/ledger/content").join(unloadable), "not a model").unwrap();
+    fs::write(at.join("backup/ledger/versions.json"), json!({"format": 1, "items": [item]}).to_string())
         .unwrap();
-    run(at, "--data other restore backup").done();
+    run(at, "restore backup").done();
 
-    let error = run(at, "--data other deploy birds@2").failed(1);
+    let error = run(at, "deploy birds@2").failed(1);
     assert_contains(&error, &["birds@2 failed to load: worker-0", "birds serves birds@1"]);
-    assert_contains(&run(at, "--data other deployment ls").done(), &["birds@2 failed"]);
-    assert_contains(&run(at, "--data other task submit birds new.csv").done(), &["with birds@1"]);
+    assert_contains(&run(at, "deployment ls").done(), &["birds@2 failed"]);
+    assert_contains(&run(at, "task submit birds new.csv").done(), &["with birds@1"]);
 }
 
 #[test]

@@ -97,8 +97,8 @@ fn a_snapshot_restores_versions_aliases_and_lineage() {
 
     run(at, "--data other file put m.dml t.csv").done();
     let digest = original[2]["items"][0]["digest"].as_str().unwrap();
-    fs::write(at.join("backup/ledger/content").join(digest), "damaged").unwrap();
-    let partial = run(at, "--data other restore backup");
+    fs::write(at.join("backup/blobs").join(digest), "damaged").unwrap();
+    let partial = run(at, "--data other restore backup --skip-damaged");
     assert_eq!(partial.code, 1);
     assert!(
         partial.err.contains("other versions under this name") && partial.err.contains("recorded digest"),
@@ -108,12 +108,12 @@ fn a_snapshot_restores_versions_aliases_and_lineage() {
     run(at, "--data other model show birds@1").done();
 
     // Neither an empty cluster nor a new history under the same name costs the snapshot its versions.
-    let list = || fs::read(at.join("backup/ledger/versions.json")).unwrap();
-    let before = list();
+    run(at, "snapshot backup").done();
     run(at, "--data empty snapshot backup --prune").done();
-    assert!(list() == before);
+    assert_eq!(run(at, "--json snapshot backup --verify").json()["versions"], 4);
+    let before = fs::read(at.join("backup/snapshot.json")).unwrap();
     let note = run(at, "--data other snapshot backup").err;
-    let archive = note.split_whitespace().find(|word| word.contains("versions-")).expect(&note);
+    let archive = note.split_whitespace().find(|word| word.contains("earlier/")).expect(&note);
     assert!(fs::read(at.join(archive)).unwrap() == before);
     run(at, "--data last restore backup");
     assert_eq!(

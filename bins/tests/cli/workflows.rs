@@ -271,25 +271,21 @@ fn snapshots_keep_definitions_and_leave_existing_workflows_alone() {
     assert_contains(&run(at, "snapshot backup").done(), &["2 workflows"]);
 
     run(at, "--data new restore backup").done();
-    assert_eq!(settings(at, "new"), [json!(["count", 1, true, 0]), json!(["greeting", 2, false, 0])]);
+    assert_eq!(settings(at, "new"), settings(at, ".dml"));
     assert_eq!(run(at, "--data new workflow show greeting@1 --source").done(), GREETING);
     assert_eq!(run(at, "--data new workflow show greeting --source").done(), second);
 
     with_source("--data other workflow apply - --paused", &GREETING.replace("hello", "mine")).done();
-    run(at, "--data other restore backup").done();
+    let partial = run(at, "--data other restore backup");
+    assert_eq!(partial.code, 1);
+    assert_contains(&partial.err, &["default:greeting: the cluster has another workflow"]);
     assert_eq!(settings(at, "other"), [json!(["count", 1, true, 0]), json!(["greeting", 1, true, 0])]);
 
-    let saved = fs::read_to_string(at.join("backup/workflows.json")).unwrap();
-    fs::write(at.join("backup/workflows.json"), saved.replace("default:count", "zoo:count")).unwrap();
-    run(at, "--data owners restore backup").done();
-    assert_eq!(list(at, "--data owners workflow ls zoo:")[0]["name"], "zoo:count");
-    run(at, "--data owners snapshot again").done();
-    assert_contains(&fs::read_to_string(at.join("again/workflows.json")).unwrap(), &["zoo:count"]);
-    fs::write(at.join("backup/workflows.json"), saved).unwrap();
+    run(at, "--data drill restore backup --paused").done();
+    assert!(settings(at, "drill").iter().all(|workflow| workflow[2] == true));
 
     run(at, "workflow rm count").done();
-    assert_contains(&run(at, "snapshot backup").err, &["kept 1 workflow"]);
-    run(at, "snapshot backup --prune").done();
+    run(at, "snapshot backup").done();
     assert_eq!(run(at, "--json --data pruned restore backup").json()["workflows"], 1);
 }
 

@@ -1,15 +1,20 @@
 //! A snapshot written by the release restores into an empty cluster.
 
+use std::fs;
+
 use serde_json::Value;
 
 use super::{
     cli,
     compare::assert_preserved,
-    fixtures::{Release, sha256, test_each_release},
+    fixtures::{Release, V0_2, sha256, test_each_release},
     ledger,
     server::Server,
 };
-use crate::support::{cluster::DML, eprint_uncaptured};
+use crate::support::{
+    cluster::{DML, program},
+    eprint_uncaptured,
+};
 
 test_each_release!(a_snapshot_restores);
 
@@ -51,6 +56,35 @@ fn a_snapshot_restores(release: &Release) {
 
     ledger::check_reads(release, &server, "restored");
     ledger::check_queries(release, &server, "embedded");
+}
+
+#[test]
+fn a_snapshot_of_format_1_is_checked_and_makes_way_for_a_later_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    V0_2.unpack("snapshot", at);
+    let restore = |data: &str, snapshot: &str| {
+        let output =
+            program(DML).current_dir(at).args(["--data", data, "restore", snapshot]).output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+    fs::write(at.join("snapshot/trainings/broken.json"), "{").unwrap();
+    let (code, message) = restore("a", "snapshot");
+    assert!(code == 4 && message.contains("broken.json"), "{message}");
+    fs::remove_file(at.join("snapshot/trainings/broken.json")).unwrap();
+
+    cli::run(DML, at, ["--data", "a", "snapshot", "snapshot"]);
+    let mut entries = fs::read_dir(at.join("snapshot")).unwrap().map(|entry| entry.unwrap().path());
+    let aside = entries.find(|path| path.join("renamed.json").exists()).unwrap();
+    // A training that this version rejects does not block the rest, and one without its dataset keeps its models.
+    for file in fs::read_dir(aside.join("trainings")).unwrap().map(|entry| entry.unwrap().path()) {
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace(r#""kind": ""#, r#""kind": "no_"#))
+            .unwrap();
+    }
+    let (code, message) = restore("b", aside.to_str().unwrap());
+    assert!(code == 1 && message.contains("not restored: training") && message.contains("no_"), "{message}");
+    let registered = message.split_whitespace().find(|word| word.ends_with("@latest")).expect(&message);
+    cli::run(DML, at, ["--data", "b", "model", "show", registered]);
 }
 
 /// A resource can be recomputed only if its dataset still existed when the snapshot was taken.

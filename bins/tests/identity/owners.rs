@@ -83,6 +83,13 @@ fn names_belong_to_the_owner_of_a_token() {
         done(dml(&risk, &format!("snapshot {}", backup.display()))).contains("1 version of"),
         "only its own"
     );
+    let backup = backup.to_str().unwrap();
+    assert!(failed(dml(&risk, &format!("restore {backup}")), 1).contains("needs an administrator"));
+    done(cluster.admin(&["snapshot", backup]));
+    let copy = SecuredCluster::start();
+    assert!(done(copy.admin(&["restore", backup])).contains("4 tokens"));
+    assert_eq!(done(copy.with_token(&sales, &["file", "get", "secret.csv@1", "-o", "-"])), table(1));
+    failed(copy.with_token(&app, &["file", "get", "sales:secret.csv", "-o", "-"]), 3);
     let all = done(cluster.admin(&["file", "ls", "--all-owners"]));
     assert!(all.contains("risk:secret.csv") && all.contains("sales:secret.csv"), "{all}");
     assert!(done(cluster.admin(&["token", "ls"])).contains("sales"));

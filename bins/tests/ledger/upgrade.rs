@@ -6,14 +6,20 @@ use std::{
         RwLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
+use dml_core::{
+    Body, FeatureLevel, JobRequirements,
+    node::{Request, Response},
+};
+use dml_net::view::TrainingView;
 use serde_json::{Value, json};
 
 use super::{Acknowledged, TIMEOUT, request, wait_for_voters};
 use crate::support::{
-    checks::until,
-    cluster::{DbCluster, Process, WORKER, read_back, responds_ok, table, upload},
+    checks::{ask, nodes, routing, until},
+    cluster::{DB, DbCluster, Process, WORKER, read_back, responds_ok, table, upload},
     http,
 };
 
@@ -177,4 +183,80 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
     (0..done.into_inner()).for_each(|number| read_back(new_api, number).unwrap());
     let _: Value = http::post(new_api, "/v1/registry/class/versions", br#"{"model": "m0"}"#).unwrap();
     assert_eq!(predict(new_api, "class@1", 0), predict(new_api, "m0", 0));
+}
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
+    let release = format!("{}/0.2.0", std::env::var("DML_RELEASES").unwrap());
+    let old_db = format!("{release}/db");
+    // The last node owns whatever it holds, so it is the one that would delete content and create jobs.
+    let mut cluster = DbCluster::<4>::allocate();
+    (0..4).for_each(|n| cluster.run_program(if n < 3 { DB } else { &old_db }, n));
+    cluster.wait_for_membership();
+    let old_id = nodes(cluster.dbs[3]).unwrap().swap_remove(0).id;
+    let (new_worker, api) = cluster.worker(0);
+    let acknowledged = Acknowledged::default();
+    until(TIMEOUT, "the ledger accepts writes", || acknowledged.put(api, "before".into()).map(drop));
+    use_cluster(api, 0);
+    let expect_level = |api, level: u32, ledger: u32, held_back_by: Value| {
+        let expected = json!({"level": level, "latest": 3, "ledger": ledger, "held_back_by": held_back_by});
+        until(Duration::from_secs(400), "the level is as expected", || {
+            let view: Value = http::get(api, "/v1/cluster/level").map_err(|error| error.to_string())?;
+            if view == expected { Ok(()) } else { Err(view.to_string()) }
+        });
+    };
+    expect_level(api, 2, 2, json!([{"node": old_id, "level": 2}]));
+    cluster.kill(3);
+    expect_level(api, 2, 2, json!([{"node": old_id, "level": null}]));
+    // The ledger replaces an absent member after five minutes.
+    expect_level(api, 3, 3, json!([]));
+    acknowledged.put(api, "after".into()).unwrap();
+    send(api, "POST", "/v1/registry/m/versions", &json!({"model": "m0"}));
+    let id = http::get::<TrainingView>(api, "/v1/trainings/m0").unwrap().id;
+    let predictions = predict(api, "m0", 0);
+    drop(new_worker);
+
+    cluster.run_program(&old_db, 3);
+    cluster.wait_for_membership();
+    let arguments = ["--listen", "127.0.0.1:0", "--join", &cluster.dbs[3].to_string()];
+    let (_old_worker, old_api) =
+        Process::serve(&format!("{release}/worker"), &arguments, &cluster.path("old.log"));
+    until(TIMEOUT, "the old worker writes", || acknowledged.put(old_api, "returned".into()).map(drop));
+    let Ok(Response::Family { mut entries, .. }) =
+        ask(cluster.dbs[0], &Request::Watch { id, seen: 0, wait_ms: 0 })
+    else {
+        panic!("no training")
+    };
+    let mut later = entries.swap_remove(0).record.body.unwrap().into_training().unwrap();
+    later.spec.seed += 1;
+    let later_id = later.spec.id();
+    let mut requirements = JobRequirements::default();
+    requirements.declared.level = Some(FeatureLevel::new(3));
+    ask(cluster.dbs[0], &Request::Create { body: Body::Training(later), name: Some(requirements.to_name()) })
+        .unwrap();
+    // The old worker takes the work of its own level, although it came later, and leaves the other.
+    use_cluster(old_api, 1);
+    let waiting: Value = http::get(old_api, &format!("/v1/trainings/{later_id}")).unwrap();
+    assert_eq!(waiting["progress"], 0.0);
+    assert!(
+        routing(old_api, &later_id.to_string()).unwrap().holders.iter().all(|holder| holder.node != old_id)
+    );
+
+    let (_new_worker, api) = cluster.worker(3);
+    let finished = request(api, "GET", &format!("/v1/trainings/{later_id}?wait=80s"), b"").unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&finished).unwrap()["state"], "succeeded");
+    assert_eq!(predict(api, "m@1", 0), predictions);
+    acknowledged.verify(api);
+    let metrics = String::from_utf8(request(cluster.dbs[3], "GET", "/metrics", b"").unwrap()).unwrap();
+    assert!(
+        metrics.contains("\ndml_ledger_names 1\n"),
+        "the old replica has received entries after the barrier"
+    );
+
+    // The old program also refuses a data directory that has the barrier.
+    cluster.kill(0);
+    cluster.run_program(&old_db, 0);
+    assert!(!cluster.processes[0].take().unwrap().0.wait().unwrap().success());
+    assert!(cluster.log(0).contains("use a newer program"));
 }

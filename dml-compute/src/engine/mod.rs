@@ -201,6 +201,7 @@ impl Engine {
         state: Option<&[u8]>,
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
+        check_level(job)?;
         let dataset = inputs.dataset(job.work.dataset())?;
         match &job.work {
             Work::Prepare { .. } => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
@@ -277,6 +278,7 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<RoundOutcome, WorkError> {
         let partials = &partials.iter().map(AsRef::as_ref).collect::<Vec<&[u8]>>()[..];
+        check_level(job)?;
         check_partial_count(job, partials)?;
         let done = |state| RoundOutcome { state, finished: true };
         match &job.work {
@@ -343,6 +345,17 @@ impl Engine {
         }
         Err(WorkError::Corrupt { what: "a plan", why: "it has no rounds".into() })
     }
+}
+
+/// Fails if a job has a recipe or a stage that this program would mistake for one that it knows.
+fn check_level(job: &JobSpec) -> Result<(), WorkError> {
+    if job.work.feature_level() <= dml_core::FeatureLevel::CURRENT {
+        return Ok(());
+    }
+    Err(WorkError::Unavailable(format!(
+        "the job '{}' has a recipe of a later version: upgrade this worker",
+        job.role
+    )))
 }
 
 fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {

@@ -531,3 +531,13 @@ fn holdout_of_few_groups_is_whole_and_not_empty() {
         }
     }
 }
+
+#[test]
+fn a_recipe_of_a_later_version_is_refused() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
+    let mut job = fixture.fit("logistic", Split::Fold { seed: 3, folds: 2, fold: 0 });
+    let Work::Fit { params, .. } = &mut job.work else { unreachable!() };
+    params.0.insert("dml.recipe".into(), Value::Int(99));
+    let error = fixture.engine.run(&job, &fixture.inputs).unwrap_err();
+    assert!(error.to_string().contains("upgrade this worker"), "{error}");
+}

@@ -93,7 +93,8 @@ impl Ledger {
                 }
                 Ok(0)
             }),
-            Operation::Restore { .. } if !actor.is_admin => Err(Rejection::ReadOnly),
+            Operation::Restore { .. } | Operation::Import(_) if !actor.is_admin => Err(Rejection::ReadOnly),
+            Operation::Import(state) => self.import(key, state, batch),
             Operation::Restore { version, header } => self.restore(key, version, header),
             Operation::Deployment(change) => self.change_deployment(actor, key, change, batch),
             Operation::Task(change) => self.change_task(actor, key, change, batch),
@@ -119,7 +120,10 @@ impl Ledger {
     /// and move existing aliases, whose history is bounded.
     fn needs_memory(&self, command: &Command) -> bool {
         match &command.operation {
-            Operation::Append { .. } | Operation::Delete { .. } | Operation::Restore { .. } => true,
+            Operation::Append { .. }
+            | Operation::Delete { .. }
+            | Operation::Restore { .. }
+            | Operation::Import(_) => true,
             Operation::Purge { .. } | Operation::RollBack { .. } | Operation::Run(_) => false,
             Operation::Workflow(change) => change.added_bytes().is_some(),
             Operation::Share { is_granted, .. } => *is_granted,
@@ -276,7 +280,7 @@ impl Ledger {
     }
 
     /// Adds a version from a backup. If it is already there, the name stays as it is.
-    fn restore(&mut self, key: &Key, version: &Version, saved: &Header) -> Outcome {
+    pub(super) fn restore(&mut self, key: &Key, version: &Version, saved: &Header) -> Outcome {
         if let Ok(entry) = self.entry(key)
             && let Ok(at) = entry.position(version.number)
         {

@@ -1,10 +1,11 @@
 //! The commands that change the ledger, and their outcomes.
 
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
 use super::{
+    backup::SavedState,
     content::ContentRef,
     deployment::{DEPLOYMENT_BYTES, DeploymentChange},
     entry::{Annotations, EVERYONE, Header, Version, check_reader},
@@ -13,7 +14,10 @@ use super::{
     task::{TaskChange, reserved_bytes},
     workflow::WorkflowChange,
 };
-use crate::id::Digest;
+use crate::{
+    id::Digest,
+    level::{Feature, FeatureLevel},
+};
 
 /// The authenticated user behind a command or a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +61,9 @@ pub struct Batch {
     /// Set if a new epoch starts before the commands.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub ends_epoch: bool,
+    /// The [level](super::Ledger::level) to which the ledger rises before the commands.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub barrier: Option<FeatureLevel>,
     /// The commands, in order.
     pub commands: Vec<Command>,
 }
@@ -64,7 +71,7 @@ pub struct Batch {
 impl Batch {
     /// Creates a batch within the current epoch.
     pub fn new(time_ms: u64, quota: u64, commands: Vec<Command>) -> Self {
-        Self { time_ms, quota, ends_epoch: false, commands }
+        Self { time_ms, quota, ends_epoch: false, barrier: None, commands }
     }
 }
 
@@ -88,6 +95,9 @@ impl Command {
         operation.check()?;
         let annotates_name = matches!(operation, Operation::Annotate { version: None, .. });
         let is_in_namespace = match key.namespace() {
+            _ if matches!(operation, Operation::Import(_)) => {
+                matches!(&operation, Operation::Import(state) if state.fits(&key))
+            }
             Namespace::Deployment => annotates_name || matches!(operation, Operation::Deployment(_)),
             Namespace::Task => annotates_name || matches!(operation, Operation::Task(_)),
             Namespace::Workflow => annotates_name || matches!(operation, Operation::Workflow(_)),
@@ -111,6 +121,7 @@ impl Command {
             Operation::Task(TaskChange::Submit { parts, .. }) => reserved_bytes((*parts).into()),
             Operation::Workflow(change) => change.added_bytes().unwrap_or(0),
             Operation::Run(change) => change.bytes(),
+            Operation::Import(state) => state.bytes(),
             Operation::Deployment(_)
             | Operation::Task(_)
             | Operation::Delete { .. }
@@ -196,6 +207,8 @@ pub enum Operation {
     Workflow(WorkflowChange),
     /// Change a run.
     Run(RunChange),
+    /// Add what a snapshot holds under this name, unless it exists. Only administrators may.
+    Import(Box<SavedState>),
 }
 
 impl Operation {
@@ -203,13 +216,22 @@ impl Operation {
     pub fn is_addition(&self) -> bool {
         matches!(
             self,
-            Self::Append { .. } | Self::Restore { .. } | Self::Workflow(WorkflowChange::Define { .. })
+            Self::Append { .. }
+                | Self::Restore { .. }
+                | Self::Import(_)
+                | Self::Workflow(WorkflowChange::Define { .. })
         )
     }
 
+    /// Returns the [level](super::Ledger::level) that the ledger must have before the operation is proposed.
+    pub fn level(&self) -> FeatureLevel {
+        if let Self::Import(_) = self { Feature::Restore.level() } else { FeatureLevel::UNSTATED }
+    }
+
     /// Returns the content that the operation would name.
-    pub(super) fn content(&self) -> Option<ContentRef> {
-        match self {
+    pub(super) fn contents(&self) -> Vec<ContentRef> {
+        let content = match self {
+            Self::Import(state) => return state.contents(),
             Self::Append { content, .. } => Some(*content),
             Self::Restore { version, .. } => version.content,
             Self::Task(change) => change.content(),
@@ -222,7 +244,8 @@ impl Operation {
             | Self::RollBack { .. }
             | Self::Annotate { .. }
             | Self::Share { .. } => None,
-        }
+        };
+        content.into_iter().collect()
     }
 
     fn check(&self) -> Result<(), InvalidInput> {
@@ -243,6 +266,7 @@ impl Operation {
             Self::Task(change) => change.check(),
             Self::Workflow(change) => change.check(),
             Self::Run(change) => change.check(),
+            Self::Import(state) => state.check(),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! [`Workflow`]s and their runs, which [`crate::workflow`] schedules.
 
 mod apply;
+mod backup;
 mod command;
 mod content;
 mod deployment;
@@ -31,6 +32,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
+pub use backup::{SavedItem, SavedState};
 pub use command::{Actor, Batch, Command, Operation, Outcome, Rejection};
 pub use content::{ContentRef, LedgerId, REPLICAS, Stamp};
 pub use deployment::{Deployment, DeploymentChange, MAX_REASON_BYTES, ModelVersion, Rollout};
@@ -43,7 +45,7 @@ pub use voters::{MAX_VOTERS, Presence, best_tolerance, next_voters, tolerated_fa
 pub use workflow::{Workflow, WorkflowChange, WorkflowVersion};
 
 use self::{entry::Entry, run::RunIndex, task::TaskIndex};
-use crate::{id::Digest, workflow::Run};
+use crate::{id::Digest, level::FeatureLevel, workflow::Run};
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
 const MAX_OUTCOMES: usize = 1 << 16;
@@ -78,6 +80,9 @@ pub struct Ledger {
 /// The part of a [`Ledger`] that is stored in snapshots.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct LedgerData {
+    /// The level of the latest barrier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    level: Option<FeatureLevel>,
     stamp: Stamp,
     /// The leader's time at the start of the current epoch.
     epoch_started_ms: u64,
@@ -134,6 +139,7 @@ impl Ledger {
     /// Creates an empty ledger.
     pub fn new(origin: LedgerId) -> Self {
         Self::from(LedgerData {
+            level: None,
             stamp: Stamp::first(origin),
             epoch_started_ms: 0,
             entries: BTreeMap::new(),
@@ -151,6 +157,7 @@ impl Ledger {
 
     /// Applies a batch and returns the outcome of each command.
     pub fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
+        self.data.level = self.data.level.max(batch.barrier);
         if batch.ends_epoch {
             self.end_epoch(batch.time_ms);
         }
@@ -170,9 +177,7 @@ impl Ledger {
                 outcome
             }
         };
-        if let Some(content) = command.operation.content() {
-            self.release(content);
-        }
+        command.operation.contents().into_iter().for_each(|content| self.release(content));
         outcome
     }
 
@@ -218,6 +223,14 @@ impl Ledger {
     /// Returns a value that changes whenever more content may have become garbage.
     pub fn garbage_version(&self) -> (u64, usize) {
         (self.data.stamp.epoch, self.data.released.len())
+    }
+
+    /// Returns the feature level that a replica needs. It rises with a [barrier](Batch::barrier), and never falls.
+    ///
+    /// An earlier replica would drop the state that it does not know, and then take its content for garbage. A runtime must
+    /// therefore keep the barrier, and everything after it, from such replicas.
+    pub fn level(&self) -> FeatureLevel {
+        self.data.level.unwrap_or(FeatureLevel::UNSTATED)
     }
 
     /// Returns the stamp for new content.

@@ -101,7 +101,7 @@ struct WorkflowRuns {
     ended: BTreeSet<(u64, u64)>,
 }
 
-fn workflow_key(run: &Run) -> Key {
+pub(super) fn workflow_key(run: &Run) -> Key {
     run.key.sibling(Namespace::Workflow, &run.workflow)
 }
 
@@ -280,7 +280,7 @@ impl Ledger {
         }
     }
 
-    fn insert_run(&mut self, run: Run) {
+    pub(super) fn insert_run(&mut self, run: Run) {
         self.bytes += run.bytes();
         self.referenced.extend(run.contents().map(|content| content.id));
         self.run_index.set(&run, true);

@@ -292,11 +292,15 @@ impl Ledger {
             end: None,
             annotations: Annotations::default(),
         };
+        self.insert_task(key, task);
+        Ok(0)
+    }
+
+    pub(super) fn insert_task(&mut self, key: &Key, task: BatchTask) {
         self.bytes += key.bytes() + task.bytes();
-        self.referenced.insert(input.id);
+        self.referenced.extend(task.contents().map(|content| content.id));
         self.task_index.insert(key, &task);
         self.data.tasks.insert(key.clone(), task);
-        Ok(0)
     }
 
     fn finish_part(&mut self, key: &Key, index: u32, result: PartResult) -> Result<(), Rejection> {

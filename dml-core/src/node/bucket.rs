@@ -29,7 +29,7 @@ impl Extended<Request> {
     /// Returns the blobs that a node must have before it handles this request.
     pub fn required_blobs(&self) -> Vec<Digest> {
         let mut blobs = request_blobs(&self.value, self.extension.prefix.as_ref());
-        blobs.extend(&self.extension.parts);
+        blobs.extend(self.extension.blobs());
         blobs
     }
 }
@@ -42,7 +42,7 @@ impl Extended<Envelope> {
         } else {
             self.value.blobs()
         };
-        blobs.extend(&self.extension.parts);
+        blobs.extend(self.extension.blobs());
         blobs
     }
 }

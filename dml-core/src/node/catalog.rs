@@ -11,7 +11,7 @@ use alloc::{
 };
 use core::cmp::Reverse;
 
-use super::{Cursor, Node, Refusal, Response, Ticket, replication::MergeOutcome};
+use super::{Cursor, Node, Refusal, Request, Response, Ticket, replication::MergeOutcome};
 use crate::{
     id::{Digest, DigestMap},
     injected_bugs::{self, Bug},
@@ -357,11 +357,27 @@ impl Node {
         if !body.is_within_limits() {
             return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
         }
-        let body = reset_state(body);
-        let id = body.id();
-        if let Some(refusal) = self.missing_dependency(&body) {
+        let restored = self.request_extension(ticket).restored;
+        if !restored.is_empty() {
+            return self.restore(ticket, &body, restored, time_ms);
+        }
+        if let Some(refusal) = self.missing_input(&body) {
             return self.respond(ticket, Response::Refused(refusal));
         }
+        let dataset =
+            Parent::of(&body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()));
+        match dataset.filter(|dataset| !self.knows_dataset(dataset)) {
+            // The routing table may have missed the upload.
+            Some(dataset) => self.create_if_found(ticket, dataset, Request::Create { body, name }, time_ms),
+            None => self.create_now(ticket, body, name, time_ms),
+        }
+    }
+
+    /// Creates a resource without checking its dependencies.
+    pub(super) fn create_now(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
+        let body = reset_state(body);
+        let id = body.id();
+        let kind = body.kind();
         let old = self.catalog.get(&id);
         let new = old.is_none_or(|old| old.body.is_none());
         let mut record = Record::new(body);
@@ -380,7 +396,8 @@ impl Node {
         let mut is_named = false;
         if let Some(name) = name.filter(|name| !name.is_empty()) {
             is_named = merged.names.assigned_at(&name).is_none();
-            merged.names.assign(name, time_ms);
+            let at = self.assignment_time(id, kind, &name, time_ms);
+            merged.names.assign(name, at);
         }
         if is_named && has_too_many_names(&merged.names) {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
@@ -418,32 +435,32 @@ impl Node {
         }
         self.catalog.update(id, |record| record.names = names);
         self.on_record_changed(id);
-        self.respond_when_replicated(ticket, Response::Done, root);
+        self.respond_when_replicated(ticket, Response::Done, id);
     }
 
-    /// Returns an error if a dependency of `body` is missing, for example because it was just deleted.
-    fn missing_dependency(&self, body: &Body) -> Option<Refusal> {
-        let missing = |what: &str, id: &Digest| Refusal::NotFound { what: what.into(), text: id.to_string() };
-        let dataset = |id: &Digest| {
-            let here = self.catalog.get(id).and_then(Record::dataset).is_some();
-            let there = self.routing.holders(id).iter().any(|(_, held)| *held == ReplicaState::Alive);
-            (!here && (!there || self.catalog.get(id).is_some()))
-                .then(|| missing(RecordKind::Dataset.name(), id))
-        };
-        match body {
-            Body::Dataset(_) | Body::Token(_) | Body::Revocation(_) => None,
-            Body::Training(_) | Body::Study(_) => dependencies(body).iter().find_map(dataset),
-            Body::Job(job) => {
-                let parent = job.spec.parent.filter(|parent| self.catalog.parent(parent).is_none());
-                let parent = parent.map(|parent| missing(RecordKind::Training.name(), &parent));
-                let inputs = job.spec.work.blobs();
-                // A model stored on another node is known here only by its blob, which arrived with the
-                // request. The check is therefore possible only without peers.
-                let input = inputs.iter().find(|blob| self.is_alone() && !self.catalog.refers_to(blob));
-                let model = input.map(|blob| missing(RecordKind::Model.name(), blob));
-                parent.or(model).or_else(|| dataset(&job.spec.work.dataset()))
-            }
+    /// Returns `true` if a dataset exists according to the local replica or, without one, the routing table.
+    pub(super) fn knows_dataset(&self, id: &Digest) -> bool {
+        match self.catalog.get(id) {
+            Some(record) => record.dataset().is_some(),
+            None => self.routing.holders(id).iter().any(|(_, held)| *held == ReplicaState::Alive),
         }
+    }
+
+    /// Returns an error if the parent or the model of a job is missing, for example because it was just deleted.
+    fn missing_input(&self, body: &Body) -> Option<Refusal> {
+        let missing = |kind: RecordKind, id: Digest| Refusal::NotFound {
+            what: kind.name().into(),
+            text: id.to_string(),
+        };
+        let spec = &body.as_job()?.spec;
+        if let Some(parent) = spec.parent.filter(|parent| self.catalog.parent(parent).is_none()) {
+            return Some(missing(RecordKind::Training, parent));
+        }
+        // A model stored on another node is known here only by its blob, which arrived with the request. The check is
+        // therefore possible only without peers.
+        let model =
+            spec.work.blobs().into_iter().find(|blob| self.is_alone() && !self.catalog.refers_to(blob))?;
+        Some(missing(RecordKind::Model, model))
     }
 
     pub(super) fn cancel(&mut self, ticket: Ticket, id: Digest) {

@@ -2,18 +2,21 @@
 //!
 //! [`Request`], [`Response`](super::Response) and [`Message`](super::Message) are exhaustive,
 //! so they cannot grow without breaking programs that match on them. Later additions to the protocol travel
-//! beside them in an [`Extension`]. A runtime or a node that drops extensions still works, with two limits: its
-//! workers get only the jobs of the [default class](Requirements::is_default), and it must not own a
-//! training whose workers report results in [parts](Extension::parts).
+//! beside them in an [`Extension`]. A runtime or a node that drops extensions still works, with limits: its
+//! workers get only the jobs of the [default class](Requirements::is_default), it must not own a training whose workers
+//! report results in [parts](Extension::parts), and it knows neither the [names](Extension::names) of unreachable
+//! resources nor which disks are slow.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::{PrefixRef, Request};
+use super::{NameDigests, PrefixRef, Request, name_index::Bearer};
 use crate::{
     id::Digest,
+    level::FeatureLevel,
     member::NodeId,
+    record::Record,
     resources::{Requirements, WorkerResources},
 };
 
@@ -86,12 +89,39 @@ pub struct Extension {
     /// [`Effect::Remember`](super::Effect::Remember): the same, to be persisted before the members.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<NodeId>,
+    /// With a routing row: the names of the resources in it. With [`Effect::Remember`](super::Effect::Remember): the names
+    /// to persist for [`Node::restore_names`](super::Node::restore_names).
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<NameDigests>,
+    /// With a routing row: the sender's feature level.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) level: Option<FeatureLevel>,
+    /// With a routing row: set if the sender's disk is slow.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(super) is_slow: bool,
+    /// With a node's matches for a name: the latest bearer that it knows of and that the lookup may have missed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) missable: Option<Bearer>,
+    /// With a write that has too few replicas: the nodes that did not acknowledge it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lagging: Vec<NodeId>,
+    /// With a report: the [variant](crate::JobSpec::variant) of the job that was computed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variant: Option<Digest>,
+    /// With a creation: the resource's records from a snapshot, root first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub restored: Vec<Record>,
 }
 
 impl Extension {
     /// Returns `true` if the extension carries nothing.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Returns the blobs that a node must have, in addition to those of the request itself.
+    pub(super) fn blobs(&self) -> impl Iterator<Item = Digest> {
+        self.parts.iter().copied().chain(self.restored.iter().skip(1).flat_map(Record::blobs))
     }
 
     /// Adds another node's reports of workers, keeping the more recent report of each.

@@ -176,7 +176,8 @@ impl Node {
 
     /// Returns `true` if there are enough keepers, and all of them can store replicas.
     fn can_hand_off(&self, root: Digest, keepers: &BTreeSet<NodeId>) -> bool {
-        let is_writable = |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.active && !peer.disk_full);
+        let is_writable =
+            |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.active && !peer.disk.is_excused);
         // A rebalance leaves running work where it is, because moving it would interrupt its leases.
         self.catalog.get(&root).is_some()
             && (self.is_draining() || !self.has_work(&root))

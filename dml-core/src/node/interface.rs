@@ -12,7 +12,7 @@ use crate::{
     lease::{Lease, Slot},
     member::{KnownMember, Member, NodeId},
     record::{Body, Names, Record, RecordKind},
-    replication::{REPLICATION_ATTEMPTS, transfer_time},
+    replication::write_transfer_time,
     routing::ReplicaState,
     swim::Health,
 };
@@ -230,7 +230,7 @@ impl Request {
         } else if let Self::Claim(claim) = self {
             claim.wait_ms
         } else if let Self::Create { body, .. } = self {
-            (transfer_time(body.bytes()) * REPLICATION_ATTEMPTS).as_millis() as u64
+            write_transfer_time(body.bytes()).as_millis() as u64
         } else {
             0
         }

@@ -42,7 +42,9 @@ impl<'a> ClaimFilter<'a> {
     fn is_eligible(&self, class: &Requirements, priority: i32) -> bool {
         let can_hold = match &self.extension.resources {
             Some(resources) => resources.can_hold(class),
-            None if self.extension.is_current => class.labels.is_empty() && class.slots == 1,
+            None if self.extension.is_current => {
+                class.labels.is_empty() && class.slots == 1 && class.level.is_none()
+            }
             None => class.is_default(),
         };
         can_hold && self.extension.preemption.as_ref().is_none_or(|terms| priority >= terms.min_priority)

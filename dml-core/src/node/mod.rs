@@ -11,13 +11,15 @@ mod anti_entropy;
 mod blob_gc;
 mod bucket;
 mod catalog;
-mod disk_full;
+mod disk_state;
 mod dispatch;
 mod extension;
 mod handoff;
 mod interface;
+mod jobs;
 mod journal;
 mod matching;
+mod name_index;
 mod offers;
 mod outbox;
 mod ownership;
@@ -28,12 +30,14 @@ mod rebalance;
 mod removal;
 mod replica_report;
 mod replication;
+mod restore;
 mod results;
 mod rpc;
 mod stats;
 mod tombstone_gc;
 mod watches;
 mod workers;
+mod write_quorum;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -49,6 +53,7 @@ pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,
     Route, Settings, Ticket, WorkOutcome, WorkerInfo,
 };
+pub use name_index::NameDigests;
 pub use protocol::{Envelope, Message, Offer, ResourceRecords};
 pub use rebalance::{Inventory, ReplicaMove, plan_rebalance};
 pub use removal::{MAX_REMOVED, RemovalError};
@@ -62,7 +67,6 @@ use crate::{
     ledger::{self, Stamp},
     member::{Member, NodeId},
     record::{Body, Record},
-    resources::JobRequirements,
     rng,
     routing::{LocalRow, ReplicaState, RoutingTable},
     schedule::Scheduler,
@@ -70,18 +74,21 @@ use crate::{
 use anti_entropy::AntiEntropy;
 use blob_gc::BlobGcQueue;
 use catalog::Catalog;
+use disk_state::DiskState;
 use dispatch::PendingClaim;
 use handoff::Handoffs;
 use journal::Journal;
 use matching::Reservations;
+use name_index::NameIndex;
 use ownership::PendingHandover;
 use peers::PeerState;
 use removal::Removal;
-use replication::{Deltas, PendingWrite};
+use replication::Deltas;
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
 use watches::{PendingWatch, Recovery};
 use workers::KnownWorker;
+use write_quorum::PendingWrite;
 
 /// The state machine of a db node.
 pub struct Node {
@@ -117,7 +124,7 @@ pub struct Node {
     journal: Journal,
     /// Unreferenced blobs that wait for their grace period to end.
     blob_gc: BlobGcQueue,
-    disk_full: bool,
+    disk: DiskState,
     /// The other db nodes.
     peers: BTreeMap<NodeId, PeerState>,
     /// The peers whose liveness or disk state has changed since the last [`Self::act`]. It is `Some` but
@@ -125,6 +132,7 @@ pub struct Node {
     changed_peers: Option<BTreeSet<NodeId>>,
     local_row: LocalRow,
     routing: RoutingTable,
+    names: NameIndex,
     /// The resources whose work this node schedules.
     owned: DigestSet,
     handovers: BTreeMap<Digest, PendingHandover>,
@@ -157,6 +165,8 @@ struct InFlightWrite {
     unreferenced: BTreeSet<Digest>,
     /// The replica states to publish in this node's routing row.
     replica_states: BTreeMap<Digest, ReplicaState>,
+    /// The names to publish with them.
+    names: Vec<NameDigests>,
     /// The replication batches to acknowledge: sender, batch number and rejected resources.
     batch_acks: Vec<(NodeId, u64, Vec<Digest>)>,
 }
@@ -190,11 +200,12 @@ impl Node {
             in_flight_writes: BTreeMap::new(),
             journal: Journal::default(),
             blob_gc: BlobGcQueue::default(),
-            disk_full: false,
+            disk: DiskState::default(),
             peers: BTreeMap::new(),
             changed_peers: None,
             local_row: LocalRow::new(me.generation),
             routing: RoutingTable::default(),
+            names: NameIndex::default(),
             owned: DigestSet::default(),
             handovers: BTreeMap::new(),
             rpc: RpcState::default(),
@@ -215,6 +226,9 @@ impl Node {
         let roots: Vec<Digest> = node.catalog.roots().collect();
         for root in roots {
             let is_alive = node.catalog.body(&root).is_some();
+            if let Some(names) = node.catalog.get(&root).and_then(|record| NameDigests::of(root, record)) {
+                node.names.merge(names);
+            }
             node.set_replica_state(root, if is_alive { ReplicaState::Alive } else { ReplicaState::Dead });
             node.update_ownership(root);
             if node.is_unfinished(root) {
@@ -303,6 +317,7 @@ impl Node {
         self.dispatch_work();
         self.offer_work();
         self.broadcast_row();
+        self.save_names();
 
         // A batch is stamped with the current `change_seq`, so it must be built after `persist`. It also
         // carries any deltas that `acknowledge_writes` queued.
@@ -323,7 +338,7 @@ impl Node {
         let waits = waits.chain(self.rpc_deadline()).chain(self.replication_deadline());
         let waits = waits.chain(self.handovers_deadline()).chain(self.anti_entropy_deadline());
         let unchecked = (!self.placement_queue.is_empty()).then_some(now + Duration::from_millis(1));
-        waits.chain(unchecked).min().map(|at| at.max(now))
+        waits.chain(self.names.save_at).chain(unchecked).min().map(|at| at.max(now))
     }
 
     /// Returns the number of conflicts between replicas. Any conflict indicates corruption or a
@@ -349,7 +364,7 @@ impl Node {
 
     /// Returns `true` while the local disk cannot persist writes.
     pub fn is_disk_full(&self) -> bool {
-        self.disk_full
+        self.disk.is_full
     }
 
     /// Returns the number of nodes that should hold a resource.
@@ -395,7 +410,7 @@ impl Node {
             }
             Request::Report { lease, outcome } => {
                 self.touch_worker(&lease);
-                let response = self.on_report(lease, outcome, self.request_extension(ticket).parts);
+                let response = self.on_report(lease, outcome, self.request_extension(ticket));
                 return self.respond_when_durable(ticket, response);
             }
             Request::Leases { id } => self.list_leases(id),
@@ -421,6 +436,7 @@ impl Node {
     fn on_persisted(&mut self, write: u64) {
         let later = self.in_flight_writes.split_off(&(write + 1));
         for written in core::mem::replace(&mut self.in_flight_writes, later).into_values() {
+            written.names.into_iter().for_each(|names| self.publish_names(names));
             for (root, held) in written.replica_states {
                 self.set_replica_state(root, held);
             }
@@ -444,6 +460,9 @@ impl Node {
         self.write_seq += 1;
         self.change_seq += 1;
         let roots: BTreeSet<Digest> = self.journal.dirty_ids().map(|id| self.catalog.root(id)).collect();
+        let changed_roots = self.journal.dirty_ids().filter(|id| roots.contains(id));
+        let names =
+            changed_roots.filter_map(|root| NameDigests::of(root, self.catalog.get(&root)?)).collect();
         let mut held = BTreeMap::new();
         for root in roots {
             self.invalidate_digest(&root);
@@ -463,41 +482,8 @@ impl Node {
         let in_flight = self.in_flight_writes.entry(self.write_seq).or_default();
         in_flight.unreferenced = self.catalog.take_unreferenced();
         in_flight.replica_states = held;
+        in_flight.names = names;
         true
-    }
-
-    /// Creates the missing jobs of the resource that `id` belongs to, and updates which of its jobs are
-    /// scheduled. Does nothing unless this node owns the resource.
-    fn refresh_jobs(&mut self, id: Digest) {
-        let root = self.catalog.root(id);
-        if !self.owned.contains(&root) {
-            return;
-        }
-        self.reconcile(root);
-        let needed = self.catalog.needed_jobs(root);
-        let names = self.catalog.get(&root).map(|record| &record.names);
-        let requirements = names.map(JobRequirements::from_names).unwrap_or_default();
-        let mut has_open_job = false;
-        for member in self.catalog.resource_records(root) {
-            let job = self.catalog.job(&member).filter(|job| job.is_open());
-            let open = job.is_some_and(|job| job.spec.parent.is_none() || needed.contains(&member));
-            has_open_job |= open;
-            if open { self.open_job(member, &requirements) } else { self.close_job(member) }
-        }
-        if has_open_job {
-            self.catalog.reindex_dependencies(root);
-        }
-    }
-
-    /// Creates the missing child jobs of a training or study, unless it is cancelled.
-    fn reconcile(&mut self, id: Digest) {
-        let Some(parent) = self.catalog.parent(&id).filter(|parent| !parent.is_cancelled()) else { return };
-        for spec in parent.reconcile(id, |job| self.catalog.job(job)) {
-            let record = Record::new(Body::Job(crate::job::Job::new(spec)));
-            let child = record.body.as_ref().expect("a new record has a body").id();
-            self.catalog.put(child, record);
-            self.record_change(child, None);
-        }
     }
 
     /// Queues a changed record for persistence and replication, and updates its resource's ownership and

@@ -37,6 +37,8 @@ const MAX_BATCH_RESOURCES: usize = 64;
 pub(super) struct ReplicationBatch {
     /// The IDs of the records sent for each resource, or `None` for a full replica.
     pub(super) roots: BTreeMap<Digest, Option<BTreeSet<Digest>>>,
+    /// The child records among them that were sent as deltas.
+    pub(super) partial: BTreeSet<Digest>,
     /// The sender's `change_seq` when the batch was built.
     pub(super) change_seq: u64,
     /// The time of the next retry.
@@ -45,6 +47,14 @@ pub(super) struct ReplicationBatch {
     pub(super) backoff: Duration,
     pub(super) deadline: Duration,
     pub(super) is_large: bool,
+}
+
+impl ReplicationBatch {
+    /// Returns `true` if the batch has the whole record `id` of the resource `root`.
+    pub(super) fn contains(&self, root: &Digest, id: &Digest) -> bool {
+        let lists = |ids: &BTreeSet<Digest>| ids.contains(id) && !self.partial.contains(id);
+        self.roots.get(root).is_some_and(|ids| ids.as_ref().is_none_or(lists))
+    }
 }
 
 impl Outbox {

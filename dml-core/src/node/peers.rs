@@ -7,7 +7,8 @@ use alloc::{
 use core::time::Duration;
 
 use super::{
-    Effect, Envelope, Message, Node, Response, Ticket,
+    Effect, Envelope, Message, NameDigests, Node, Response, Ticket,
+    disk_state::DiskState,
     extension::{ClassOffer, Extended, Extension},
     outbox::Outbox,
     protocol::VERSION,
@@ -15,6 +16,7 @@ use super::{
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
+    level::FeatureLevel,
     member::{KnownMember, Member, NodeId, OwnerRank},
     replication,
     routing::{ApplyOutcome, ReplicaState, RowChange, RowVersion},
@@ -29,7 +31,9 @@ pub(super) struct PeerState {
     /// Set if tombstones were collected while the peer was inactive. Its delayed batches may predate those
     /// deletions, so they are dropped until it is active again.
     pub(super) missed_tombstone_gc: bool,
-    pub(super) disk_full: bool,
+    pub(super) disk: DiskState,
+    /// The peer's feature level, once its routing row has arrived.
+    pub(super) level: Option<FeatureLevel>,
     /// The version of the local routing row that was last sent to the peer.
     row_sent: Option<RowVersion>,
     /// The time of the last request for missing changes to the peer's row.
@@ -73,7 +77,8 @@ impl PeerState {
             active: false,
             address_changed: false,
             missed_tombstone_gc: false,
-            disk_full: false,
+            disk: DiskState::default(),
+            level: None,
             row_sent: None,
             row_requested_at: None,
             offers: Vec::new(),
@@ -138,12 +143,13 @@ impl Node {
         }
     }
 
-    /// Persists the list of known members, and the removed nodes.
+    /// Persists the list of known members, the removed nodes and the superseding names.
     pub(super) fn persist_members(&mut self) {
         let me = KnownMember { member: self.me, moved: self.address_changed };
         let others =
             self.peers.values().map(|peer| KnownMember { member: peer.member, moved: peer.address_changed });
-        self.effects.push(Extended::new(Effect::Remember(others.chain([me]).collect()), self.removals()));
+        let extension = Extension { names: self.names.superseding(), ..self.removals() };
+        self.effects.push(Extended::new(Effect::Remember(others.chain([me]).collect()), extension));
     }
 
     /// Returns the other db nodes, and whether each is active.
@@ -154,6 +160,27 @@ impl Node {
     /// Returns the number of resources that a node holds, according to the routing table.
     pub fn load(&self, node: NodeId) -> u64 {
         self.routing.load(node)
+    }
+
+    /// Returns `true` if some resource may be only on inactive nodes, other than those that a new node has replaced.
+    pub fn may_lack_resources(&self) -> bool {
+        let active = self.peers.values().filter(|peer| peer.active).map(|peer| peer.member.address);
+        let addresses: BTreeSet<_> = active.chain([self.me.address]).collect();
+        let absent = self.peers.values().filter(|peer| !addresses.contains(&peer.member.address));
+        let absent: BTreeSet<NodeId> = absent.map(|peer| peer.member.id).collect();
+        let is_unreachable = |root: &Digest| {
+            let holders = self.routing.holders(root);
+            holders.iter().all(|(holder, held)| !self.is_active(*holder) && *held == ReplicaState::Alive)
+                && holders.iter().any(|(holder, _)| absent.contains(holder))
+        };
+        let without_row = absent.iter().filter(|id| self.routing.version(**id).is_none()).count();
+        !absent.is_empty()
+            && (without_row >= self.write_copies() as usize || self.routing.roots().any(is_unreachable))
+    }
+
+    /// Returns `true` if the routing table lists a replica of `root` on `node`.
+    pub(crate) fn routes_to(&self, node: NodeId, root: &Digest) -> bool {
+        self.routing.replica_state(node, root).is_some()
     }
 
     pub(super) fn is_active(&self, node: NodeId) -> bool {
@@ -183,10 +210,10 @@ impl Node {
         replication::owner(self.active_holder_states(root))
     }
 
-    /// Returns the active holders of a resource, and whether the disk of each is full.
+    /// Returns the active holders of a resource, and whether each declines writes.
     fn active_holder_states(&self, root: &Digest) -> impl Iterator<Item = (&Member, bool)> {
         let others = self.routing.holders(root).iter().filter_map(|(holder, _)| self.peers.get(holder));
-        let others = others.filter(|peer| peer.active).map(|peer| (&peer.member, peer.disk_full));
+        let others = others.filter(|peer| peer.active).map(|peer| (&peer.member, peer.disk.is_excused));
         others.chain(self.catalog.get(root).map(|_| (&self.me, self.declines_writes())))
     }
 
@@ -240,6 +267,8 @@ impl Node {
             self.persist_members();
         }
         self.changed_peers.get_or_insert_default().insert(member.id);
+        self.update_excuses();
+        self.repeat_pending_writes(member.id, None);
         self.send_missing_members(member.id);
         // If the peer learned of this node first, its row arrived from an unknown sender and was dropped.
         let since = self.routing.version(member.id);
@@ -280,6 +309,7 @@ impl Node {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.active) else { return };
         peer.active = false;
         self.changed_peers.get_or_insert_default().insert(id);
+        self.update_excuses();
         self.on_contact_lost(id);
     }
 
@@ -356,8 +386,11 @@ impl Node {
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
             Message::Offer(offer) => self.on_offer(from, offer, extension.offers),
             Message::Row { version, since, changes, full } => {
-                self.on_peer_disk_full(from, version, full);
-                self.apply_peer_row(from, version, since, &changes);
+                peer.level = Some(extension.level.unwrap_or(FeatureLevel::UNSTATED));
+                if Some(version) >= self.routing.version(from) {
+                    self.on_peer_disk(from, full, extension.is_slow);
+                }
+                self.apply_peer_row(from, version, since, &changes, extension.names);
                 // A row that starts over means that the peer has only just learned of this node, and has
                 // dropped any earlier message.
                 if since.is_none() {
@@ -421,7 +454,7 @@ impl Node {
     /// appear in the routing table.
     fn on_holders_changed(&mut self, root: Digest) {
         if self.catalog.get(&root).is_none() {
-            return;
+            return self.forget_names_unless_held(&root);
         }
         self.invalidate_holders(&root);
         let mut holders = 0;
@@ -449,7 +482,7 @@ impl Node {
             let (since, changes, version) = self.local_row.changes_since(peer.row_sent, ROW_PAGE_SIZE);
             peer.row_sent = Some(version);
             let is_last = version == self.local_row.version();
-            self.send(id, Message::Row { version, since, changes, full: self.declines_writes() });
+            self.send_row_page(id, version, since, changes);
             if is_last {
                 return;
             }
@@ -461,9 +494,33 @@ impl Node {
         let version = self.local_row.version();
         let known = self.peers.get(&id).is_some_and(|peer| peer.row_sent == Some(version));
         if known {
-            let since = Some(version);
-            let changes = Vec::new();
-            self.send(id, Message::Row { version, since, changes, full: self.declines_writes() });
+            self.send_row_page(id, version, Some(version), Vec::new());
+        }
+    }
+
+    fn send_row_page(
+        &mut self,
+        to: NodeId,
+        version: RowVersion,
+        since: Option<RowVersion>,
+        changes: Vec<RowChange>,
+    ) {
+        let extension = Extension {
+            names: self.names_of(&changes),
+            level: Some(FeatureLevel::CURRENT),
+            is_slow: self.disk.is_slow,
+            ..Extension::default()
+        };
+        let full = self.disk.is_full || self.is_draining();
+        self.send_extended(to, Message::Row { version, since, changes, full }, extension);
+    }
+
+    /// Requests the missing changes to a peer's row. Many messages can reveal the same gap, so this is rate-limited.
+    pub(super) fn request_row(&mut self, from: NodeId, since: Option<RowVersion>) {
+        let Some(peer) = self.peers.get_mut(&from) else { return };
+        if peer.row_requested_at.is_none_or(|at| self.now >= at + ROW_REQUEST_INTERVAL) {
+            peer.row_requested_at = Some(self.now);
+            self.send(from, Message::RowWanted { since });
         }
     }
 
@@ -473,24 +530,18 @@ impl Node {
         version: RowVersion,
         since: Option<RowVersion>,
         changes: &[RowChange],
+        names: Vec<NameDigests>,
     ) {
         match self.routing.apply(from, since, changes, version) {
             ApplyOutcome::News(data) => {
                 self.invalidate_comparisons();
+                names.into_iter().for_each(|names| self.names.merge(names));
                 for datum in data {
                     self.on_replica_stored(from, &datum);
                     self.on_holders_changed(datum);
                 }
             }
-            // Many out-of-order messages can reveal the same gap, so requests are rate-limited.
-            ApplyOutcome::Gap(since) => {
-                let now = self.now;
-                let Some(peer) = self.peers.get_mut(&from) else { return };
-                if peer.row_requested_at.is_none_or(|at| now >= at + ROW_REQUEST_INTERVAL) {
-                    peer.row_requested_at = Some(now);
-                    self.send(from, Message::RowWanted { since });
-                }
-            }
+            ApplyOutcome::Gap(since) => self.request_row(from, since),
             ApplyOutcome::Old => {}
         }
     }

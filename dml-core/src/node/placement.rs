@@ -6,6 +6,7 @@ use super::Node;
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
+    level::FeatureLevel,
     member::NodeId,
     replication::{self, Candidate},
 };
@@ -43,9 +44,10 @@ impl Node {
         let in_transit = planned.iter().filter(|id| !holders.contains(id)).count();
         let dead = self.routing.holders(&root).len().saturating_sub(holders.len());
         let counted = if injected_bugs::is_injected(Bug::CountsDeadHolders) { dead } else { 0 };
-        // A holder with a full disk keeps its replica but cannot persist changes, so a pending write needs
+        // An excused holder keeps its replica but may not persist changes, so a pending write needs
         // another replica in its place.
-        let full = holders.iter().filter(|id| self.peers.get(id).is_some_and(|peer| peer.disk_full)).count();
+        let full =
+            holders.iter().filter(|id| self.peers.get(id).is_some_and(|peer| peer.disk.is_excused)).count();
         let is_awaited = || self.pending_writes.iter().any(|pending| pending.root == root);
         let stuck = if full > 0 && is_awaited() { full } else { 0 };
         let present = holders.len() + in_transit + counted - stuck;
@@ -63,7 +65,7 @@ impl Node {
         if present >= factor as usize {
             return;
         }
-        let candidates = self.placement_candidates(&[holders, planned].concat());
+        let candidates = self.placement_candidates(&root, &[holders, planned].concat());
         let chosen = replication::place_replicas(root, present, factor, &candidates);
         let deadline = self.now + self.settings.copy_patience;
         for id in chosen {
@@ -72,11 +74,21 @@ impl Node {
         }
     }
 
+    /// Returns `true` if a peer has the feature level of a resource. As its owner, an earlier node would create other jobs,
+    /// and give them to any worker.
+    pub(super) fn may_hold(&self, peer: NodeId, root: &Digest) -> bool {
+        let level = self.peers.get(&peer).and_then(|peer| peer.level);
+        level >= Some(FeatureLevel::CURRENT) || self.requirements(root).declared.level <= level
+    }
+
     /// Returns the peers that can receive a new replica, other than those in `except`.
-    pub(super) fn placement_candidates(&self, except: &[NodeId]) -> Vec<Candidate> {
-        let eligible =
-            self.peers.iter().filter(|(id, peer)| peer.active && !peer.disk_full && !except.contains(id));
+    pub(super) fn placement_candidates(&self, root: &Digest, except: &[NodeId]) -> Vec<Candidate> {
+        let eligible = self
+            .peers
+            .iter()
+            .filter(|(id, peer)| peer.active && !peer.disk.is_excused && !except.contains(id));
         eligible
+            .filter(|(id, _)| self.may_hold(**id, root))
             .map(|(id, peer)| Candidate {
                 id: *id,
                 place: peer.member.owner_rank(),

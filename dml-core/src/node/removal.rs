@@ -90,12 +90,12 @@ impl Node {
     /// Returns `true` if this node wants no new replicas and no ownership. Peers, including older ones, are told that
     /// its disk is full, which has exactly this effect.
     pub(super) fn declines_writes(&self) -> bool {
-        self.disk_full || self.is_draining()
+        self.disk.is_excused || self.is_draining()
     }
 
     /// Checks that the other nodes can take over this node's replicas.
     pub fn check_drain(&self) -> Result<(), RemovalError> {
-        let remaining = self.peers.values().filter(|peer| peer.active && !peer.disk_full).count();
+        let remaining = self.peers.values().filter(|peer| peer.active && !peer.disk.is_excused).count();
         let has_contents = self.catalog.contents().next().is_some();
         let required = self.keepers_for_drain(if has_contents { ledger::REPLICAS } else { 1 });
         if remaining < required {
@@ -178,7 +178,7 @@ impl Node {
             }
             self.on_peer_inactive(id);
             self.peers.remove(&id);
-            self.routing.forget(id);
+            self.routing.forget(id).iter().for_each(|root| self.forget_names_unless_held(root));
             self.changed_peers.get_or_insert_default();
         }
         if self.removal.removed.len() > before {
@@ -260,10 +260,10 @@ impl Node {
     pub(super) fn choose_keepers(&self, root: Digest) -> BTreeSet<NodeId> {
         let required = self.required_keepers(&root);
         let holders = self.active_holders(&root);
-        let is_writable = |id: &NodeId| self.peers.get(id).is_some_and(|peer| !peer.disk_full);
+        let is_writable = |id: &NodeId| self.peers.get(id).is_some_and(|peer| !peer.disk.is_excused);
         let mut keepers: BTreeSet<NodeId> =
             holders.iter().copied().filter(is_writable).take(required).collect();
-        let candidates = self.placement_candidates(&holders);
+        let candidates = self.placement_candidates(&root, &holders);
         keepers.extend(replication::place_replicas(root, keepers.len(), required as u32, &candidates));
         keepers
     }

@@ -56,9 +56,10 @@ impl Node {
             .filter(|pending| matches!(pending.response, Response::Created { new: true, .. }));
         let unacknowledged: BTreeSet<Digest> = creations.map(|pending| pending.root).collect();
         let writable =
-            1 + peers().filter(|peer| !peer.disk_full).count() - usize::from(self.declines_writes());
-        let is_unwritable =
-            |id: &NodeId| self.peers.get(id).map_or_else(|| self.declines_writes(), |peer| peer.disk_full);
+            1 + peers().filter(|peer| !peer.disk.is_excused).count() - usize::from(self.declines_writes());
+        let is_unwritable = |id: &NodeId| {
+            self.peers.get(id).map_or_else(|| self.declines_writes(), |peer| peer.disk.is_excused)
+        };
         let is_under_replicated = |root: &Digest| {
             let holders = || self.routing.holders(root).iter().filter(|(id, _)| self.is_active(*id));
             // Replicas beyond the replication factor are expected only of nodes that can take them.
@@ -82,7 +83,7 @@ impl Node {
             handoffs: handoffs.len() as u64,
             handoff_bytes: handoffs.iter().map(|root| self.catalog.bytes(root)).fold(0, u64::saturating_add),
             is_draining: self.is_draining(),
-            is_disk_full: self.disk_full,
+            is_disk_full: self.disk.is_full,
             active,
         }
     }

@@ -1,4 +1,4 @@
-//! Replication: sending changes to other holders, and acknowledging writes.
+//! Replication: sending changes to other holders, and merging theirs.
 //!
 //! A change is sent to all holders of its resource as a delta, which is a small record that produces the
 //! change when merged (Almeida, Shoker, Baquero 2018, "Delta state replicated data types"). Merging is
@@ -7,40 +7,22 @@
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
-    string::ToString,
     vec::Vec,
 };
 use core::time::Duration;
 
-use super::{Message, Node, Refusal, ResourceRecords, Response, Ticket, outbox::ReplicationBatch};
+use super::{Message, Node, ResourceRecords, outbox::ReplicationBatch};
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
-    ledger,
     member::NodeId,
     merge::Merge,
     record::{self, Body, Record},
-    replication::{self, REPLICATION_ATTEMPTS, transfer_time},
+    replication::transfer_time,
 };
 
 /// Changes by record ID: a delta to merge, or `None` to send the full record.
 pub(super) type Deltas = BTreeMap<Digest, Option<Record>>;
-
-/// A client write that is acknowledged once enough replicas are durable.
-pub(super) struct PendingWrite {
-    pub(super) ticket: Ticket,
-    pub(super) response: Response,
-    pub(super) root: Digest,
-    /// The generation of the root record that the acknowledgements apply to.
-    life: u64,
-    /// The `change_seq` that a batch must have reached for its acknowledgement to count.
-    change_seq: u64,
-    /// The local write that makes the change durable.
-    pub(super) write_seq: u64,
-    /// The peers that have acknowledged the change.
-    durable_on: BTreeSet<NodeId>,
-    deadline: Duration,
-}
 
 /// The effect of merging a record into the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,49 +59,9 @@ impl Node {
         self.add_pending_delta(id, Some(units));
     }
 
-    fn add_pending_delta(&mut self, id: Digest, delta: Option<Record>) {
+    pub(super) fn add_pending_delta(&mut self, id: Digest, delta: Option<Record>) {
         self.handoffs.restart(&self.catalog.root(id));
         add_delta(&mut self.pending_deltas, id, delta);
-    }
-
-    /// Responds to a write once it has reached its quorum.
-    ///
-    /// The root record is sent to the holders even if nothing changed, because only they know whether it is
-    /// on their disks.
-    pub(super) fn respond_when_replicated(&mut self, ticket: Ticket, response: Response, root: Digest) {
-        let deadline = self.now + self.replication_timeout(self.catalog.bytes(&root));
-        let pending = PendingWrite {
-            ticket,
-            response,
-            root,
-            life: 0,
-            change_seq: 0,
-            write_seq: 0,
-            durable_on: BTreeSet::new(),
-            deadline,
-        };
-        let pending = self.request_acks(pending);
-        self.pending_writes.push(pending);
-        self.placement_queue.insert(root);
-    }
-
-    /// Returns how long a write with `bytes` of blobs may wait for its quorum.
-    pub(super) fn replication_timeout(&self, bytes: u64) -> Duration {
-        (self.settings.copy_patience + transfer_time(bytes)) * REPLICATION_ATTEMPTS
-    }
-
-    /// Sends the root record to its holders and restarts the write's count of acknowledgements.
-    fn request_acks(&mut self, pending: PendingWrite) -> PendingWrite {
-        let last = self.in_flight_writes.keys().next_back().copied().unwrap_or(0);
-        // Changes that are still in the journal get the next sequence numbers from `persist`. Otherwise the
-        // write depends only on what has already been issued.
-        let (change, write) = match self.journal.is_empty() {
-            true => (self.change_seq, last),
-            false => (self.change_seq + 1, self.write_seq + 1),
-        };
-        let life = self.catalog.get(&pending.root).map_or(0, |record| record.life);
-        self.add_pending_delta(pending.root, None);
-        PendingWrite { life, change_seq: change, write_seq: write, durable_on: BTreeSet::new(), ..pending }
     }
 
     /// Moves the pending deltas to the outboxes of all active holders other than `except`.
@@ -150,17 +92,8 @@ impl Node {
                 self.planned_replicas.remove(root);
             }
         }
-        // If another node placed this replica, the acknowledgement went to that node. Send the root record,
-        // so that a pending write gets an acknowledgement of its own.
-        let waits = self
-            .pending_writes
-            .iter()
-            .any(|pending| pending.root == *root && !pending.durable_on.contains(&at));
-        if let Some(peer) = self.peers.get_mut(&at).filter(|peer| waits && peer.active)
-            && !peer.outbox.is_queued_or_in_flight(root)
-        {
-            peer.outbox.deltas.entry(*root).or_default().insert(*root, None);
-        }
+        // If another node placed this replica, the acknowledgement went to that node.
+        self.repeat_pending_writes(at, Some(root));
     }
 
     /// Cancels the replicas planned for a lost peer. Its acknowledgements no longer count, because it may
@@ -176,8 +109,10 @@ impl Node {
     }
 
     pub(super) fn queue_full_replicas(&mut self, to: NodeId, roots: impl IntoIterator<Item = Digest>) {
-        if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.active) {
-            for root in roots {
+        for root in roots {
+            if self.may_hold(to, &root)
+                && let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.active)
+            {
                 peer.outbox.queue_full_replica(root, self.catalog.bytes(&root) > MAX_BATCH_BYTES);
             }
         }
@@ -198,6 +133,7 @@ impl Node {
         let outbox = &mut self.peers.get_mut(&to)?.outbox;
         let mut families = Vec::new();
         let mut roots = BTreeMap::new();
+        let mut partial = BTreeSet::new();
         let mut bytes = 0;
         let mut blobs = 0;
         while families.is_empty() {
@@ -225,6 +161,9 @@ impl Node {
             for root in delta_roots {
                 let changes = outbox.deltas.remove(&root).unwrap_or_default();
                 let ids = changes.keys().copied().collect();
+                partial.extend(
+                    changes.iter().filter(|(id, delta)| delta.is_some() && **id != root).map(|(id, _)| *id),
+                );
                 if let Some(resource) = records_to_send(&self.catalog, root, changes) {
                     families.push(resource);
                     roots.insert(root, Some(ids));
@@ -249,7 +188,7 @@ impl Node {
         }
         outbox.in_flight.insert(
             outbox.last_batch,
-            ReplicationBatch { roots, change_seq: change, retry_at, backoff, deadline, is_large },
+            ReplicationBatch { roots, partial, change_seq: change, retry_at, backoff, deadline, is_large },
         );
         Some((outbox.last_batch, families))
     }
@@ -362,7 +301,7 @@ impl Node {
 
     /// Returns `true` if a record is this generation's root or a child of the root, and its ID matches its
     /// content.
-    fn belongs(&self, root: Digest, life: u64, id: Digest, record: &Record) -> bool {
+    pub(super) fn belongs(&self, root: Digest, life: u64, id: Digest, record: &Record) -> bool {
         let names_itself = record.body.as_ref().is_none_or(|body| body.id() == id);
         if id == root {
             return names_itself && record.life == life;
@@ -408,11 +347,8 @@ impl Node {
         // The replica stays planned until the peer's routing row lists it, so check it again later.
         self.under_replicated
             .extend(full_replica_roots(&batch.roots).filter(|root| self.planned_replicas.contains_key(root)));
-        // A batch counts for a write only if it was built after the change and the peer accepted its records
-        // for that resource.
         for pending in &mut self.pending_writes {
-            let is_included = batch.roots.contains_key(&pending.root) && !refused.contains(&pending.root);
-            if pending.change_seq <= batch.change_seq && is_included {
+            if pending.is_in(&batch) && !refused.contains(&pending.root) {
                 pending.durable_on.insert(at);
             }
         }
@@ -474,63 +410,10 @@ impl Node {
         messages.into_iter().for_each(|(id, message)| self.send(id, message));
     }
 
-    /// Responds to the pending writes that have reached their quorum or timed out.
-    pub(super) fn acknowledge_writes(&mut self) {
-        // The quorum counts only nodes that can persist a write now, so writes stay available during
-        // failures. The response to a creation reports the actual number of replicas.
-        let active = 1 + self.peers.values().filter(|peer| peer.active && !peer.disk_full).count();
-        let factor = self.settings.write_copies.unwrap_or(self.settings.replication);
-        let factor = if injected_bugs::is_injected(Bug::AcknowledgesOneCopy) { 1 } else { factor };
-        let writes = core::mem::take(&mut self.pending_writes);
-        for pending in writes {
-            let least = if self.catalog.is_content(&pending.root) { ledger::REPLICAS } else { 1 };
-            let wanted = replication::write_quorum(factor.max(least), active);
-            let is_created = matches!(pending.response, Response::Created { .. });
-            let record = self.catalog.get(&pending.root);
-            // Acknowledgements for an earlier generation say nothing about the current one.
-            if is_created && record.is_none_or(|record| record.life != pending.life) {
-                self.restart_pending_write(pending);
-                continue;
-            }
-            // Batches are sent while the local write is in flight, so peers may acknowledge first. The local
-            // replica is required in any case.
-            let is_durable_here = injected_bugs::is_injected(Bug::AcknowledgesEarly)
-                || !self.in_flight_writes.contains_key(&pending.write_seq);
-            let copies = usize::from(is_durable_here) + pending.durable_on.len();
-            if is_durable_here && copies >= wanted {
-                let mut response = pending.response;
-                if let Response::Created { replicas, .. } = &mut response {
-                    *replicas = copies as u32;
-                }
-                self.respond(pending.ticket, response);
-            } else if is_durable_here && pending.deadline <= self.now {
-                let refusal = Refusal::TooFewCopies { copies: copies as u32, wanted: wanted as u32 };
-                self.respond(pending.ticket, Response::Refused(refusal));
-            } else {
-                self.pending_writes.push(pending);
-            }
-        }
-    }
-
-    /// Handles a pending creation whose resource has been deleted since. If it was also re-created, the write
-    /// waits for replicas of the new generation. Otherwise it fails.
-    fn restart_pending_write(&mut self, pending: PendingWrite) {
-        if self.catalog.body(&pending.root).is_some() {
-            let pending = self.request_acks(pending);
-            self.queue_deltas(None);
-            self.pending_writes.push(pending);
-        } else {
-            let refusal = Refusal::NotFound { what: "record".into(), text: pending.root.to_string() };
-            self.respond(pending.ticket, Response::Refused(refusal));
-        }
-    }
-
     pub(super) fn replication_deadline(&self) -> Option<Duration> {
         let outboxes = self.peers.values().filter(|peer| peer.active);
         let sent = outboxes.filter_map(|peer| peer.outbox.deadline());
-        let is_durable_here =
-            |pending: &&PendingWrite| !self.in_flight_writes.contains_key(&pending.write_seq);
-        sent.chain(self.pending_writes.iter().filter(is_durable_here).map(|pending| pending.deadline)).min()
+        sent.chain(self.writes_deadline()).min()
     }
 }
 

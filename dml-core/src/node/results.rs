@@ -8,7 +8,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Node, Refusal, Response, WorkOutcome, replication::MergeOutcome};
+use super::{Extension, Node, Refusal, Response, WorkOutcome, replication::MergeOutcome};
 use crate::{
     id::Digest,
     job::{Job, Progress},
@@ -18,8 +18,8 @@ use crate::{
 
 impl Node {
     /// Handles a worker's report. Results are deterministic, so one is accepted with or without the lease
-    /// unless it is obsolete. `parts` are the further blobs of a large final result.
-    pub(super) fn on_report(&mut self, lease: Lease, outcome: WorkOutcome, parts: Vec<Digest>) -> Response {
+    /// unless it is obsolete.
+    pub(super) fn on_report(&mut self, lease: Lease, outcome: WorkOutcome, extension: Extension) -> Response {
         let unit = self.leases.held_unit(&lease).map(|(unit, _)| unit);
         if let WorkOutcome::Released { pause_ms } = outcome {
             // Cap the pause at the delay that a crashed worker would cause.
@@ -34,7 +34,11 @@ impl Node {
         let is_shared = slot.piece == WorkUnit::Fold && unit.is_some();
         // Check this first, because merging the result marks all jobs of the training as ready.
         let may_continue = is_shared && self.may_continue(slot.job);
-        let response = self.apply_result(slot, outcome, parts, is_shared);
+        let is_replaced = |job: &Job| extension.variant.is_some() && job.spec.variant() != extension.variant;
+        let response = match self.catalog.job(&slot.job).is_some_and(is_replaced) {
+            true => Response::Refused(Refusal::StaleLease { slot }),
+            false => self.apply_result(slot, outcome, extension.parts, is_shared),
+        };
         if may_continue && response == Response::Done {
             return self.continue_lease(&lease).unwrap_or(response);
         }
@@ -62,7 +66,8 @@ impl Node {
         self.assignment(next).map(|next| Response::Work(vec![next]))
     }
 
-    /// Validates a reported outcome against the job's progress, and applies it.
+    /// Validates a reported outcome against the job's progress, and applies it. `parts` are the further blobs of a large
+    /// final result.
     fn apply_result(
         &mut self,
         slot: Slot,

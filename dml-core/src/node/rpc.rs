@@ -79,7 +79,9 @@ impl RpcState {
 
     /// Returns `true` if an outbound request references this blob.
     pub(super) fn references_blob(&self, blob: &Digest) -> bool {
-        self.sent.values().any(|rpc| rpc.request.blobs().contains(blob) || rpc.extension.parts.contains(blob))
+        self.sent.values().any(|rpc| {
+            rpc.request.blobs().contains(blob) || rpc.extension.blobs().any(|other| other == *blob)
+        })
     }
 }
 
@@ -99,14 +101,23 @@ struct PendingRpc {
 
 /// The reason for an outbound request, which determines how its response is handled.
 enum RpcPurpose {
-    /// A relayed request for the resource `root`, which has already failed on the nodes in `tried`.
-    Relay { ticket: Ticket, root: Digest, tried: Vec<NodeId> },
+    /// A relayed request for the resource `root`.
+    Relay { ticket: Ticket, root: Digest, search: HolderSearch },
     /// One part of a scatter-gather request.
     Part(Ticket),
     /// A forwarded claim.
     Claim(ForwardedClaim),
     /// A notification whose response is ignored.
     Notice,
+}
+
+/// The progress of finding a holder that serves a request.
+#[derive(Default)]
+struct HolderSearch {
+    /// The nodes on which the request has failed.
+    tried: Vec<NodeId>,
+    /// The nodes that have just reported that they hold the record. If there are any, they replace the routing table.
+    located: Vec<NodeId>,
 }
 
 /// The delay before a request is first resent. It doubles with each retry.
@@ -198,11 +209,11 @@ impl Node {
                 self.gather(request, then);
             }
             Destination::OwnerOfRoot(root) => {
-                self.route_to_holder(ticket, root, request, time_ms, Vec::new())
+                self.route_to_holder(ticket, root, request, time_ms, HolderSearch::default())
             }
             Destination::OwnerOfRecord(id) => match self.root_of(&id) {
-                Some(root) => self.route_to_holder(ticket, root, request, time_ms, Vec::new()),
-                None => self.gather(Request::Locate { id }, Continuation::Resume(ticket, request, time_ms)),
+                Some(root) => self.route_to_holder(ticket, root, request, time_ms, HolderSearch::default()),
+                None => self.locate(ticket, id, request, time_ms),
             },
         }
     }
@@ -216,46 +227,51 @@ impl Node {
         if is_root { Some(*id) } else { self.rpc.roots.get(id).copied() }
     }
 
-    /// Sends a request to the first holder of a resource that is not in `tried`, starting with the owner.
+    /// Sends a request to the first holder of a resource that has not been tried, starting with the owner.
     fn route_to_holder(
         &mut self,
         ticket: Ticket,
         root: Digest,
         request: Request,
         time_ms: u64,
-        tried: Vec<NodeId>,
+        search: HolderSearch,
     ) {
         if let Request::Route { id } = request {
-            let route = self.route(id, root);
-            return self.respond(ticket, route);
+            return match (self.routing.holders(&root), search.located.as_slice()) {
+                ([], []) => self.locate(ticket, id, request, time_ms),
+                // The missing rows have been requested.
+                ([], _) => self.respond(ticket, Response::Refused(Refusal::NoAnswer)),
+                _ => self.respond(ticket, self.route(id, root)),
+            };
         }
+        let creates =
+            matches!(&request, Request::Create { name, .. } if !name.as_deref().is_some_and(Names::is_edit));
         let mut holders = self.active_holders(&root);
+        if !search.located.is_empty() {
+            holders.retain(|id| search.located.contains(id));
+            holders.extend(search.located.iter().filter(|id| self.is_active(**id)));
+        }
         if holders.is_empty() && matches!(request, Request::Report { .. }) {
             // The resource may be so new that no routing row lists it here yet, so try every peer.
             holders = self.active_peers();
         }
-        if holders.is_empty() && self.declines_writes() && matches!(request, Request::Create { .. }) {
+        if holders.is_empty() && self.declines_writes() && creates {
             holders.extend(self.writable_peer());
         }
-        let holder = holders.into_iter().find(|id| !tried.contains(id));
+        let holder = holders.into_iter().find(|id| !search.tried.contains(id));
+        let is_first_attempt = search.tried.is_empty() && search.located.is_empty();
         match holder {
             Some(id) if id == self.me.id => self.serve_locally(ticket, request, time_ms),
             Some(id) => {
                 let request = Extended::new(request, self.request_extension(ticket));
-                self.send_request(id, request, time_ms, RpcPurpose::Relay { ticket, root, tried });
+                self.send_request(id, request, time_ms, RpcPurpose::Relay { ticket, root, search });
             }
             // Create the resource locally if it has no active holder. Any unreachable replicas are merged
             // with it when their nodes return.
-            None if tried.is_empty() && matches!(request, Request::Create { .. }) => {
-                self.serve_locally(ticket, request, time_ms);
-            }
-            None if !tried.is_empty() || matches!(request, Request::Report { .. }) && !self.is_alone() => {
-                self.respond(ticket, Response::Refused(Refusal::NoAnswer));
-            }
-            None => {
-                let refusal = self.not_found_refusal(resource_type(&request), root.to_string(), false);
-                self.respond(ticket, Response::Refused(refusal));
-            }
+            None if is_first_attempt && creates => self.serve_locally(ticket, request, time_ms),
+            // The routing table may have missed changes.
+            None if is_first_attempt => self.locate(ticket, root, request, time_ms),
+            None => self.respond(ticket, Response::Refused(Refusal::NoAnswer)),
         }
     }
 
@@ -340,6 +356,7 @@ impl Node {
             RpcPurpose::Part(gather) => match &self.rpc.gathers.get(gather)?.then {
                 Continuation::Respond(ticket, _)
                 | Continuation::Resume(ticket, ..)
+                | Continuation::Create(ticket, ..)
                 | Continuation::Delete(ticket, _) => Some(*ticket),
             },
             RpcPurpose::Claim(_) | RpcPurpose::Notice => None,
@@ -432,6 +449,10 @@ impl Node {
         self.rpc.extensions.remove(&ticket);
         self.claims.remove(&ticket);
         self.watches.remove(&ticket);
+        // These would go on without their extensions.
+        self.rpc.gathers.retain(|_, gather| {
+            !matches!(gather.then, Continuation::Resume(t, ..) | Continuation::Create(t, ..) if t == ticket)
+        });
         let relay = self
             .rpc
             .sent
@@ -502,19 +523,16 @@ impl Node {
         let (response, extension) =
             response.map(|response| (Some(response.value), response.extension)).unwrap_or_default();
         match purpose {
-            RpcPurpose::Relay { ticket, root, mut tried } => match response {
+            RpcPurpose::Relay { ticket, root, mut search } => match response {
                 None | Some(Response::Refused(Refusal::NoAnswer)) => {
-                    tried.push(to);
-                    self.route_to_holder(ticket, root, request, time_ms, tried);
+                    search.tried.push(to);
+                    self.route_to_holder(ticket, root, request, time_ms, search);
                 }
                 Some(response) => self.respond_extended(ticket, Extended::new(response, extension)),
             },
             RpcPurpose::Part(gather) => {
                 if let Some(gathered) = self.rpc.gathers.get_mut(&gather) {
-                    gathered.waiting -= 1;
-                    gathered.has_gap |= response.is_none();
-                    gathered.parts.extend(response);
-                    gathered.extension.merge_workers(extension.workers);
+                    gathered.add(to, response, extension);
                 }
                 self.finish_gather(gather);
             }

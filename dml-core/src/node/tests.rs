@@ -5,9 +5,11 @@ mod changes;
 mod classes;
 mod cluster;
 mod dispatch;
+mod guarantees;
 mod net;
 mod records;
 mod replication;
+mod revisions;
 mod wire;
 
 use alloc::{

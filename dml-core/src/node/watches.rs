@@ -80,7 +80,7 @@ impl Node {
 
     /// Returns `true` if a resource's work has ended, and an active holder may lack some of its changes.
     fn is_replicating_outcome(&self, root: Digest) -> bool {
-        let mut peers = self.peers.values().filter(|peer| peer.active && !peer.disk_full).peekable();
+        let mut peers = self.peers.values().filter(|peer| peer.active && !peer.disk.is_excused).peekable();
         let is_unsent = || self.pending_deltas.keys().any(|id| self.catalog.root(*id) == root);
         let is_replicating =
             peers.peek().is_some() && is_unsent() || peers.any(|peer| peer.outbox.is_sending_deltas(&root));

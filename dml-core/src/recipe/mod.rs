@@ -7,6 +7,7 @@
 //! reaches each job and each model file without a change to the record or file formats.
 
 pub(crate) mod graph;
+mod revision;
 mod stage;
 
 use alloc::string::{String, ToString};
@@ -15,7 +16,10 @@ use serde::{Deserialize, Serialize};
 
 pub use stage::{Candidate, Stage};
 
-use crate::param::{Params, Value};
+use crate::{
+    level::{Feature, FeatureLevel},
+    param::{Params, Value},
+};
 
 /// The recipe version of new trainings.
 pub const VERSION: u32 = 2;
@@ -153,6 +157,16 @@ impl Recipe {
 }
 
 impl Params {
+    /// Returns the feature level that is needed to run the recipe and the stage in these hyperparameters. It exceeds
+    /// [`FeatureLevel::CURRENT`] if this program does not know one of them.
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self.0.get(VERSION_KEY) {
+            None => FeatureLevel::FIRST,
+            Some(Value::Int(2)) if !Stage::is_unknown(self) => Feature::Recipe2.level(),
+            Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
+        }
+    }
+
     /// Returns the algorithm's own hyperparameters, without the [`Recipe`].
     pub fn hyperparameters(&self) -> Self {
         let own = self.0.iter().filter(|(name, _)| !name.starts_with(PREFIX));

@@ -69,8 +69,17 @@ impl Stage {
     /// Returns the stage that `work` performs, or `None` if it is an ordinary job.
     pub fn of(work: &Work) -> Option<Self> {
         let Work::Fit { params, .. } = work else { return None };
+        Self::from_params(params)
+    }
+
+    fn from_params(params: &Params) -> Option<Self> {
         let Value::Text(json) = params.0.get(STAGE_KEY)? else { return None };
         serde_json::from_str(json).ok()
+    }
+
+    /// Returns `true` if `params` has a stage that this program cannot read.
+    pub(super) fn is_unknown(params: &Params) -> bool {
+        params.0.contains_key(STAGE_KEY) && Self::from_params(params).is_none()
     }
 
     /// Returns the hyperparameters in `params` together with `recipe` and this stage.

@@ -46,6 +46,12 @@ impl Names {
         self.removed_assignment(name).is_none_or(|removed| removed < assigned).then_some(assigned)
     }
 
+    /// Returns each visible name that the resource has or had, with the time of its latest assignment.
+    pub(crate) fn history(&self) -> impl Iterator<Item = (&str, u64)> {
+        let entries = self.0.iter().map(|(name, at)| (name.as_str(), *at));
+        entries.filter(|(name, _)| !name.is_empty() && !name.starts_with('!'))
+    }
+
     /// Returns the time of the latest assignment of `name` that was removed.
     fn removed_assignment(&self, name: &str) -> Option<u64> {
         self.0.get(&removal_key(name)).copied()

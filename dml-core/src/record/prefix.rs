@@ -18,6 +18,11 @@ impl Names {
         self.0.keys().filter_map(|name| name.strip_prefix(ANNOTATION))
     }
 
+    /// Removes the prefixes, which belong to one generation of a resource in one cluster.
+    pub fn clear_prefixes(&mut self) {
+        self.0.retain(|name, _| !name.starts_with(ANNOTATION));
+    }
+
     pub(crate) fn add_prefix(&mut self, prefix: &str, at: u64) {
         self.assign(String::from(ANNOTATION) + prefix, at);
     }

@@ -3,7 +3,6 @@
 //! The operator is careless on purpose: plans come from partial views, arrive late and contradict each other.
 
 use alloc::{
-    boxed::Box,
     collections::{BTreeMap, BTreeSet},
     format,
     vec::Vec,
@@ -14,13 +13,12 @@ use super::{
     Invariant,
     disk::SimulatedDisk,
     invariants::{MAX_RESPONSE_DELAY, has_grown},
-    network::Endpoint,
     world::{SimEvent, World},
 };
 use crate::{
     id::Digest,
     member::NodeId,
-    node::{Effect, Envelope, Event, Extended, Extension, Node, ReplicaMove, plan_rebalance},
+    node::{Event, Node, ReplicaMove, plan_rebalance},
     record::{Body, Record},
 };
 
@@ -56,8 +54,6 @@ pub(super) enum ChangeEvent {
     Poll,
     /// A node receives its part of a plan.
     Moves(usize, Vec<ReplicaMove>),
-    /// A message that lists removed nodes arrives.
-    Removals(usize, Box<(Envelope, Extension)>),
 }
 
 impl World<'_> {
@@ -69,12 +65,6 @@ impl World<'_> {
 
     pub(super) fn on_change_event(&mut self, event: ChangeEvent) {
         match event {
-            ChangeEvent::Removals(host, message) => {
-                let (envelope, extension) = *message;
-                let now = self.hosts[host].now(self.now);
-                let event = Extended::new(Event::Letter(envelope), extension);
-                self.command(host, |node| node.ingest_extended(now, event));
-            }
             ChangeEvent::Command | ChangeEvent::Poll | ChangeEvent::Moves(..) if !self.faults_active => {}
             ChangeEvent::Command => {
                 self.issue_command();
@@ -93,7 +83,7 @@ impl World<'_> {
     }
 
     /// Calls a method of a node if it is running, and performs the effects.
-    fn command<T>(&mut self, host: usize, call: impl FnOnce(&mut Node) -> T) -> Option<T> {
+    pub(super) fn command<T>(&mut self, host: usize, call: impl FnOnce(&mut Node) -> T) -> Option<T> {
         if !self.hosts[host].is_up() {
             return None;
         }
@@ -221,20 +211,6 @@ impl World<'_> {
         let current: BTreeSet<NodeId> = self.hosts.iter().map(|host| host.me.id).collect();
         let gone: Vec<NodeId> = self.ids.keys().copied().filter(|id| !current.contains(id)).collect();
         self.command(0, |node| node.forget(gone));
-    }
-
-    /// Performs an effect whose extension lists the removed nodes. The simulator drops all other extensions.
-    pub(super) fn perform_with_removals(&mut self, host: usize, effect: Effect, extension: Extension) {
-        let Effect::Send { to, letter } = effect else {
-            self.hosts[host].removed = extension.removed;
-            return self.perform(host, effect);
-        };
-        let receiver = self.ids[&to];
-        let delivery = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(receiver));
-        for delay in [delivery.delay, delivery.duplicate_delay].into_iter().flatten() {
-            let message = Box::new((letter.clone(), extension.clone()));
-            self.schedule_in(delay, SimEvent::Change(ChangeEvent::Removals(receiver, message)));
-        }
     }
 
     /// Checks that each resource that a write drops is on enough other disks. Returns the records of those resources.

@@ -1,5 +1,5 @@
-//! Simulated clients, which create, watch, cancel, delete and re-create resources. A client fails over to the next db
-//! node if its node does not respond.
+//! Simulated clients, which create, name, edit, watch, cancel, delete and re-create resources. A client fails over to the
+//! next db node if its node does not respond.
 
 use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
@@ -8,6 +8,7 @@ use super::{
     convergence::Phase,
     fault::Fault,
     network::Endpoint,
+    reads::REUSED_NAME,
     reference::{self, ReferenceRun},
     requests::{RequestResult, Requester},
     world::{SimEvent, World},
@@ -20,7 +21,7 @@ use crate::{
     param::Params,
     parent::Parent,
     recipe::{ENSEMBLE, Effort, Recipe},
-    record::{Body, RecordKind},
+    record::{Body, Names, RecordKind},
     seeded_rng::SeededRng,
     study::{Strategy, Study, StudySpec},
     training::{ModelSpec, Training, TrainingSpec, Validation},
@@ -54,6 +55,9 @@ pub(super) struct SimClient {
 
 /// Number of clients.
 const CLIENTS: usize = 2;
+
+/// Maximum number of new datasets that take over [`REUSED_NAME`].
+const MAX_UPLOADS: usize = 8;
 
 /// Maximum number of attempts per operation during the fault phase.
 const MAX_ATTEMPTS: u32 = 8;
@@ -220,7 +224,11 @@ impl World<'_> {
 
     /// Returns a random operation for the fault phase.
     fn random_operation(&mut self, client_index: usize) -> ClientOperation {
-        let index = self.rng.below(self.resources.len());
+        let initial = self.resources.partition_point(|resource| resource.name != REUSED_NAME);
+        if self.rng.one_in(6) {
+            return self.reused_name_operation(initial);
+        }
+        let index = self.rng.below(initial);
         let id = self.resources[index].id;
         let kind = self.resources[index].body.kind();
         let is_deleted = self.history.acked.get(&id).is_some_and(|acked| !acked.alive);
@@ -228,7 +236,7 @@ impl World<'_> {
         let choice = match self.deleted_during_outage == Some(id) {
             true if is_deleted => 19,
             true => 16,
-            false => self.rng.below(24),
+            false => self.rng.below(30),
         };
         let wait_ms = 1_000 * self.rng.below(12) as u64;
         let text = if self.rng.one_in(2) { self.resources[index].name.clone() } else { id.short() };
@@ -246,12 +254,41 @@ impl World<'_> {
             0..12 => return self.create(&self.resources[index], name),
             12..16 => Request::Watch { id, seen, wait_ms },
             16 | 17 => Request::Delete { id, name },
-            18 => Request::Cancel { id },
+            18 | 24 => Request::Cancel { id },
             19 => Request::List { kind, after: None, limit: 2, search: None },
             20 => Request::Find { kind, text },
             21 => Request::Find { kind: RecordKind::Model, text },
             22 => Request::Route { id },
-            _ => Request::Workers,
+            23 => Request::Workers,
+            _ => self.edit(index),
+        };
+        ClientOperation { request, uploads: Vec::new(), attempts: 0 }
+    }
+
+    /// Returns a request for a new edit of a resource, or of one of its jobs.
+    fn edit(&mut self, index: usize) -> Request {
+        self.inject_burst_loss();
+        let jobs = self.jobs_of(&self.resources[index].id);
+        let job = self.rng.choose(&jobs).filter(|_| self.rng.one_in(2));
+        let job = job.and_then(|id| self.hosts.iter().find_map(|host| host.disk.latest(&id)?.body.clone()));
+        let name = Names::edit_name(&format!("{}", self.next_id()));
+        Request::Create { body: job.unwrap_or_else(|| self.resources[index].body.clone()), name: Some(name) }
+    }
+
+    /// Returns a new upload under [`REUSED_NAME`], a deletion of one, or a lookup. The uploads start at index `first`.
+    fn reused_name_operation(&mut self, first: usize) -> ClientOperation {
+        let count = self.resources.len() - first;
+        let request = match self.rng.below(12) {
+            0..4 if count < MAX_UPLOADS => {
+                self.inject_burst_loss();
+                let body = Body::Dataset(dataset(&mut self.rng));
+                self.add_resource(body, REUSED_NAME.into(), Vec::new());
+                return self.create(&self.resources[first + count], Some(REUSED_NAME.into()));
+            }
+            4 if count > 0 => {
+                Request::Delete { id: self.resources[first + self.rng.below(count)].id, name: None }
+            }
+            _ => Request::Find { kind: RecordKind::Dataset, text: REUSED_NAME.into() },
         };
         ClientOperation { request, uploads: Vec::new(), attempts: 0 }
     }

@@ -202,10 +202,12 @@ impl World<'_> {
         let ticket = self.next_id();
         let now = self.hosts[host].now(self.now);
         let event = Event::Request { ticket, request, time_ms: 0 };
-        let effects = self.hosts[host].node.as_mut()?.handle(now, event);
+        let node = self.hosts[host].node.as_mut()?;
+        node.ingest(now, event);
+        let effects = node.act_extended();
         let mut reply = None;
         for effect in effects {
-            if let Effect::Reply(replied_to, response) = &effect
+            if let Effect::Reply(replied_to, response) = &effect.value
                 && *replied_to == ticket
             {
                 reply = Some(response.clone());

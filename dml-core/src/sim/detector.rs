@@ -3,7 +3,7 @@
 //! Most seeds use a model, which needs few events: each node is notified of a peer's state after a random delay,
 //! sometimes wrongly. Some seeds run [`crate::swim`] itself, over the simulated network and with DNS faults.
 
-use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
 use super::{
@@ -120,7 +120,7 @@ impl World<'_> {
         };
         self.history.mark_unstable(self.now);
         let incarnation = self.hosts[host].incarnation;
-        self.deliver(host, incarnation, Box::new(event), None, true);
+        self.notify(host, incarnation, event);
     }
 
     /// Falsely reports a live node as dead: to one peer for a long time, or to several peers briefly.

@@ -73,7 +73,7 @@ impl World<'_> {
 
     /// Returns the minimum number of replicas for a write: the write quorum of the smallest recent membership view, not
     /// counting hosts whose disk was recently full.
-    fn required_replicas(&self) -> usize {
+    pub(super) fn required_replicas(&self) -> usize {
         let now = self.now;
         self.required_replicas_among(|host| host.full_at.is_none_or(|at| at + MAX_RESPONSE_DELAY * 2 < now))
     }

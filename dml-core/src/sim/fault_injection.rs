@@ -138,7 +138,8 @@ impl World<'_> {
                 let host = self.random_host();
                 let disk = &mut self.hosts[host].disk;
                 if fault == Fault::SlowDisk {
-                    disk.slow = true
+                    disk.slow = true;
+                    self.schedule_in(Duration::from_secs(4), SimEvent::MeasureDisk(host));
                 } else {
                     disk.full = true;
                     // The runtime may detect the full disk before the next write.
@@ -163,6 +164,15 @@ impl World<'_> {
             Fault::Loss | Fault::Delay | Fault::Reorder | Fault::Duplicate | Fault::LateDuplicate => false,
             Fault::ClockOffset | Fault::ClockDrift | Fault::FetchFails => false,
             Fault::DnsEmpty | Fault::DnsStale | Fault::DnsWrong => self.inject_dns_fault(fault),
+        }
+    }
+
+    /// Sometimes makes one node miss all messages for a moment, which is too short for the failure detector.
+    pub(super) fn inject_burst_loss(&mut self) {
+        if self.enabled_faults.contains(&Fault::Loss) && self.rng.one_in(3) {
+            let host = self.random_host();
+            self.hosts[host].loses_messages_until = self.now + self.rng.millis_between(50, 700);
+            self.record_fault(Fault::Loss);
         }
     }
 
@@ -296,6 +306,7 @@ impl World<'_> {
                 disk.full = false;
                 disk.slow = false;
                 self.set_disk_full(host, false);
+                self.measure_disk(host);
             }
             Recovery::Scrub(host) => self.scrub(host),
             Recovery::StartWorker => self.start_worker(),
@@ -318,6 +329,7 @@ impl World<'_> {
             }
             self.resume(host);
             self.set_disk_full(host, false);
+            self.measure_disk(host);
             self.scrub(host);
             self.schedule_probes(host);
         }

@@ -6,7 +6,7 @@ use core::{net::SocketAddr, time::Duration};
 use super::disk::SimulatedDisk;
 use crate::{
     member::{KnownMember, Member, NodeId},
-    node::{Event, Node},
+    node::{Event, Extended, NameDigests, Node},
     seeded_rng::SeededRng,
 };
 
@@ -41,7 +41,7 @@ impl Clock {
 
 /// An event that is queued until a paused node resumes.
 pub(super) struct DeferredEvent {
-    pub(super) event: Box<Event>,
+    pub(super) event: Box<Extended<Event>>,
     pub(super) from: Option<usize>,
     pub(super) fetched: bool,
 }
@@ -64,6 +64,10 @@ pub(super) struct Host {
     pub(super) known_members: Vec<KnownMember>,
     /// The removed nodes that the runtime has persisted.
     pub(super) removed: Vec<NodeId>,
+    /// The names that the runtime has persisted.
+    pub(super) names: Vec<NameDigests>,
+    /// The time until which all messages from other db nodes are lost.
+    pub(super) loses_messages_until: Duration,
     /// The time of the next scheduled tick.
     pub(super) tick_at: Option<Duration>,
     /// Number of consecutive ticks that requested another tick immediately. See `MAX_IDLE_TICKS`.
@@ -72,7 +76,7 @@ pub(super) struct Host {
     pub(super) ingested: u32,
     /// `true` if those events include a response from another node.
     pub(super) is_relaying: bool,
-    /// The last time that the runtime reported the disk as full or as having free space again.
+    /// The last time that the runtime reported the disk as full, as slow or as healthy again.
     pub(super) full_at: Option<Duration>,
     /// If set, the process crashes during its next write. `true` means that the write is torn.
     pub(super) crash_on_write: Option<bool>,
@@ -92,6 +96,8 @@ impl Host {
             view: BTreeMap::new(),
             known_members: Vec::new(),
             removed: Vec::new(),
+            names: Vec::new(),
+            loses_messages_until: Duration::ZERO,
             tick_at: None,
             idle_ticks: 0,
             ingested: 0,
@@ -115,6 +121,7 @@ impl Host {
         let mut node = Node::new(settings.clone(), self.me, records);
         node.restore_removed(self.removed.iter().copied());
         node.restore_members(self.known_members.iter().copied());
+        node.restore_names(self.names.clone());
         self.node = Some(node);
         self.tick_at = None;
         self.paused_since = None;
@@ -140,6 +147,7 @@ impl Host {
         self.me = Member { id: NodeId::new(rng.next_u64()), generation: 0, ..self.me };
         self.known_members.clear();
         self.removed.clear();
+        self.names.clear();
         core::mem::take(&mut self.disk)
     }
 

@@ -12,8 +12,10 @@ use core::time::Duration;
 
 use super::{
     Invariant,
+    acknowledgements::{ExpectedChange, RequestKey},
     coverage::CoveragePoint,
     disk::{SimulatedDisk, id_of},
+    reads::ExpectedRead,
     world::World,
 };
 use crate::{
@@ -21,7 +23,7 @@ use crate::{
     lease::Slot,
     member::NodeId,
     node::{Event, Message, Request, Response, Ticket, WorkOutcome},
-    record::{Body, Record},
+    record::{Body, Names, Record},
 };
 
 /// A violated invariant and the evidence for it.
@@ -64,6 +66,14 @@ pub(super) struct ClusterHistory {
     /// Creation acknowledgments sent between nodes: the sender and its incarnation, the receiver and its incarnation,
     /// and the ticket.
     pub(super) peer_acks: BTreeSet<(NodeId, u32, NodeId, u32, Ticket)>,
+    /// The writes that nodes have received and not answered.
+    pub(super) expected: BTreeMap<RequestKey, ExpectedChange>,
+    /// The unanswered reads whose responses are checked.
+    pub(super) reads: BTreeMap<Ticket, ExpectedRead>,
+    /// The last time at which any node received or persisted a deletion of each resource.
+    pub(super) deletions: BTreeMap<Digest, Duration>,
+    /// The earliest and the latest time that any node has recorded for giving the reused name to each upload.
+    pub(super) assignments: BTreeMap<Digest, (u64, u64)>,
     /// Lost disks, each with the time of its loss.
     pub(super) lost_disks: Vec<(Duration, SimulatedDisk)>,
     /// Leases granted while the cluster was stable.
@@ -152,6 +162,7 @@ impl World<'_> {
         self.history.reporting = matches!(request, Request::Report { .. });
         let history = &mut self.history;
         match request {
+            Request::Create { name: Some(name), .. } if Names::is_edit(name) => {}
             Request::Create { body, .. } => {
                 let id = body.id();
                 if history.acked.get(&id).is_some_and(|acked| !acked.alive) {
@@ -160,6 +171,7 @@ impl World<'_> {
                 history.stable_leases.clear();
             }
             Request::Delete { id, .. } => {
+                history.deletions.insert(*id, self.now);
                 if history.acked.get(id).is_some_and(|acked| acked.alive) {
                     history.acked.remove(id);
                 }
@@ -226,6 +238,10 @@ impl World<'_> {
 
     fn check_update(&mut self, host: usize, key: Digest, record: &Record, recreated: bool) {
         let id = id_of(key, record);
+        self.observe_assignment(host, id);
+        if record.body.is_none() {
+            self.history.deletions.insert(id, self.now);
+        }
         let disk = &self.hosts[host].disk;
         let before = disk.latest(&id).filter(|_| !recreated).cloned();
         let body = record.body.iter();
@@ -359,6 +375,10 @@ impl World<'_> {
 
     /// Checks a node's response against the state of the cluster.
     pub(super) fn check_response(&mut self, host: usize, ticket: Ticket, response: &Response) {
+        self.check_read(host, ticket, response);
+        if !self.hosts[host].is_relaying {
+            self.check_change((host, self.hosts[host].incarnation, None, ticket), response);
+        }
         match response {
             // A relayed acknowledgment was checked when the other node sent it.
             Response::Created { .. } if self.hosts[host].is_relaying => {}

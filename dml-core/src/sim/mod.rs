@@ -20,6 +20,7 @@
 //! The simulator honors the contract between [`crate::Node`] and its runtime: an event is delivered only once the blobs
 //! that it references are stored, writes become durable in order, and a crash loses the writes that are not durable.
 
+mod acknowledgements;
 mod changes;
 mod client;
 mod convergence;
@@ -34,6 +35,7 @@ mod invariants;
 mod leases;
 mod network;
 mod observers;
+mod reads;
 mod reference;
 mod requests;
 mod runtime;
@@ -112,7 +114,8 @@ pub struct Report {
 /// A property that the simulator checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// An acknowledged write is on as many disks as the response states, and survives the loss of all but one of them.
+    /// An acknowledged write is on as many disks as the response states, survives the loss of all but one of them, and can
+    /// be read through any node.
     AcknowledgedIsDurable,
     /// After faults stop, routing tables converge, and every resource has enough replicas, all identical.
     ReplicasAgree,

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     id::Digest,
     lease::Lease,
-    node::{Event, Refusal, Request, Response, Ticket},
+    node::{Event, Extended, Refusal, Request, Response, Ticket},
 };
 
 /// The sender and purpose of a request.
@@ -137,7 +137,9 @@ impl World<'_> {
         pending.received_at = self.now;
         let time_ms = self.hosts[host].clock.wall(self.now);
         let incarnation = self.hosts[host].incarnation;
-        self.deliver(host, incarnation, Box::new(Event::Request { ticket, request, time_ms }), None, false);
+        let Extended { value: request, extension } = Extended::from_this_version(request);
+        let event = Extended::new(Event::Request { ticket, request, time_ms }, extension);
+        self.deliver(host, incarnation, Box::new(event), None, false);
     }
 
     /// Checks a node's response and sends it back over the network.

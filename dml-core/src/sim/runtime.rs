@@ -63,7 +63,7 @@ impl World<'_> {
         }
         let incarnation = self.hosts[host].incarnation;
         let inbox = core::mem::take(&mut self.hosts[host].inbox);
-        if inbox.iter().any(|deferred| matches!(*deferred.event, Event::Letter(_))) {
+        if inbox.iter().any(|deferred| matches!(deferred.event.value, Event::Letter(_))) {
             self.cover(CoveragePoint::LettersAfterSleep);
         }
         for DeferredEvent { event, from, fetched } in inbox {
@@ -81,7 +81,7 @@ impl World<'_> {
         &mut self,
         host: usize,
         incarnation: u64,
-        event: Box<Event>,
+        event: Box<Extended<Event>>,
         from: Option<usize>,
         fetched: bool,
     ) {
@@ -94,7 +94,7 @@ impl World<'_> {
             return;
         }
         let now = host_state.now(self.now);
-        let mut blobs = match &*event {
+        let mut blobs = match &event.value {
             Event::Request { request, .. } => request.blobs(),
             Event::Letter(envelope) => envelope.blobs(),
             Event::Gone(_) | Event::Persisted(_) | Event::Active(_) | Event::Inactive(_) => Vec::new(),
@@ -102,14 +102,14 @@ impl World<'_> {
         };
         blobs.retain(|blob| !host_state.disk.touch(now, blob));
         let unguarded =
-            injected_bugs::is_injected(Bug::CopyWithoutBlobs) && matches!(*event, Event::Letter(_));
+            injected_bugs::is_injected(Bug::CopyWithoutBlobs) && matches!(event.value, Event::Letter(_));
         if blobs.is_empty() || unguarded {
             return self.ingest_event(host, *event);
         }
         if fetched {
-            return self.blobs_missing(host, *event);
+            return self.blobs_missing(host, event.value);
         }
-        if matches!(*event, Event::Letter(_)) {
+        if matches!(event.value, Event::Letter(_)) {
             self.cover(CoveragePoint::LetterWaitedForBlobs);
         }
         let time = self.rng.millis_between(3, 30) * blobs.len() as u32;
@@ -132,12 +132,12 @@ impl World<'_> {
         incarnation: u64,
         blobs: &[Digest],
         from: Option<usize>,
-        event: Box<Event>,
+        event: Box<Extended<Event>>,
     ) {
         if self.hosts[host].node.is_none() || self.hosts[host].incarnation != incarnation {
             return;
         }
-        let sender = match &*event {
+        let sender = match &event.value {
             Event::Letter(envelope) => Some(envelope.from),
             Event::Request { .. } | Event::Gone(_) | Event::Persisted(_) => None,
             Event::Active(_) | Event::Inactive(_) | Event::Full(_) | Event::Tick => None,
@@ -224,7 +224,7 @@ impl World<'_> {
             return;
         }
         host_state.tick_at = None;
-        self.ingest_event(host, Event::Tick);
+        self.ingest_event(host, Event::Tick.into());
     }
 
     pub(super) fn schedule_tick(&mut self, host: usize) {
@@ -252,10 +252,13 @@ impl World<'_> {
     }
 
     /// Passes an event to a node, which acts on it immediately or after batching further events.
-    fn ingest_event(&mut self, host: usize, event: Event) {
+    fn ingest_event(&mut self, host: usize, event: Extended<Event>) {
+        let Extended { value: event, extension } = event;
         self.events += 1;
         self.trace(|| alloc::format!("host {host} receives {event:?}"));
         self.observe_event(host, &event);
+        self.observe_lookup(host, &event);
+        let write = self.write_in(host, &event);
         if let Event::Letter(envelope) = &event
             && let Message::Bury { dead } = &envelope.message
         {
@@ -267,8 +270,12 @@ impl World<'_> {
         host_state.ingested += 1;
         host_state.is_relaying |=
             matches!(&event, Event::Letter(envelope) if matches!(envelope.message, Message::Answer { .. }));
-        node.ingest(host_state.clock.read(self.now), event);
+        node.ingest_extended(host_state.clock.read(self.now), Extended::new(event, extension));
         let incarnation = host_state.incarnation;
+        if let Some((key, id, name)) = write {
+            self.observe_assignment(host, id);
+            self.expect_change(key, id, name);
+        }
         if self.event_batching_rate > 0 && self.rng.one_in(self.event_batching_rate) {
             let wait = self.rng.millis_between(0, 4);
             return self.schedule_in(wait, SimEvent::Act { host, incarnation });
@@ -289,23 +296,20 @@ impl World<'_> {
         if ingested > 1 {
             self.cover(CoveragePoint::ActedOnMany);
         }
-        for Extended { value: effect, extension, .. } in effects {
-            self.trace(|| alloc::format!("host {host} performs {effect:?}"));
+        for effect in effects {
+            self.trace(|| alloc::format!("host {host} performs {:?}", effect.value));
             // An earlier effect may have crashed the node, which discards the remaining ones.
             if self.hosts[host].incarnation != incarnation {
                 break;
             }
-            if extension.removed.is_empty() {
-                self.perform(host, effect);
-            } else {
-                self.perform_with_removals(host, effect, extension);
-            }
+            self.perform(host, effect);
         }
         self.hosts[host].is_relaying = false;
         self.schedule_tick(host);
     }
 
-    pub(super) fn perform(&mut self, host: usize, effect: Effect) {
+    pub(super) fn perform(&mut self, host: usize, effect: Extended<Effect>) {
+        let Extended { value: effect, extension } = effect;
         match effect {
             Effect::Persist { write, records } => {
                 self.check_persist(host, &records);
@@ -322,7 +326,7 @@ impl World<'_> {
                     self.cover(CoveragePoint::FullWhileWriting);
                 }
                 let time = if self.hosts[host].disk.slow {
-                    self.rng.millis_between(100, 2_500)
+                    self.rng.millis_between(100, 4_000)
                 } else {
                     self.rng.millis_between(1, 10)
                 };
@@ -349,9 +353,19 @@ impl World<'_> {
                         self.check_write_ack(host, id, true, Some(replicas));
                     }
                 }
-                self.send(host, to, envelope);
+                if let Message::Answer { ticket, response } = &envelope.message {
+                    self.check_change(
+                        (host, self.hosts[host].incarnation, Some((to, envelope.life)), *ticket),
+                        response,
+                    );
+                }
+                self.send(host, to, Extended::new(envelope, extension));
             }
-            Effect::Remember(members) => self.hosts[host].known_members = members,
+            Effect::Remember(members) => {
+                self.hosts[host].known_members = members;
+                self.hosts[host].removed = extension.removed;
+                self.hosts[host].names = extension.names;
+            }
         }
     }
 
@@ -366,7 +380,7 @@ impl World<'_> {
             return self.set_disk_full(host, true);
         }
         if host_state.disk.sync(write) {
-            self.deliver(host, incarnation, Event::Persisted(write).into(), None, true);
+            self.notify(host, incarnation, Event::Persisted(write));
         }
     }
 
@@ -376,23 +390,39 @@ impl World<'_> {
         let host_state = &mut self.hosts[host];
         host_state.full_at = Some(self.now);
         let incarnation = host_state.incarnation;
-        self.deliver(host, incarnation, Box::new(Event::Full(full)), None, true);
+        self.notify(host, incarnation, Event::Full(full));
     }
 
-    fn send(&mut self, host: usize, to: NodeId, envelope: Envelope) {
+    /// Reports to a node whether its disk is slow.
+    pub(super) fn measure_disk(&mut self, host: usize) {
+        if self.hosts[host].paused_since.is_some() {
+            return self.schedule_in(Duration::from_secs(1), SimEvent::MeasureDisk(host));
+        }
+        self.history.mark_unstable(self.now);
+        self.hosts[host].full_at = Some(self.now);
+        let is_slow = self.hosts[host].disk.slow;
+        self.command(host, |node| node.set_disk_slow(is_slow));
+    }
+
+    /// Delivers an event of the node's own runtime.
+    pub(super) fn notify(&mut self, host: usize, incarnation: u64, event: Event) {
+        self.deliver(host, incarnation, Box::new(event.into()), None, true);
+    }
+
+    fn send(&mut self, host: usize, to: NodeId, envelope: Extended<Envelope>) {
         let Some(at) = self.ids.get(&to).copied() else {
             return self.violate(Invariant::Watchdog, || {
                 alloc::format!("host {host} sends to the unknown node {to}")
             });
         };
-        self.observe_send(host, at, &envelope);
+        self.observe_send(host, at, &envelope.value);
         let delivery = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(at));
         if let Some(fault) = delivery.fault {
             self.record_fault(fault);
         }
         let envelope = Box::new(envelope);
         // A request uses a single connection, so a duplicate cannot arrive long after it has closed.
-        let is_request = matches!(envelope.message, Message::Ask { .. });
+        let is_request = matches!(envelope.value.message, Message::Ask { .. });
         if let Some(after) =
             delivery.duplicate_delay.filter(|after| !is_request || *after < Duration::from_secs(2))
         {
@@ -411,18 +441,19 @@ impl World<'_> {
         &mut self,
         from: usize,
         to: NodeId,
-        envelope: Box<Envelope>,
+        envelope: Box<Extended<Envelope>>,
         is_duplicate: bool,
     ) {
         let Some(host) = self.ids.get(&to).copied().filter(|host| self.hosts[*host].me.id == to) else {
             return;
         };
-        if self.hosts[host].node.is_none() {
+        if self.hosts[host].node.is_none() || self.hosts[host].loses_messages_until > self.now {
             return;
         }
-        self.observe_receive(host, &envelope, is_duplicate);
+        self.observe_receive(host, &envelope.value, is_duplicate);
         let incarnation = self.hosts[host].incarnation;
-        self.deliver(host, incarnation, Box::new(Event::Letter(*envelope)), Some(from), false);
+        let event = Extended::new(Event::Letter(envelope.value), envelope.extension);
+        self.deliver(host, incarnation, Box::new(event), Some(from), false);
     }
 
     /// Releases the work in a response that has no receiver. The runtime detects this only half of the time.
@@ -437,13 +468,7 @@ impl World<'_> {
             let time_ms = self.hosts[host].clock.wall(self.now);
             let outcome = crate::node::WorkOutcome::Released { pause_ms: 0 };
             let request = crate::node::Request::Report { lease: assignment.lease, outcome };
-            self.deliver(
-                host,
-                incarnation,
-                Box::new(Event::Request { ticket, request, time_ms }),
-                None,
-                true,
-            );
+            self.notify(host, incarnation, Event::Request { ticket, request, time_ms });
         }
     }
 }

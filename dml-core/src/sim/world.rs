@@ -26,7 +26,7 @@ use super::{
 use crate::{
     id::Digest,
     member::NodeId,
-    node::{Envelope, Event, Settings, Ticket},
+    node::{Envelope, Event, Extended, Settings, Ticket},
     seeded_rng::SeededRng,
 };
 
@@ -37,11 +37,21 @@ pub(super) enum SimEvent {
     /// A node acts on its ingested events.
     Act { host: usize, incarnation: u64 },
     /// A message from another node arrives.
-    Envelope { from: usize, to: NodeId, envelope: Box<Envelope>, is_duplicate: bool },
+    Envelope { from: usize, to: NodeId, envelope: Box<Extended<Envelope>>, is_duplicate: bool },
     /// The attempt to fetch an event's blobs ends.
-    Fetched { host: usize, incarnation: u64, blobs: Vec<Digest>, from: Option<usize>, event: Box<Event> },
+    Fetched {
+        host: usize,
+        incarnation: u64,
+        blobs: Vec<Digest>,
+        from: Option<usize>,
+        event: Box<Extended<Event>>,
+    },
     /// A request arrives.
     Request(Ticket),
+    /// A read of an acknowledged change arrives.
+    Read { host: usize, incarnation: u64, event: Box<Extended<Event>> },
+    /// A runtime measures whether its disk is slow.
+    MeasureDisk(usize),
     /// A response arrives.
     Response(Ticket, Box<RequestResult>),
     /// A request times out.
@@ -310,10 +320,12 @@ impl<'a> World<'a> {
                 self.on_blobs_fetched(host, incarnation, &blobs, from, event)
             }
             SimEvent::Request(ticket) => self.on_request(ticket),
+            SimEvent::Read { host, incarnation, event } => self.deliver(host, incarnation, event, None, true),
+            SimEvent::MeasureDisk(host) => self.measure_disk(host),
             SimEvent::Response(ticket, result) => self.on_response(ticket, *result),
             SimEvent::Timeout(ticket) => self.on_timeout(ticket),
             SimEvent::RequesterGone { host, incarnation, ticket } => {
-                self.deliver(host, incarnation, Event::Gone(ticket).into(), None, true)
+                self.notify(host, incarnation, Event::Gone(ticket))
             }
             SimEvent::Durable { host, incarnation, write } => self.on_write_durable(host, incarnation, write),
             SimEvent::Probe { host, incarnation, at } => self.probe(host, incarnation, at),

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     protocol::{
+        backup::BACKUP,
         clock::now,
         problem::Problem,
         routes::{LOG_SEARCH, NODE_LOG_SEARCH},
@@ -142,7 +143,7 @@ fn required_scope(method: &Method, path: &str) -> Scope {
     let is_admin_route =
         ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|prefix| path.starts_with(prefix));
     let changes_cluster =
-        !is_read && ["/v1/ledger/", "/v1/cluster/"].iter().any(|prefix| path.starts_with(prefix));
+        !is_read && ["/v1/ledger/", "/v1/cluster/", BACKUP].iter().any(|prefix| path.starts_with(prefix));
     if is_admin_route || changes_cluster || path == "/logs" {
         Scope::Admin
     } else if is_read || is_inference {

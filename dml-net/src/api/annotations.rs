@@ -21,7 +21,6 @@ use super::{
 };
 use crate::protocol::{
     json::Json,
-    ledger::UPGRADE_INCOMPLETE,
     problem::Problem,
     view::{AnnotationChange, Annotations, Collection},
 };
@@ -108,10 +107,7 @@ async fn fetch_record(api: &ApiState, id: Digest) -> Result<(Names, Body), Probl
 
 async fn edit_record(api: &ApiState, id: Digest, change: AnnotationChange) -> Result<(), Problem> {
     // An earlier db node would take the edit for a new submission, and restart a cancelled training.
-    if let Some(node) = api.worker.link.outdated_node().await {
-        let detail = format!("{node} runs a version without descriptions and tags: upgrade every node first");
-        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail));
-    }
+    api.worker.link.require(dml_core::Feature::Annotations).await?;
     let (names, body) = fetch_record(api, id).await?;
     if let Some(edit) = record_annotations::next_edit(&names, change)? {
         db_request(api, Request::Create { body, name: Some(edit) }).await?;

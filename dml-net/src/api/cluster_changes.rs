@@ -1,4 +1,4 @@
-//! `/v1/cluster`: the state of replication, the removal of db nodes, and rebalancing.
+//! `/v1/cluster`: the state of replication, the feature level, the removal of db nodes, and rebalancing.
 
 use axum::{
     Router,
@@ -12,8 +12,8 @@ use crate::{
     protocol::{
         json::Json,
         problem::Problem,
-        routes::{REBALANCE, REMOVE_NODE, REPLICATION},
-        view::{ChangeView, NewRebalance, NewRemoval, ReplicationView},
+        routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATION},
+        view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
     },
     transport::identity::admin_proof,
 };
@@ -24,12 +24,17 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 pub(super) fn router() -> Router<ApiState> {
     Router::new()
         .route(REPLICATION, get(replication))
+        .route(CLUSTER_LEVEL, get(level))
         .route(REMOVE_NODE, post(remove).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(REBALANCE, post(rebalance).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
 }
 
 async fn replication(State(api): State<ApiState>) -> Result<Json<ReplicationView>, Problem> {
     Ok(Json(api.worker.link.replication().await?))
+}
+
+async fn level(State(api): State<ApiState>) -> Json<LevelView> {
+    Json(api.worker.link.level().await)
 }
 
 async fn remove(

@@ -6,6 +6,7 @@ mod activity;
 mod admission;
 mod annotations;
 mod backlog;
+mod backup;
 mod baseline;
 mod cache;
 mod cluster_changes;
@@ -139,6 +140,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/v1/tokens", post(tokens::create).get(tokens::list))
         .route("/v1/tokens/{id}", delete(tokens::delete))
         .merge(annotations::router())
+        .merge(backup::router())
         .merge(names::router())
         .merge(deployments::router())
         .merge(workflows::router())

@@ -1,10 +1,9 @@
 //! Chooses the recipe version of a new training or study.
 
-use axum::http::StatusCode;
-use dml_core::{Body, Recipe};
+use dml_core::{Body, Feature, Recipe};
 
 use super::{recipe_options::RequestedRecipe, state::ApiState};
-use crate::protocol::{ledger::UPGRADE_INCOMPLETE, problem::Problem, view::Note};
+use crate::protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
 /// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
 /// version 1 was used without being asked for.
@@ -32,7 +31,7 @@ pub(super) async fn build_with_recipe(
             link.record(first.id()).await?.is_some() && link.record(current.id()).await?.is_none(),
         )
     };
-    let (outdated, is_repeated) = tokio::join!(link.outdated_node(), is_repeated);
+    let (outdated, is_repeated) = tokio::join!(link.node_without(Feature::Recipe2), is_repeated);
     match (outdated, first) {
         (Some(node), Some(first)) => {
             let message = format!(
@@ -44,7 +43,7 @@ pub(super) async fn build_with_recipe(
             let detail = format!(
                 "this request uses new options, but {node} runs an earlier version: upgrade every node first"
             );
-            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail))
+            Err(level_too_low(detail))
         }
         (None, Some(first)) if is_repeated? => {
             let message =

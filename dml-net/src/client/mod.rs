@@ -2,6 +2,7 @@
 
 mod activity;
 mod annotations;
+mod backup;
 mod batches;
 mod cluster_changes;
 mod deployments;
@@ -11,6 +12,7 @@ mod files;
 mod ledger;
 mod lineage;
 mod log_search;
+pub(crate) mod outage;
 mod predictions;
 mod recipes;
 mod registry;
@@ -81,6 +83,8 @@ pub struct Client {
     workers: Vec<WorkerEndpoint>,
     /// The idempotency key of every write. Without it, each write gets a random one.
     idempotency_key: Option<String>,
+    /// Set if requests wait for the end of an outage.
+    outages: Option<std::sync::Arc<outage::Outages>>,
 }
 
 /// A chunk of a table upload.
@@ -89,7 +93,11 @@ pub type UploadChunk = Result<Bytes, std::io::Error>;
 impl Client {
     /// Creates a client for the given workers.
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {
-        Self { workers: workers.into_iter().map(WorkerEndpoint::new).collect(), idempotency_key: None }
+        Self {
+            workers: workers.into_iter().map(WorkerEndpoint::new).collect(),
+            idempotency_key: None,
+            outages: None,
+        }
     }
 
     /// Returns a client whose writes carry `key`, so that one that another process repeats takes effect once.

@@ -123,11 +123,27 @@ impl Client {
         content_type: &str,
         body: Body,
     ) -> Result<T, ClientError> {
+        let response = self.stream_to_ready_worker(method, uri, content_type, body).await;
+        if let Some(outages) =
+            self.outages.as_ref().filter(|_| response.as_ref().is_err_and(ClientError::is_outage))
+        {
+            outages.interrupt(super::outage::Interruption::Outage);
+        }
+        json(response?).await
+    }
+
+    async fn stream_to_ready_worker(
+        &self,
+        method: Method,
+        uri: &str,
+        content_type: &str,
+        body: Body,
+    ) -> Result<Response<Body>, ClientError> {
         let (worker, _) = self.first_healthy("/readyz").await?;
         let request =
             Request::builder().method(method).uri(uri).header(header::CONTENT_TYPE, content_type).body(body);
         let request = request.map_err(|error| ClientError::Garbled(error.to_string()))?;
-        json(error_for_status(worker.call(request).await?).await?).await
+        error_for_status(worker.call(request).await?).await
     }
 
     /// Checks that at least one node is alive. This also works for db nodes.
@@ -164,7 +180,17 @@ impl Client {
         accept: &'a str,
     ) -> BoxFuture<'a, Result<Response<Body>, ClientError>> {
         // Unboxed, this future would be part of every caller's, and be compiled again in each crate.
-        Box::pin(self.try_each_worker(method, path, body, content_type, accept))
+        Box::pin(async move {
+            let random_key = || format!("{:016x}{:016x}", random(), random());
+            let key = (!method.is_safe()).then(|| self.idempotency_key.clone().unwrap_or_else(random_key));
+            let send = || {
+                self.try_each_worker(method.clone(), path, body.clone(), content_type, accept, key.as_deref())
+            };
+            match self.outages.clone() {
+                Some(outages) => outages.outlast(timeout_for(&method, path) == LOOKUP_TIMEOUT, send).await,
+                None => send().await,
+            }
+        })
     }
 
     async fn try_each_worker(
@@ -174,13 +200,12 @@ impl Client {
         body: Bytes,
         content_type: Option<&str>,
         accept: &str,
+        key: Option<&str>,
     ) -> Result<Response<Body>, ClientError> {
         let mut candidates = Candidates::new(&self.workers);
         let mut not_found = None;
         let mut unavailable = None;
         let timeout = timeout_for(&method, path);
-        let random_key = || format!("{:016x}{:016x}", random(), random());
-        let key = (!method.is_safe()).then(|| self.idempotency_key.clone().unwrap_or_else(random_key));
         loop {
             let worker = if not_found.is_some() {
                 // The lookup will probably fail on the other workers too, so it does not wait long for them.
@@ -199,7 +224,7 @@ impl Client {
             if let Some(content_type) = content_type {
                 request = request.header(header::CONTENT_TYPE, content_type);
             }
-            if let Some(key) = &key {
+            if let Some(key) = key {
                 request = request.header("idempotency-key", key);
             }
             let request = request.body(Body::from(body.clone()));
@@ -243,7 +268,7 @@ const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Returns the time to wait for a worker before trying the next one.
 fn timeout_for(method: &Method, path: &str) -> Duration {
     // Any request for a model loads the entire model.
-    let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/"];
+    let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/", "/v1/backup/"];
     let is_slow = slow_paths.iter().any(|pattern| path.contains(pattern));
     // The ledger remembers a limited number of outcomes, so a change to a name must be retried soon.
     let is_name_change =

@@ -7,12 +7,12 @@
 use axum::http::{HeaderMap, StatusCode, header};
 use dml_core::{
     RecordKind, Scope, Token,
-    node::{Claim, Request, Response},
+    node::{Claim, Extended, Request, Response},
 };
 
 use super::{Db, dispatch::dispatch};
 use crate::{
-    protocol::{clock::now, problem::Problem, routes::LOG_SEARCH, secret::Secret},
+    protocol::{backup::RECORDS, clock::now, problem::Problem, routes::LOG_SEARCH, secret::Secret},
     transport::identity::{Caller, Principal, admin_proof},
 };
 
@@ -22,12 +22,12 @@ pub(super) async fn authorize(
     db: &Db,
     caller: Option<Caller>,
     headers: &HeaderMap,
-    request: &Request,
+    request: &Extended<Request>,
 ) -> Result<(), Problem> {
     let Some(caller @ Caller(Some(Principal::Worker(_)))) = caller else { return Ok(()) };
     let (Request::Claim(Claim { worker, .. })
     | Request::Renew { worker, .. }
-    | Request::Leave { worker, .. }) = request
+    | Request::Leave { worker, .. }) = &request.value
     else {
         return authorize_access_change(db, headers, request).await;
     };
@@ -35,7 +35,12 @@ pub(super) async fn authorize(
 }
 
 /// Requires an administrator's credential if the request changes access rights.
-async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request) -> Result<(), Problem> {
+async fn authorize_access_change(
+    db: &Db,
+    headers: &HeaderMap,
+    request: &Extended<Request>,
+) -> Result<(), Problem> {
+    let Extended { value: request, extension, .. } = request;
     let kind = if let Request::Create { body, .. } = request {
         body.kind()
     } else if let Request::Redeem { .. } = request {
@@ -46,7 +51,8 @@ async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request
     if !matches!(kind, RecordKind::Token | RecordKind::Revocation) {
         return Ok(());
     }
-    if let Some(who) = administrator(db, headers, &admin_proof::creation_path(kind)).await? {
+    let path = if extension.restored.is_empty() { admin_proof::creation_path(kind) } else { RECORDS.into() };
+    if let Some(who) = administrator(db, headers, &path).await? {
         let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
         tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");
         return Ok(());

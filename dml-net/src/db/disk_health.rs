@@ -6,7 +6,10 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use dml_store::StoreError;
@@ -17,20 +20,39 @@ use tokio::{
 
 use super::{DbState, unwrap_join};
 
-/// The last time at which the disk was full or hung.
+/// What the node's operations have shown about its disk. Clones share it.
 #[derive(Clone, Default)]
-pub(super) struct DiskHealth(Arc<watch::Sender<Option<Instant>>>);
+pub(super) struct DiskHealth {
+    /// The last time at which the disk was full or hung.
+    last_failure: watch::Sender<Option<Instant>>,
+    /// Signaled while an operation takes more than a second.
+    delays: watch::Sender<()>,
+    is_bypassed: Arc<AtomicBool>,
+}
 
 /// Number of seconds after which an operation counts as hung. A failing disk does not always return an error.
 const HANG_SECONDS: u64 = 10;
 
 impl DiskHealth {
+    pub(super) fn delays(&self) -> watch::Receiver<()> {
+        self.delays.subscribe()
+    }
+
+    /// Returns `true` while the disk is slow, and the other nodes take the writes in its place.
+    pub(super) fn is_bypassed(&self) -> bool {
+        self.is_bypassed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_bypassed(&self, is_bypassed: bool) {
+        self.is_bypassed.store(is_bypassed, Ordering::Relaxed);
+    }
+
     /// Runs a disk operation, and records the time if the disk is full or hangs.
     pub(super) async fn monitor<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let last_failure = self.0.clone();
+        let Self { last_failure, delays, .. } = self.clone();
         let monitored = async move {
             let mut work = pin!(work);
             // Count one-second timeouts instead of elapsed time, so that a pause of this process counts as
@@ -46,7 +68,7 @@ impl DiskHealth {
                 match done {
                     Ok(done) => return done,
                     Err(_) if hangs => tracing::warn!("the disk has not responded for {seconds} s"),
-                    Err(_) => {}
+                    Err(_) => delays.send_replace(()),
                 }
             }
         };
@@ -66,7 +88,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Notifies the state machine when the disk becomes unwritable, and when it should be tried again.
 pub(super) async fn watch(state: Weak<DbState>, disk_health: DiskHealth) {
-    let mut last_failure = disk_health.0.subscribe();
+    let mut last_failure = disk_health.last_failure.subscribe();
     drop(disk_health);
     while last_failure.changed().await.is_ok() {
         let Some(free) = report_disk_full(&state, true).await else { return };

@@ -18,7 +18,11 @@ pub(super) async fn dispatch_extended(
     db.state.startup.wait().await;
     let request = &extended.value;
     db.check_new_prefix(extended.extension.prefix.as_ref()).await?;
-    let blobs = db.state.blobs.ensure(extended.required_blobs(), 0, None).await.map_err(store_problem)?;
+    let blobs = extended.required_blobs();
+    if !blobs.is_empty() {
+        refuse_if_slow(db)?;
+    }
+    let blobs = db.state.blobs.ensure(blobs, 0, None).await.map_err(store_problem)?;
     if let Some(blob) = blobs {
         let detail = format!("blob {blob} is missing: upload it before the request that references it");
         return Err(Problem::conflict("blob-missing", detail));
@@ -39,10 +43,20 @@ pub(super) async fn dispatch_extended(
         refusal @ (Refusal::NoAnswer | Refusal::Unreachable { .. } | Refusal::TooFewCopies { .. }),
     ) = &response.value
     {
+        let lagging = response.extension.lagging.iter().map(|node| format!("{node} did not acknowledge it"));
+        let detail: Vec<String> = std::iter::once(refusal.to_string()).chain(lagging).collect();
         // Another node may be able to serve the request, or this one shortly.
-        return Err(Problem::unavailable(refusal.to_string()));
+        return Err(Problem::unavailable(detail.join("; ")));
     }
     Ok(response)
+}
+
+/// Sends a worker on to the next db node, instead of making it wait for a slow disk.
+pub(super) fn refuse_if_slow(db: &Db) -> Result<(), Problem> {
+    if db.state.disk_health.is_bypassed() {
+        return Err(Problem::unavailable(format!("the disk of {} is slow: use another db node", db.id())));
+    }
+    Ok(())
 }
 
 pub(super) fn leaving() -> Problem {

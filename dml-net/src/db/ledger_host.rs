@@ -36,7 +36,7 @@ impl RecordStore for MonitoredStore {
 #[async_trait]
 impl ContentHost for Inbox {
     async fn is_writable(&self) -> bool {
-        self.inspect(|node| !node.is_disk_full()).await.unwrap_or(false)
+        self.inspect(|node| !node.is_excused()).await.unwrap_or(false)
     }
 
     async fn owned_contents(&self) -> Vec<(Digest, Stamp)> {

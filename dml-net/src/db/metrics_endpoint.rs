@@ -115,6 +115,14 @@ async fn add_storage(page: &mut MetricsPage, db: &Db) {
             u64::from(disk.full),
         );
     }
+    let me = db.state.me.id;
+    if let Some(is_slow) = db.state.inbox.inspect(move |node| node.slow_nodes().any(|id| id == me)).await {
+        page.gauge(
+            "dml_disk_slow",
+            "1 if small writes take more than a second, otherwise 0",
+            u64::from(is_slow),
+        );
+    }
     if let Ok((count, bytes)) = db.state.blobs.size().await {
         page.gauge("dml_blobs", "Number of stored blobs, up to a minute old", count);
         page.gauge("dml_blobs_bytes", "Total size of stored blobs, up to a minute old", bytes);

@@ -25,6 +25,7 @@ mod probe;
 mod routes;
 mod runtime;
 mod scrub;
+mod slow_disk;
 mod startup;
 mod storage;
 
@@ -188,6 +189,7 @@ struct DbState {
     id: String,
     blobs: BlobService,
     keep_free: u64,
+    disk_health: DiskHealth,
     inbox: Arc<Inbox>,
     ledger: LedgerService,
     changes: ChangeTracker,
@@ -259,6 +261,7 @@ impl Db {
         }
         let known: Vec<KnownMember> = saved_list(&*store, MEMBERS_KEY)?;
         node.restore_members(known.iter().copied());
+        node.restore_names(saved_list(&*store, NAMES_KEY)?);
         let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
         let joined =
@@ -299,6 +302,7 @@ impl Db {
             id,
             blobs,
             keep_free,
+            disk_health: disk_health.clone(),
             inbox,
             ledger,
             changes: ChangeTracker::default(),
@@ -324,6 +328,7 @@ impl Db {
         tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
         tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));
         tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
+        tokio::spawn(slow_disk::watch(Arc::downgrade(&db.state), disk_health.delays()));
         tokio::spawn(disk_health::watch(Arc::downgrade(&db.state), disk_health));
         if db.state.identity.is_some() {
             tokio::spawn(watch_revocations(Arc::downgrade(&db.state)));
@@ -392,6 +397,7 @@ const GENERATION_KEY: &str = "generation";
 const IDENTITY_KEY: &str = "identity";
 const ADDRESSES_KEY: &str = "addresses";
 const MEMBERS_KEY: &str = "members";
+const NAMES_KEY: &str = "names";
 const REMOVED_KEY: &str = "removed";
 
 /// Starts the membership protocol and the message sender.
@@ -450,7 +456,7 @@ async fn watch_revocations(state: Weak<DbState>) {
     }
 }
 
-/// Returns the members or the removed nodes that earlier incarnations of this node knew. An unreadable list was
+/// Returns the members, removed nodes or names that earlier incarnations of this node knew. An unreadable list was
 /// written by another version, and is ignored because the other nodes will supply it again.
 fn saved_list<T: serde::de::DeserializeOwned>(store: &dyn Store, key: &str) -> Result<Vec<T>, DbError> {
     let saved = store.setting(key)?;

@@ -62,6 +62,13 @@ pub(super) async fn list(
         });
         items.extend(join_all(views).await.into_iter().map(NodeDetails::from));
     }
+    if query.each {
+        let health =
+            db.state.inbox.inspect(|node| (Vec::from_iter(node.slow_nodes()), node.may_lack_resources()));
+        let (slow, lacks_resources) = health.await.ok_or_else(stopped)?;
+        items[0].lacks_resources = lacks_resources;
+        items.iter_mut().for_each(|item| item.slow_disk = slow.iter().any(|id| id.to_string() == item.id));
+    }
     if !query.here && !query.dbs {
         let workers = db.state.inbox.ask_extended(Request::Workers.into()).await;
         items.extend(workers.and_then(NodeDetails::workers).ok_or_else(stopped)?);

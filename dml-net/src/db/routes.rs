@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use super::{
     Db, activity, allgather, authorization,
-    dispatch::{dispatch, dispatch_extended, leaving, store_problem},
+    dispatch::{dispatch_extended, leaving, refuse_if_slow, store_problem},
     join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
@@ -30,8 +30,8 @@ use crate::{
         json::Json,
         problem::Problem,
         routes::{
-            BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES,
-            METRICS, RECIPE, RENEW, REVOKED, parse_digest,
+            BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, JOIN, LEVEL, MAX_BATCH, MAX_BLOB_BYTES,
+            MESSAGES, METRICS, RECIPE, RENEW, REVOKED, parse_digest,
         },
         view::DiskView,
     },
@@ -99,6 +99,7 @@ fn base_router(db: Db) -> Router {
         .merge(super::changes::router())
         .merge(log_search::router())
         .merge(super::storage::router())
+        .route(LEVEL, get(async || Json(dml_core::FeatureLevel::CURRENT)))
         .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
@@ -122,13 +123,13 @@ async fn revoked(State(db): State<Db>) -> Json<Vec<String>> {
 }
 
 async fn handle_request(
-    State(db): State<Db>,
+    db: State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     Json(request): Json<Request>,
 ) -> Result<Json<Response>, Problem> {
-    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request).await?;
-    dispatch(&db, request).await.map(Json)
+    let Json(response) = handle_extended(db, caller, headers, Json(request.into())).await?;
+    Ok(Json(response.value))
 }
 
 async fn handle_extended(
@@ -137,7 +138,7 @@ async fn handle_extended(
     headers: HeaderMap,
     Json(request): Json<Extended<Request>>,
 ) -> Result<Json<Extended<Response>>, Problem> {
-    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request.value).await?;
+    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request).await?;
     dispatch_extended(&db, request).await.map(Json)
 }
 
@@ -165,7 +166,7 @@ async fn handle_extended_batch(
     }
     let caller = caller.map(|Extension(caller)| caller);
     let handle = async |request: Extended<Request>| {
-        authorization::authorize(&db, caller, &headers, &request.value).await?;
+        authorization::authorize(&db, caller, &headers, &request).await?;
         dispatch_extended(&db, request).await
     };
     let responses =
@@ -285,6 +286,7 @@ async fn put_blob(
     body: Bytes,
 ) -> Result<StatusCode, Problem> {
     let digest = parse_digest(&digest)?;
+    refuse_if_slow(&db)?;
     if let Some(disk) = nodes::disk(&db).await.filter(|disk| disk.full) {
         return Err(disk_full(&db, disk));
     }

@@ -16,7 +16,10 @@ use std::{
 
 use dml_core::{
     Digest, KnownMember, Node, NodeId, Record,
-    node::{Assignment, Effect, Envelope, Event, Extended, Message, Request, Response, Ticket, WorkOutcome},
+    node::{
+        Assignment, Effect, Envelope, Event, Extended, Extension, Message, Request, Response, Ticket,
+        WorkOutcome,
+    },
 };
 use dml_store::{Store, StoreError};
 use tokio::{
@@ -26,7 +29,7 @@ use tokio::{
 };
 
 use super::{
-    DbError, MEMBERS_KEY, REMOVED_KEY,
+    DbError, MEMBERS_KEY, NAMES_KEY, REMOVED_KEY,
     disk_health::DiskHealth,
     membership::{Change, Membership},
     messaging::MessageSender,
@@ -215,8 +218,8 @@ struct EventLoop {
     /// delete). A record that changed several times is written once, and buffered once while the disk is
     /// full.
     queued_writes: (Vec<u64>, BTreeMap<Digest, Option<Record>>),
-    /// The latest members and removed nodes to persist.
-    members: Arc<Mutex<(Vec<KnownMember>, Vec<NodeId>)>>,
+    /// The latest members to persist, with the removed nodes and the names.
+    members: Arc<Mutex<(Vec<KnownMember>, Extension)>>,
     /// Lock held while the member list is written, so that an older list never overwrites a newer one.
     members_write_lock: Arc<Mutex<()>>,
     /// The latest write of the member list.
@@ -349,7 +352,7 @@ impl EventLoop {
                         undelivered.extend(self.reply(ticket, Extended::new(response, extension)))
                     }
                     Effect::Discard(blobs) => self.discard(blobs),
-                    Effect::Remember(members) => self.persist_members(members, extension.removed),
+                    Effect::Remember(members) => self.persist_members(members, extension),
                     Effect::Send { to, letter: mut envelope } => {
                         envelope.trace = self.trace(&envelope).map(|trace| trace.traceparent());
                         outgoing.entry(to).or_default().push(Extended::new(envelope, extension));
@@ -416,23 +419,25 @@ impl EventLoop {
         self.writing = Some((writes, Box::pin(write)));
     }
 
-    /// Persists the member list and the removed nodes. After a failure, the other nodes supply both at the next start.
-    fn persist_members(&mut self, members: Vec<KnownMember>, removed: Vec<NodeId>) {
+    /// Persists the members, the removed nodes and the names. After a failure, other nodes supply them at the next start.
+    fn persist_members(&mut self, members: Vec<KnownMember>, extension: Extension) {
         if let Some(membership) = &self.membership {
-            membership.add_removed(removed.iter().copied());
+            membership.add_removed(extension.removed.iter().copied());
         }
         let store = self.store.clone();
         let latest = self.members.clone();
         let write_lock = self.members_write_lock.clone();
-        *latest.lock().expect("lock poisoned") = (members, removed);
+        *latest.lock().expect("lock poisoned") = (members, extension);
         self.members_write = Some(tokio::task::spawn_blocking(move || {
             // A later writer reads the same list or a newer one. The lock is separate from `latest`, so that
             // the event loop never waits for the disk.
             let _guard = write_lock.lock().expect("lock poisoned");
-            let (members, removed) = latest.lock().expect("lock poisoned").clone();
+            let (members, extension) = latest.lock().expect("lock poisoned").clone();
             // The removals go first, so that a node is never in neither list.
-            let written = save_list(&*store, REMOVED_KEY, &removed);
-            if let Err(error) = written.and_then(|()| save_list(&*store, MEMBERS_KEY, &members)) {
+            let written = save_list(&*store, REMOVED_KEY, &extension.removed)
+                .and_then(|()| save_list(&*store, MEMBERS_KEY, &members))
+                .and_then(|()| save_list(&*store, NAMES_KEY, &extension.names));
+            if let Err(error) = written {
                 tracing::warn!(%error, "failed to persist the member list");
             }
         }));
@@ -453,12 +458,13 @@ impl EventLoop {
     }
 }
 
-/// Stores a list as a setting, unless it is empty.
+/// Stores a list as a setting, unless it is unchanged.
 fn save_list(store: &dyn Store, key: &str, list: &[impl serde::Serialize]) -> Result<(), StoreError> {
-    if list.is_empty() {
+    let json = serde_json::to_vec(list).expect("the list is plain data");
+    if store.setting(key)?.map_or(list.is_empty(), |saved| saved == json) {
         return Ok(());
     }
-    store.set_setting(key, &serde_json::to_vec(list).expect("nodes serialize to JSON"))
+    store.set_setting(key, &json)
 }
 
 /// Makes a batch durable. While the disk is full it retries, so callers wait and nothing is lost.

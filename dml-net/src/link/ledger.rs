@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_core::{
-    ledger::{Command, Outcome},
+    Digest,
+    ledger::{Command, Key, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
 };
@@ -15,8 +16,9 @@ use tokio::time::{Instant, sleep};
 use super::{IDLE_TIMEOUT, INITIAL_BACKOFF, Link, LinkError, RETRY_TIMEOUT};
 use crate::{
     protocol::{
+        backup::{self, ExportRequest, LedgerExport},
         ledger::{
-            self, NO_QUORUM, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE,
+            self, Consistency, NO_QUORUM, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE,
             upgrade_incomplete,
         },
         problem::{OTHER_CLUSTER, Problem},
@@ -38,7 +40,31 @@ impl Link {
     }
 
     pub(crate) async fn read_ledger(&self, request: &ReadRequest) -> Result<ReadResponse, Problem> {
-        self.ask_ledger(&post(ledger::READ, request)).await
+        let rpc = post(ledger::READ, request);
+        let response: ReadResponse = self.ask_ledger(&rpc).await?;
+        if request.consistency == Consistency::Linearizable || response.level.is_some() {
+            return Ok(response);
+        }
+        // A db node below the ledger's level gets no more entries, so its replica would be stale for good.
+        let others = self.lock().by_preference().into_iter().skip(1);
+        for node in others.filter(|node| node.active) {
+            if let Ok((StatusCode::OK, bytes)) = self.attempt(&node, &rpc, IDLE_TIMEOUT).await
+                && let Ok(response @ ReadResponse { level: Some(_), .. }) = serde_json::from_slice(&bytes)
+            {
+                self.lock().mark_preferred(node.key);
+                return Ok(response);
+            }
+        }
+        Ok(response)
+    }
+
+    pub(crate) async fn export_ledger(&self, request: &ExportRequest) -> Result<LedgerExport, Problem> {
+        self.ask_ledger(&RpcRequest { wait: RETRY_TIMEOUT, ..post(backup::EXPORT, request) }).await
+    }
+
+    /// Returns `true` if the ledger's item under a key refers to a content record.
+    pub(crate) async fn ledger_refers(&self, key: &Key, content: Digest) -> Result<bool, Problem> {
+        self.ask_ledger(&post(backup::REFERS, &(key, content))).await
     }
 
     pub(crate) async fn ledger_status(&self) -> Result<LedgerView, Problem> {

@@ -8,7 +8,7 @@ use std::{
 
 use axum::body::Bytes;
 use dml_core::{
-    Body, Digest, Record,
+    Body, Digest, Feature, Record,
     node::{Extended, Extension, PrefixRef, Request, Response},
 };
 use futures_util::future::join_all;
@@ -180,7 +180,7 @@ impl Link {
         if let Some((_, target)) = cached.filter(|(at, _)| at.elapsed() < TARGET_TTL) {
             return Ok(target);
         }
-        if let Some(node) = self.outdated_node().await {
+        if let Some(node) = self.node_without(Feature::ObjectStorage).await {
             return Err(outdated(&node).into());
         }
         // A db node that has just started may still be creating its directory.
@@ -247,7 +247,7 @@ fn prefixes_of(record: &Record) -> Vec<String> {
     record.names.prefixes().map(String::from).collect()
 }
 
-fn pointer(digest: Digest) -> String {
+pub(super) fn pointer(digest: Digest) -> String {
     format!("{POINTER_MAGIC}{digest}\n")
 }
 

@@ -99,12 +99,29 @@ impl Upload {
 
     /// Creates the record that owns the chunks, or adds the name to an existing one. No write may be in progress.
     pub(crate) async fn create(&self, body: Body, name: Option<String>) -> Result<Response, LinkError> {
-        let Some(prefix) = &self.prefix else { return self.link.ask(&Request::Create { body, name }).await };
+        let chunks = body.blobs();
         let is_dataset = body.as_dataset().is_some();
-        prefix.submit(body.blobs()).await?;
         let request = Request::Create { body, name };
+        let create = |prefix| async move {
+            match prefix {
+                Some(prefix) => self.link.ask_with_prefix(request, prefix).await,
+                None => self.link.ask(&request).await,
+            }
+        };
+        self.submit(chunks, is_dataset, create).await
+    }
+
+    /// Hands `chunks` over to the record that `create` creates with the upload's prefix, if it has one.
+    pub(super) async fn submit<F: Future<Output = Result<Response, LinkError>>>(
+        &self,
+        chunks: Vec<Digest>,
+        is_dataset: bool,
+        create: impl FnOnce(Option<PrefixRef>) -> F,
+    ) -> Result<Response, LinkError> {
+        let Some(prefix) = &self.prefix else { return create(None).await };
+        prefix.submit(chunks).await?;
         // After an error the record may exist or not. The prefix stays unsealed, which defers its collection.
-        let response = self.link.ask_with_prefix(request, PrefixRef::New(prefix.name.clone())).await?;
+        let response = create(Some(PrefixRef::New(prefix.name.clone()))).await?;
         let mut repaired = Ok(());
         if let Response::Created { id, new: false, .. } = response
             && is_dataset

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use dml_core::ledger::{Actor, Listing, Query, Rejection};
+use dml_core::{
+    FeatureLevel,
+    ledger::{Actor, Listing, Query, Rejection},
+};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -32,7 +35,10 @@ pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The error code of a request that needs a majority of the voters, and did not reach one.
 pub(crate) const NO_QUORUM: &str = "no-quorum";
 
-/// The error code of a request that needs every db node to run a version with a ledger.
+/// The error code of a write that an active db node did not store in time.
+pub(crate) const SLOW_NODE: &str = "slow-node";
+
+/// The error code of a request that needs a feature level that some node lacks.
 pub(crate) const UPGRADE_INCOMPLETE: &str = "upgrade-incomplete";
 
 /// The freshness that a read needs.
@@ -60,6 +66,23 @@ pub(crate) struct ReadResponse {
     /// The number of db nodes that must store content before it may be named. Content is replicated without a quorum,
     /// so it can end up with fewer on the minority side of a partition.
     pub(crate) min_replicas: u32,
+    /// The feature level of the db node that responds to the worker, if it states one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) level: Option<FeatureLevel>,
+}
+
+pub(crate) fn slow_nodes(nodes: impl IntoIterator<Item = impl ToString>) -> Problem {
+    let nodes: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
+    let detail = format!(
+        "{} did not store the write in time, and it may still take effect: try again, and see `dml cluster` for a slow disk",
+        nodes.join(", ")
+    );
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, SLOW_NODE, detail)
+}
+
+/// Returns the error for a request that needs a later feature level.
+pub(crate) fn level_too_low(detail: impl Into<String>) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail.into())
 }
 
 pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
@@ -75,5 +98,5 @@ pub(crate) fn upgrade_incomplete(node: impl std::fmt::Display) -> Problem {
         "files, the model registry and deployments become available when every db node is upgraded, but {node} runs an earlier \
          version"
     );
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail)
+    level_too_low(detail)
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod allgather;
 pub(crate) mod backlog;
+pub(crate) mod backup;
 pub(crate) mod calendar;
 pub(crate) mod clock;
 #[doc(hidden)]

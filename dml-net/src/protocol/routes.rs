@@ -57,7 +57,13 @@ pub(crate) const EXTENDED_BATCH: &str = "/v1/extended/asks";
 /// Lists the revoked certificates that a db node knows of.
 pub(crate) const REVOKED: &str = "/v1/revoked";
 
-/// States the latest recipe version whose jobs a db node can create.
+/// States a db node's feature level.
+pub(crate) const LEVEL: &str = "/v1/level";
+
+/// A worker's public route that shows the cluster's feature level.
+pub(crate) const CLUSTER_LEVEL: &str = "/v1/cluster/level";
+
+/// States the latest recipe version whose jobs a db node can create. It tells feature level 2 from level 1.
 pub(crate) const RECIPE: &str = "/v1/recipe";
 
 pub(crate) fn parse_digest(digest: &str) -> Result<Digest, Problem> {

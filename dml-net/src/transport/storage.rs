@@ -160,6 +160,12 @@ impl Storage {
         self.retry_required(|| self.store.put(&path, bytes.clone().into())).await.map(drop)
     }
 
+    /// Reads an object, or returns `None` if it does not exist.
+    pub(crate) async fn get(&self, key: &str) -> Result<Option<Bytes>, Problem> {
+        let path = self.path(key);
+        self.retry(|| async { self.store.get(&path).await?.bytes().await }).await
+    }
+
     pub(crate) async fn head(&self, key: &str) -> Result<Option<ObjectMeta>, Problem> {
         let path = self.path(key);
         self.retry(|| self.store.head(&path)).await

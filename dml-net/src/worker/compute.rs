@@ -111,7 +111,14 @@ pub(super) async fn compute(
         None => WorkOutcome::Partial(stored.digest),
         Some(finished) => WorkOutcome::State { state: stored.digest, finished },
     };
-    Ok(UnitReport { slot, outcome, parts: stored.parts, prefix, result: Some(result) })
+    Ok(UnitReport {
+        slot,
+        outcome,
+        parts: stored.parts,
+        prefix,
+        variant: spec.variant(),
+        result: Some(result),
+    })
 }
 
 /// Runs a task on a blocking thread, with its parallel loops in `pool` or else in the global pool.

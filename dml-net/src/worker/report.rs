@@ -35,13 +35,15 @@ pub(super) struct UnitReport {
     pub(super) parts: Vec<Digest>,
     /// The prefix in the bucket that holds the rows that the result stands for.
     pub(super) prefix: Option<PrefixRef>,
+    /// The revision of the job that was computed, if it can have several.
+    pub(super) variant: Option<Digest>,
     /// The result. It is kept until the report succeeds, because the db node that stored it may fail.
     pub(super) result: Option<UnitResult>,
 }
 
 impl UnitReport {
     pub(super) fn without_result(slot: Slot, outcome: WorkOutcome) -> Self {
-        Self { slot, outcome, parts: Vec::new(), prefix: None, result: None }
+        Self { slot, outcome, parts: Vec::new(), prefix: None, variant: None, result: None }
     }
 }
 
@@ -88,10 +90,11 @@ async fn report(
     mut may_claim: bool,
     next: &mut Option<Grant>,
 ) -> Result<(), LinkError> {
-    let UnitReport { slot, outcome, parts, prefix, result } = done;
+    let UnitReport { slot, outcome, parts, prefix, variant, result } = done;
     let mut extension = Extension::default();
     extension.parts = parts;
     extension.prefix = prefix;
+    extension.variant = variant;
     let request = Extended::new(Request::Report { lease: Lease { slot, ..lease }, outcome }, extension);
     let mut backoff = INITIAL_BACKOFF;
     let mut reuploads = 0;
@@ -280,6 +283,7 @@ mod tests {
             outcome: WorkOutcome::Partial(digest),
             parts: Vec::new(),
             prefix: None,
+            variant: None,
             result: Some(result),
         };
         let permit = worker.shared.slots.admit(lease, Duration::MAX, JobClass::default()).unwrap();

@@ -57,6 +57,7 @@ impl Resources {
         idle.free_memory = idle.memory;
         idle.threads = rayon::current_num_threads() as u32;
         idle.recipe = dml_core::recipe::VERSION;
+        idle.level = Some(dml_core::FeatureLevel::CURRENT);
         (cache_bytes as usize, idle)
     }
 }

@@ -21,6 +21,7 @@ use super::{
     step::StepError, template,
 };
 use crate::{
+    client::outage,
     link::Link,
     protocol::{
         format::{size, span},
@@ -31,6 +32,15 @@ use crate::{
 };
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The number of times that one attempt starts over after a transfer broke off for no stated reason.
+const MAX_RESTARTS: u32 = 5;
+
+/// The limit on all restarts. Each waits for a majority, so an error that outlasts them is not an outage.
+const MAX_OUTAGE_RESTARTS: u32 = 30;
+
+/// The delay before an attempt starts over. It triples after each of those times.
+const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 /// The time for undoing the work of an attempt that was cancelled or timed out.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -63,13 +73,11 @@ pub(super) async fn perform(
     let (end, needs_cleanup) = tokio::select! {
         biased;
         reason = interruption => (AttemptEnd::Released, reason == Some(Interruption::Cancelled)),
-        result = timeout(limit, execute(&context)) => match result {
-            Ok(result) => (ending(&context, result), false),
-            Err(_) => {
-                let error = StepError::new(format!("the attempt exceeded its timeout of {}", span(limit.as_secs())));
-                (ending(&context, Err(error)), true)
-            }
-        },
+        result = execute_despite_outages(&context) => (ending(&context, result), false),
+        () = context.outages().sleep_while_available(limit) => {
+            let error = StepError::new(format!("the attempt exceeded its timeout of {}", span(limit.as_secs())));
+            (ending(&context, Err(error)), true)
+        }
     };
     context.stop();
     // The cleanups refer to the context, so they are taken out of it even if they are not needed.
@@ -79,6 +87,27 @@ pub(super) async fn perform(
     }
     let log = committer.store_log().await;
     committer.commit(RunChange::End { id: id.clone(), end, log }).await;
+}
+
+/// Runs the step. Its requests wait for the end of an outage, but a streamed transfer cannot, so the step then starts over.
+async fn execute_despite_outages(context: &StepContext) -> Result<Value, StepError> {
+    let mut restarts = 0;
+    let mut unexplained = 0;
+    loop {
+        let result = execute(context).await;
+        let (Err(error), Some(interruption)) = (&result, context.outages().take_interruption()) else {
+            return result;
+        };
+        unexplained += u32::from(interruption == outage::Interruption::Unexplained);
+        restarts += 1;
+        if context.grant().step.at_most_once || unexplained > MAX_RESTARTS || restarts > MAX_OUTAGE_RESTARTS {
+            return result;
+        }
+        context.log(format_args!("starting over once the cluster is available: {error}"));
+        sleep(RESTART_DELAY * 3_u32.pow(unexplained).max(restarts)).await;
+        // This read needs a majority, and waits for one.
+        context.client().workflow(context.workflow()).await?;
+    }
 }
 
 async fn execute(context: &StepContext) -> Result<Value, StepError> {

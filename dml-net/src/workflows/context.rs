@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::Notify;
 
 use super::{log::StepLog, options::WorkflowOptions};
-use crate::client::Client;
+use crate::client::{Client, outage::Outages};
 
 /// The run that an attempt belongs to, and the services that it can use. Cloning it is cheap.
 #[derive(Clone)]
@@ -24,6 +24,7 @@ pub struct StepContext(Arc<Attempt>);
 struct Attempt {
     grant: Grant,
     client: Client,
+    outages: Arc<Outages>,
     options: Arc<WorkflowOptions>,
     log: Mutex<StepLog>,
     progress: Mutex<Option<String>>,
@@ -45,9 +46,11 @@ impl StepContext {
         options: Arc<WorkflowOptions>,
         news: Arc<Notify>,
     ) -> Self {
+        let outages = Arc::<Outages>::default();
         Self(Arc::new(Attempt {
             grant,
-            client,
+            client: client.outlasting(outages.clone()),
+            outages,
             options,
             log: Mutex::default(),
             progress: Mutex::default(),
@@ -59,8 +62,14 @@ impl StepContext {
     }
 
     /// Returns a client that acts for the workflow's owner.
+    ///
+    /// Its requests wait while the cluster is unavailable.
     pub fn client(&self) -> &Client {
         &self.0.client
+    }
+
+    pub(super) fn outages(&self) -> &Outages {
+        &self.0.outages
     }
 
     /// Returns the workflow's owner.
@@ -188,7 +197,8 @@ impl StepContext {
     pub(super) fn report(&self) -> AttemptReport {
         let mut report = AttemptReport::default();
         report.is_waiting = self.is_waiting();
-        report.progress.clone_from(&lock(&self.0.progress));
+        let outage = self.0.outages.current().map(|error| format!("waiting for the cluster: {error}"));
+        report.progress = outage.or_else(|| lock(&self.0.progress).clone());
         report.log = lock(&self.0.log).tail();
         report
     }

@@ -11,7 +11,7 @@ use std::{
 
 /// Top-level modules, highest layer first. A module may import only from later rows.
 const LAYERS: &[&[&str]] = &[
-    &["service", "cluster"],
+    &["service", "cluster", "snapshot"],
     &["api", "console"],
     &["worker", "autoscale"],
     &["workflows"],

@@ -270,6 +270,31 @@ fn concurrent_readers_and_writers_survive_a_full_disk() {
     store.commit(&[(key(1), Some(vec![1]))]).unwrap();
 }
 
+/// The table shrinks its file after a commit is durable, so a batch that bypasses the log can take effect and still fail.
+#[test]
+fn a_commit_after_a_failed_large_batch_survives_a_crash() {
+    let mut acknowledged = 0;
+    for mutation in 1.. {
+        let disk = SimDisk::new(1);
+        let store = DiskStore::open_on(disk.clone()).unwrap();
+        store.commit(&[(key(1), Some(vec![0; 4 << 20]))]).unwrap();
+        let failing = disk.mutation_count() + mutation;
+        disk.fill_once_after(mutation);
+        let large = (1..5).try_for_each(|byte| store.commit(&[(key(1), Some(vec![byte; 300 << 10]))]));
+        if disk.mutation_count() < failing {
+            break;
+        }
+        if large.is_err() && store.commit(&[(key(2), Some(vec![2]))]).is_ok() {
+            acknowledged += 1;
+            disk.restart();
+            drop(store);
+            let records = DiskStore::open_on(disk).unwrap().records().unwrap();
+            assert!(records.contains(&(key(2), vec![2])), "mutation {mutation}");
+        }
+    }
+    assert!(acknowledged > 0);
+}
+
 #[test]
 fn after_a_failed_sync_nothing_is_acknowledged() {
     let blob = |store: &DiskStore| store.put_blob(Digest::of(b"x"), b"x");
@@ -288,6 +313,7 @@ fn after_a_failed_sync_nothing_is_acknowledged() {
         for outcome in [
             blob(&store),
             commit(&store),
+            store.touch_blob(Digest::of(b"b")).map(drop),
             store.set_setting("a", b"b"),
             store.remove_blob(Digest::of(b"b"), Duration::ZERO).map(drop),
         ] {

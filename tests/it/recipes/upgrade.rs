@@ -36,7 +36,9 @@ async fn assert_falls_back(api: &Peer, node: &str) {
 #[tokio::test]
 async fn an_outdated_db_node_forces_recipe_1() {
     let cluster = with_loans(0).await;
-    let without_route = Router::new().route("/v1/recipe", get(async || StatusCode::NOT_FOUND));
+    let without_route = Router::new()
+        .route("/v1/recipe", get(async || StatusCode::NOT_FOUND))
+        .route("/v1/level", get(async || StatusCode::NOT_FOUND));
     assert_falls_back(
         &worker_beside(&cluster, without_route.fallback_service(cluster.db.router())),
         "db node",
@@ -51,7 +53,7 @@ async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     let claim =
         Claim { worker: "old".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
     link.ask(&Request::Claim(claim)).await.unwrap();
-    assert_falls_back(&cluster.api, "worker old").await;
+    assert_falls_back(&cluster.api, "but old runs").await;
     link.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
     assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 2);
 }

@@ -16,26 +16,26 @@ use axum::{
 use dml::{Digest, Storage, net::transport::s3::S3Settings};
 
 #[derive(Default)]
-pub(super) struct StoreState {
+pub(crate) struct StoreState {
     /// The content of each object, and the day on which it was written.
-    pub(super) objects: BTreeMap<String, (Bytes, u32)>,
+    pub(crate) objects: BTreeMap<String, (Bytes, u32)>,
     /// The keys that have ever been written.
-    pub(super) written: BTreeSet<String>,
-    pub(super) day: u32,
+    pub(crate) written: BTreeSet<String>,
+    pub(crate) day: u32,
     /// The number of requests still to reject, with the status and the error code.
-    pub(super) fault: Option<(usize, u16, &'static str)>,
+    pub(crate) fault: Option<(usize, u16, &'static str)>,
     /// The number of downloads still to corrupt in transit.
-    pub(super) garbled_reads: usize,
+    pub(crate) garbled_reads: usize,
 }
 
 #[derive(Clone)]
-pub(super) struct MockStore {
+pub(crate) struct MockStore {
     state: Arc<Mutex<StoreState>>,
     endpoint: String,
 }
 
 impl MockStore {
-    pub(super) async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let store =
             Self { state: Arc::default(), endpoint: format!("http://{}", listener.local_addr().unwrap()) };
@@ -44,12 +44,12 @@ impl MockStore {
         store
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, StoreState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, StoreState> {
         self.state.lock().unwrap()
     }
 
     /// Returns settings for a path in the bucket. They give up quickly, and leave collection to the test.
-    pub(super) fn storage(&self, path: &str) -> Storage {
+    pub(crate) fn storage(&self, path: &str) -> Storage {
         let settings =
             S3Settings::new("key".into(), "secret".into(), None, None, Some(self.endpoint.clone()));
         let mut storage =
@@ -60,12 +60,12 @@ impl MockStore {
     }
 
     /// Returns the keys of all objects except the db nodes' metadata.
-    pub(super) fn keys(&self) -> BTreeSet<String> {
+    pub(crate) fn keys(&self) -> BTreeSet<String> {
         self.state().objects.keys().filter(|key| !is_metadata(key)).cloned().collect()
     }
 
     /// Returns the keys of the chunks.
-    pub(super) fn chunks(&self) -> BTreeSet<String> {
+    pub(crate) fn chunks(&self) -> BTreeSet<String> {
         self.keys().into_iter().filter(|key| !key.ends_with("/sealed")).collect()
     }
 }

@@ -2,31 +2,49 @@
 
 use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
 
-use super::{Destination, MAX_CACHED_ROOTS, RpcPurpose, destination, resource_type};
+use super::{HolderSearch, MAX_CACHED_ROOTS, RpcPurpose, resource_type};
 use crate::{
     id::Digest,
+    injected_bugs::AckBug,
     lease::Lease,
     member::NodeId,
-    node::{Extended, Extension, Node, Refusal, Request, Response, Ticket, aggregate::merge_responses},
+    node::{
+        Extended, Extension, Node, Refusal, Request, Response, Ticket, aggregate::merge_responses,
+        name_index::Bearer,
+    },
+    record::RecordKind,
 };
 
 /// A request to several nodes whose responses are being collected.
 pub(super) struct ScatterGather {
-    pub(super) waiting: usize,
-    pub(super) parts: Vec<Response>,
+    waiting: usize,
+    parts: Vec<(NodeId, Response)>,
     /// The merged extensions of the parts.
-    pub(super) extension: Extension,
-    /// Set if a node did not respond, so that absence from `parts` proves nothing.
-    pub(super) has_gap: bool,
+    extension: Extension,
+    /// The number of nodes that did not respond. Unless it is 0, absence from `parts` proves nothing.
+    silent: usize,
     pub(super) then: Continuation,
+}
+
+impl ScatterGather {
+    /// Adds a node's response, which is `None` if the request timed out.
+    pub(super) fn add(&mut self, from: NodeId, response: Option<Response>, extension: Extension) {
+        self.waiting -= 1;
+        self.silent += usize::from(response.is_none());
+        self.parts.extend(response.map(|response| (from, response)));
+        self.extension.merge_workers(extension.workers);
+        self.extension.missable = self.extension.missable.max(extension.missable);
+    }
 }
 
 /// The action to take when a scatter-gather request completes.
 pub(super) enum Continuation {
     /// Merge the parts into the response to this request.
     Respond(Ticket, Request),
-    /// Route this request to the resource that the parts have located.
-    Resume(Ticket, Request, u64),
+    /// Route this request to the nodes that hold this record.
+    Resume(Ticket, Digest, Request, u64),
+    /// Perform this creation, if a part reports that this dataset exists.
+    Create(Ticket, Digest, Request, u64),
     /// Delete the resource, unless a part reports that it is in use.
     Delete(Ticket, Digest),
 }
@@ -39,15 +57,32 @@ impl Node {
         let gather = self.rpc.last_ticket;
         let local = self.local_part(&request);
         let (parts, extension) =
-            local.map(|part| (alloc::vec![part.value], part.extension)).unwrap_or_default();
+            local.map(|part| (alloc::vec![(self.me.id, part.value)], part.extension)).unwrap_or_default();
         let others = self.active_peers();
         self.rpc
             .gathers
-            .insert(gather, ScatterGather { waiting: others.len(), parts, extension, has_gap: false, then });
+            .insert(gather, ScatterGather { waiting: others.len(), parts, extension, silent: 0, then });
         for id in others {
             self.send_request(id, request.clone().into(), 0, RpcPurpose::Part(gather));
         }
         self.finish_gather(gather);
+    }
+
+    /// Asks all nodes for the record `id`, and routes the request to those that have it.
+    pub(super) fn locate(&mut self, ticket: Ticket, id: Digest, request: Request, time_ms: u64) {
+        self.gather(Request::Locate { id }, Continuation::Resume(ticket, id, request, time_ms));
+    }
+
+    /// Performs a creation if any node has its dataset.
+    pub(in crate::node) fn create_if_found(
+        &mut self,
+        ticket: Ticket,
+        dataset: Digest,
+        request: Request,
+        time_ms: u64,
+    ) {
+        let find = Request::Find { kind: RecordKind::Dataset, text: dataset.to_string() };
+        self.gather(find, Continuation::Create(ticket, dataset, request, time_ms));
     }
 
     /// Deletes a resource, unless a node reports that any of `needs`, which are deleted with it, is in use.
@@ -61,7 +96,11 @@ impl Node {
     /// Returns this node's part of the response to a scatter-gather request, if it has one.
     pub(super) fn local_part(&mut self, request: &Request) -> Option<Extended<Response>> {
         let part = match request {
-            Request::Find { kind, text } => Response::Matches(self.catalog.find(*kind, text)),
+            Request::Find { kind, text } => {
+                let extension =
+                    Extension { missable: self.missable_bearer(*kind, text, false), ..Extension::default() };
+                return Some(Extended::new(Response::Matches(self.catalog.find(*kind, text)), extension));
+            }
             Request::List { kind, after, limit, search } => {
                 self.list(*kind, *after, *limit, search.as_deref())
             }
@@ -92,36 +131,60 @@ impl Node {
         if self.rpc.gathers.get(&gather).is_none_or(|gather| gather.waiting > 0) {
             return;
         }
-        let Some(ScatterGather { parts, extension, has_gap, then, .. }) = self.rpc.gathers.remove(&gather)
+        let Some(ScatterGather { parts, mut extension, silent, then, .. }) = self.rpc.gathers.remove(&gather)
         else {
             return;
         };
+        let has_gap = silent > 0;
+        let (nodes, parts): (Vec<NodeId>, Vec<Response>) = parts.into_iter().unzip();
         match then {
             Continuation::Respond(ticket, request) => {
+                if let Some(refusal) =
+                    self.check_complete(&request, &parts, extension.missable.take(), silent)
+                {
+                    return self.respond(ticket, Response::Refused(refusal));
+                }
                 let mut response = merge_responses(&request, parts);
                 if let Response::Refused(Refusal::NotFound { what, text }) = response {
                     response = Response::Refused(self.not_found_refusal(&what, text, has_gap));
                 }
                 self.respond_extended(ticket, Extended::new(response, extension));
             }
-            Continuation::Resume(ticket, request, time_ms) => {
-                let found = parts
-                    .into_iter()
-                    .find_map(|part| if let Response::Found(root) = part { Some(root) } else { None });
-                match (found, destination(&request)) {
-                    (Some(root), Destination::OwnerOfRecord(id)) => {
-                        while self.rpc.roots.len() >= MAX_CACHED_ROOTS {
-                            self.rpc.roots.pop_first();
-                        }
-                        self.rpc.roots.insert(id, root);
-                        self.route_to_holder(ticket, root, request, time_ms, Vec::new());
+            Continuation::Resume(ticket, id, request, time_ms) => {
+                let mut root = None;
+                let mut located = Vec::new();
+                for (node, part) in nodes.into_iter().zip(parts) {
+                    if let Response::Found(found) = part
+                        && (!AckBug::ForgetsLocatedHolders.is_injected() || self.routes_to(node, &found))
+                    {
+                        root = Some(found);
+                        located.push(node);
                     }
-                    (_, Destination::OwnerOfRecord(id)) => {
-                        let refusal =
-                            self.not_found_refusal(resource_type(&request), id.to_string(), has_gap);
-                        self.respond(ticket, Response::Refused(refusal));
+                }
+                let Some(root) = root else {
+                    let refusal = self.not_found_refusal(resource_type(&request), id.to_string(), has_gap);
+                    return self.respond(ticket, Response::Refused(refusal));
+                };
+                self.on_located(id, root, &mut located);
+                self.route_to_holder(
+                    ticket,
+                    root,
+                    request,
+                    time_ms,
+                    HolderSearch { tried: Vec::new(), located },
+                );
+            }
+            Continuation::Create(ticket, dataset, request, time_ms) => {
+                let refusal = match matches(&parts).next() {
+                    Some(_) => self.check_prefix(ticket, &request),
+                    None => {
+                        Some(self.not_found_refusal(RecordKind::Dataset.name(), dataset.to_string(), has_gap))
                     }
-                    _ => self.serve_locally(ticket, request, time_ms),
+                };
+                if let Some(refusal) = refusal {
+                    self.respond(ticket, Response::Refused(refusal));
+                } else if let Request::Create { body, name } = request {
+                    self.create_now(ticket, body, name, time_ms);
                 }
             }
             Continuation::Delete(ticket, id) => {
@@ -133,6 +196,42 @@ impl Node {
                     None => self.delete_now(ticket, id),
                 }
             }
+        }
+    }
+
+    /// Remembers the root of a record, repairs the rows that lack it, and sorts its holders with the owner first.
+    fn on_located(&mut self, id: Digest, root: Digest, holders: &mut [NodeId]) {
+        while self.rpc.roots.len() >= MAX_CACHED_ROOTS {
+            self.rpc.roots.pop_first();
+        }
+        self.rpc.roots.insert(id, root);
+        holders.sort_by_key(|id| self.peers.get(id).map_or(self.me, |peer| peer.member).owner_rank());
+        for holder in holders {
+            if !self.routes_to(*holder, &root) {
+                self.request_row(*holder, self.routing.version(*holder));
+            }
+        }
+    }
+
+    /// Returns an error if the parts of a list or of a lookup by name may lack what the response should be.
+    fn check_complete(
+        &self,
+        request: &Request,
+        parts: &[Response],
+        missable: Option<Bearer>,
+        silent: usize,
+    ) -> Option<Refusal> {
+        // Silent nodes soon respond or become inactive, so this refusal does not last.
+        let could_hide_write = silent >= self.write_copies().max(1) as usize;
+        let Request::Find { kind, text } = request else {
+            return (could_hide_write && matches!(request, Request::List { .. }))
+                .then_some(Refusal::NoAnswer);
+        };
+        let found = matches(parts).filter_map(|(id, at)| Some(((*at)?, *id))).max();
+        let missable = missable.max(self.missable_bearer(*kind, text, silent > 0));
+        match missable.filter(|(at, root)| found.is_none_or(|found| *at > found.0 && *root != found.1)) {
+            Some((_, root)) => Some(self.missed_bearer_refusal(root)),
+            None => (could_hide_write && found.is_some()).then_some(Refusal::NoAnswer),
         }
     }
 
@@ -152,17 +251,11 @@ impl Node {
         self.rpc.last_ticket += 1;
         let gather = self.rpc.last_ticket;
         let request = Request::Renew { worker: worker.into(), leases: Vec::new() };
-        let parts = alloc::vec![Response::Lost(lost)];
+        let parts = alloc::vec![(self.me.id, Response::Lost(lost))];
         let then = Continuation::Respond(ticket, request);
         self.rpc.gathers.insert(
             gather,
-            ScatterGather {
-                waiting: by_node.len(),
-                parts,
-                extension: Extension::default(),
-                has_gap: false,
-                then,
-            },
+            ScatterGather { waiting: by_node.len(), parts, extension: Extension::default(), silent: 0, then },
         );
         for (id, leases) in by_node {
             self.send_request(
@@ -174,4 +267,9 @@ impl Node {
         }
         self.finish_gather(gather);
     }
+}
+
+/// Returns all nodes' matches for a lookup.
+fn matches(parts: &[Response]) -> impl Iterator<Item = &(Digest, Option<u64>)> {
+    parts.iter().flat_map(|part| if let Response::Matches(all) = part { all.as_slice() } else { &[] })
 }

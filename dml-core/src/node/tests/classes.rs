@@ -17,7 +17,7 @@ fn from_both_nodes(test: impl Fn(&mut TestCluster, u8)) {
 }
 
 fn needs(labels: &[&str], slots: u32, memory: u64) -> Requirements {
-    Requirements { labels: labels.iter().map(|label| (*label).into()).collect(), slots, memory }
+    Requirements { labels: labels.iter().map(|label| (*label).into()).collect(), slots, memory, level: None }
 }
 
 /// Creates a training whose first job has `units` work units.

@@ -15,6 +15,10 @@ pub(super) struct TestCluster {
     pub(super) tickets: Ticket,
     /// The nodes on the other side of the partition.
     pub(super) partitioned: BTreeSet<u8>,
+    /// Selects the messages that are lost.
+    pub(super) loses: fn(&Envelope) -> bool,
+    /// The names that each node has persisted.
+    pub(super) saved_names: BTreeMap<u8, Vec<NameDigests>>,
 }
 
 pub(super) fn member(n: u8, generation: u32) -> Member {
@@ -38,6 +42,8 @@ impl TestCluster {
             extensions: BTreeMap::new(),
             tickets: 0,
             partitioned: BTreeSet::new(),
+            loses: |_| false,
+            saved_names: BTreeMap::new(),
         };
         net.update_membership();
         net
@@ -82,7 +88,8 @@ impl TestCluster {
                         self.extensions.insert(ticket, extension);
                     }
                     Effect::Send { to, letter } => self.in_flight.push_back((to, letter, extension)),
-                    Effect::Discard(_) | Effect::Remember(_) => {}
+                    Effect::Remember(_) => drop(self.saved_names.insert(n, extension.names)),
+                    Effect::Discard(_) => {}
                 }
             }
         }
@@ -95,6 +102,7 @@ impl TestCluster {
             let from = letter.from.number() as u8;
             let to = to.number() as u8;
             if self.nodes.contains_key(&to)
+                && !(self.loses)(&letter)
                 && self.partitioned.contains(&from) == self.partitioned.contains(&to)
             {
                 self.handle(to, Extended::new(Event::Letter(letter), extension));

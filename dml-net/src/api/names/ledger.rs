@@ -94,7 +94,11 @@ impl UserLedger {
 
     /// Fails now if adding a version would, so that the client does not send its content in vain. Returns the stamp
     /// for that content, and the number of replicas that it needs.
-    pub(super) async fn check_append(&self, key: &Key, expect: Option<u64>) -> Result<(Stamp, u32), Problem> {
+    pub(in crate::api) async fn check_append(
+        &self,
+        key: &Key,
+        expect: Option<u64>,
+    ) -> Result<(Stamp, u32), Problem> {
         let response = self.read(Query::CheckAppend { key: key.clone(), expect }).await?;
         let listing = response.listing.map_err(|rejection| self.problem(rejection, key, ""))?;
         Ok((listing.stamp, response.min_replicas))

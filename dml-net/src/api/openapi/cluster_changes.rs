@@ -2,8 +2,8 @@
 
 use super::builder::DocumentBuilder;
 use crate::protocol::{
-    routes::{REBALANCE, REMOVE_NODE, REPLICATION},
-    view::{ChangeView, NewRebalance, NewRemoval, ReplicationView},
+    routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATION},
+    view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
 };
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
@@ -11,6 +11,12 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
     api.operation("get", REPLICATION, "Shows whether anything is under-replicated")
         .description("Stop or replace the next db node only while `is_replicated` is true.")
         .response("200", "The state of replication, including the ledger's.", [replication]);
+    let level = api.json_body::<LevelView>();
+    api.operation("get", CLUSTER_LEVEL, "Shows the feature level").response(
+        "200",
+        "The level, and the nodes that hold it back.",
+        [level],
+    );
     let progress = api.json_body::<ChangeView>();
     let removal = api.json_body::<NewRemoval>();
     api.operation("post", REMOVE_NODE, "Drains and removes an active db node, or forgets a dead one")

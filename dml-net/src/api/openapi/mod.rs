@@ -2,6 +2,7 @@
 //! server's request and response types.
 
 mod annotations;
+mod backup;
 mod builder;
 mod cluster;
 mod cluster_changes;
@@ -62,6 +63,7 @@ fn build() -> Value {
     workflows::describe(&mut api);
     annotations::describe(&mut api);
     ledger::describe(&mut api);
+    backup::describe(&mut api);
     tokens::describe(&mut api);
     cluster::describe(&mut api);
     cluster_changes::describe(&mut api);

@@ -154,7 +154,7 @@ impl Context {
     ) -> Vec<Problem> {
         let invitations = nodes.into_iter().filter(|node| *node != self.peers.me.id).map(|node| {
             let request = PeerRequest::Adopt { snapshot: Box::new(snapshot.clone()), force };
-            self.peers.ask::<()>(node, request, SNAPSHOT_TIMEOUT)
+            self.peers.ask::<()>(node, request.at_level(snapshot.ledger.level()), SNAPSHOT_TIMEOUT)
         });
         join_all(invitations).await.into_iter().filter_map(Result::err).collect()
     }

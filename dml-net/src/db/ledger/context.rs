@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use dml_core::{
-    Digest, NodeId,
+    Digest, FeatureLevel, NodeId,
     ledger::{LedgerId, Stamp},
     serving::Coordinator,
     workflow::Scheduler,
@@ -64,7 +64,7 @@ impl Default for LedgerOptions {
 /// The ledger's access to the node's replicated records.
 #[async_trait]
 pub(in crate::db) trait ContentHost: Send + Sync + 'static {
-    /// Returns `false` while the disk is full or hung.
+    /// Returns `false` while the disk is full, hung or slow.
     async fn is_writable(&self) -> bool;
 
     /// Returns the content records that this node owns.
@@ -99,10 +99,40 @@ pub(super) struct Findings {
     pub(super) minority_since: Option<Instant>,
     /// An active node that has another ledger, with that ledger's ID.
     pub(super) conflict: Option<(NodeId, LedgerId)>,
-    /// Active nodes that writes do not wait for, because they run an earlier version or their disks are full.
+    /// Active nodes that writes do not wait for, because they run an earlier version or their disks are full or slow.
     pub(super) excused: BTreeSet<NodeId>,
     /// Set if this node is drained, and about to leave the cluster.
     pub(super) is_leaving: bool,
+    /// Set if this node is excused because its disk is slow.
+    pub(super) is_slow: bool,
+    /// The number of writes that each node has held up since it last caught up.
+    misses: BTreeMap<NodeId, u32>,
+}
+
+/// The number of writes that a node may hold up before it is excused, whatever it reports about itself.
+const MAX_MISSES: u32 = 3;
+
+impl Findings {
+    /// Returns the active nodes that the entry at `index` waits for, given how much of the log each has.
+    pub(super) fn awaited(
+        &mut self,
+        mut active: BTreeSet<NodeId>,
+        matched: &BTreeMap<NodeId, u64>,
+        index: u64,
+    ) -> BTreeSet<NodeId> {
+        self.misses
+            .retain(|node, _| active.contains(node) && matched.get(node).is_none_or(|last| last + 1 < index));
+        active.retain(|node| !self.excused.contains(node) && self.misses.get(node) < Some(&MAX_MISSES));
+        active
+    }
+
+    pub(super) fn record_miss(&mut self, node: NodeId) {
+        let misses = self.misses.entry(node).or_default();
+        *misses += 1;
+        if *misses == MAX_MISSES {
+            tracing::warn!(%node, "writes to the ledger do not wait for a slow db node until it has caught up");
+        }
+    }
 }
 
 /// The status of each active db node, including this one.
@@ -168,6 +198,7 @@ impl Context {
         let is_writable = self.host.is_writable().await;
         NodeStatus {
             node: self.peers.me.id,
+            level: FeatureLevel::CURRENT,
             identity,
             is_writable,
             is_leaving: self.findings().is_leaving,

@@ -23,12 +23,14 @@ const CONCURRENT_DELETIONS: usize = 32;
 /// Allows elections only while a majority of the voters is active.
 ///
 /// openraft has no pre-vote. Without this, a replica in a minority would keep raising its term, and depose a healthy
-/// leader when it returns.
+/// leader when it returns. Nor can it transfer leadership, so a leader with a slow disk falls silent until it is replaced.
 pub(super) async fn guard_elections(context: &Context) {
     loop {
         let replica = context.local.running().await;
         let has_majority = replica.has_majority_on(&context.peers.active());
-        replica.raft.runtime_config().elect(has_majority);
+        let may_lead = !context.yields_leadership(&replica);
+        replica.raft.runtime_config().elect(has_majority && may_lead);
+        replica.raft.runtime_config().heartbeat(may_lead);
         drop(replica);
         let since = context.findings().minority_since.unwrap_or_else(Instant::now);
         context.findings().minority_since = (!has_majority).then_some(since);

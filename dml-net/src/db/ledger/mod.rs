@@ -4,6 +4,7 @@
 //! to the leader, and deletes the content that the ledger no longer needs.
 
 mod backlog;
+mod backup;
 mod batcher;
 mod bootstrap;
 mod context;
@@ -102,6 +103,11 @@ impl LedgerService {
     /// Asks the leader to remove this node from the members, or withdraws that request.
     pub(super) fn set_leaving(&self, is_leaving: bool) {
         self.context.findings().is_leaving = is_leaving;
+    }
+
+    /// States whether this node should leave the leadership to others, because its disk is slow.
+    pub(super) fn set_slow(&self, is_slow: bool) {
+        self.context.findings().is_slow = is_slow;
     }
 
     /// Returns `true` if the ledger, if there is one, no longer depends on this node.

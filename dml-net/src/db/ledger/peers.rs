@@ -5,16 +5,18 @@ use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 use axum::{body::Bytes, http::StatusCode};
 use dml_core::{Member, NodeId, ledger::LedgerId};
 use openraft::{
-    RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
+    LogId, RaftNetwork, RaftNetworkFactory, Snapshot, Vote,
     error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
 };
 use serde::de::DeserializeOwned;
+use tokio::task::JoinHandle;
 
 use super::{
-    format::{Ballot, RaftTypes, ReplicaHost, ReplicaId},
+    format::{Ballot, LogEntry, RaftTypes, ReplicaHost, ReplicaId},
     message::{AppendResult, PeerRequest, ReplicaRequest, VoteResult},
+    storage::StateMachine,
 };
 use crate::{
     db::{membership::Membership, messaging::MessageSender},
@@ -27,6 +29,9 @@ use crate::{
 
 /// The idle timeout of a request that carries a snapshot, which the receiver must decode and store.
 pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The idle timeout of Raft's other requests. A new TLS connection takes three round trips.
+const RAFT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delay before a leader tries an unreachable replica again.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(100);
@@ -109,6 +114,8 @@ impl Peers {
 pub(super) struct ReplicaNetwork {
     pub(super) peers: Peers,
     pub(super) ledger: LedgerId,
+    /// The local state, whose level every receiver must have.
+    pub(super) machine: StateMachine,
 }
 
 impl ReplicaNetwork {
@@ -118,14 +125,15 @@ impl ReplicaNetwork {
 }
 
 impl RaftNetworkFactory<RaftTypes> for ReplicaNetwork {
-    type Network = ReplicaConnection;
+    type Network = RaftConnection;
 
-    async fn new_client(&mut self, replica: ReplicaId, host: &ReplicaHost) -> ReplicaConnection {
-        self.connect(replica, host.0)
+    async fn new_client(&mut self, replica: ReplicaId, host: &ReplicaHost) -> RaftConnection {
+        RaftConnection { connection: self.connect(replica, host.0), append: None }
     }
 }
 
 /// The connection to one replica. It follows the replica's node to a new address.
+#[derive(Clone)]
 pub(super) struct ReplicaConnection {
     network: ReplicaNetwork,
     replica: ReplicaId,
@@ -138,27 +146,72 @@ impl ReplicaConnection {
         request: ReplicaRequest,
         idle_timeout: Duration,
     ) -> Result<T, Problem> {
+        let mut level = self.network.machine.read().ledger.level();
+        // The barrier itself is sent before it is applied.
+        if let ReplicaRequest::Append { entries, .. } = &request {
+            level = entries.iter().filter_map(LogEntry::barrier).fold(level, Ord::max);
+        }
         let request = PeerRequest::Replica { ledger: self.network.ledger, replica: self.replica, request };
-        self.network.peers.ask(self.host, request, idle_timeout).await
+        self.network.peers.ask(self.host, request.at_level(level), idle_timeout).await
     }
+
+    /// Sends a request that goes on if openraft gives up, which it does after one heartbeat interval. Dropping the request
+    /// would close its connection, and on a slow link no new one would be ready in time either.
+    fn ask_detached<T: DeserializeOwned + Send + 'static>(&self, request: ReplicaRequest) -> Detached<T> {
+        let connection = self.clone();
+        tokio::spawn(async move { connection.ask(request, RAFT_TIMEOUT).await })
+    }
+}
+
+type Detached<T> = JoinHandle<Result<T, Problem>>;
+
+async fn response_to<T>(request: &mut Detached<T>) -> Result<T, Unreachable> {
+    request.await.map_err(|why| Unreachable::new(&why))?.map_err(|why| Unreachable::new(&why))
+}
+
+/// The connection that openraft uses.
+pub(super) struct RaftConnection {
+    connection: ReplicaConnection,
+    /// The append that openraft has stopped waiting for. Its retry resumes the wait, or else entries that take longer than a
+    /// heartbeat interval to arrive would never be acknowledged.
+    append: Option<PendingAppend>,
+}
+
+struct PendingAppend {
+    vote: Vote<ReplicaId>,
+    previous: Option<LogId<ReplicaId>>,
+    last: Option<LogId<ReplicaId>>,
+    request: Detached<AppendResult>,
 }
 
 type RaftRpcError = RPCError<ReplicaId, ReplicaHost, RaftError<ReplicaId>>;
 
-impl RaftNetwork<RaftTypes> for ReplicaConnection {
+impl RaftNetwork<RaftTypes> for RaftConnection {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<RaftTypes>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendEntriesResponse<ReplicaId>, RaftRpcError> {
-        let request = ReplicaRequest::Append {
-            vote: rpc.vote.into(),
-            previous: rpc.prev_log_id.map(Into::into),
-            entries: rpc.entries.into_iter().map(Into::into).collect(),
-            committed: rpc.leader_commit.map(Into::into),
-        };
-        Ok(match self.ask(request, option.hard_ttl()).await.map_err(|why| Unreachable::new(&why))? {
-            AppendResult::Appended => AppendEntriesResponse::Success,
+        let (vote, previous) = (rpc.vote, rpc.prev_log_id);
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        // A heartbeat confirms leadership as of now, so it never resumes an earlier one.
+        self.append.take_if(|sent| {
+            (sent.vote, sent.previous) != (vote, previous) || sent.last.is_none() || sent.last > last
+        });
+        let append = self.append.get_or_insert_with(|| {
+            let request = self.connection.ask_detached(ReplicaRequest::Append {
+                vote: vote.into(),
+                previous: previous.map(Into::into),
+                entries: rpc.entries.into_iter().map(Into::into).collect(),
+                committed: rpc.leader_commit.map(Into::into),
+            });
+            PendingAppend { vote, previous, last, request }
+        });
+        let (result, sent) = (response_to(&mut append.request).await, append.last);
+        self.append = None;
+        Ok(match result? {
+            AppendResult::Appended if sent == last => AppendEntriesResponse::Success,
+            AppendResult::Appended => AppendEntriesResponse::PartialSuccess(sent),
             AppendResult::Partial(last) => AppendEntriesResponse::PartialSuccess(last.map(Into::into)),
             AppendResult::Conflict => AppendEntriesResponse::Conflict,
             AppendResult::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
@@ -168,11 +221,10 @@ impl RaftNetwork<RaftTypes> for ReplicaConnection {
     async fn vote(
         &mut self,
         rpc: VoteRequest<ReplicaId>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<ReplicaId>, RaftRpcError> {
         let request = ReplicaRequest::Vote { vote: rpc.vote.into(), last: rpc.last_log_id.map(Into::into) };
-        let result: VoteResult =
-            self.ask(request, option.hard_ttl()).await.map_err(|why| Unreachable::new(&why))?;
+        let result: VoteResult = response_to(&mut self.connection.ask_detached(request)).await?;
         Ok(VoteResponse {
             vote: result.vote.into(),
             vote_granted: result.is_granted,
@@ -190,7 +242,7 @@ impl RaftNetwork<RaftTypes> for ReplicaConnection {
         let request = ReplicaRequest::Snapshot { vote: vote.into(), snapshot: snapshot.snapshot };
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            vote = self.ask::<Ballot>(request, SNAPSHOT_TIMEOUT) => {
+            vote = self.connection.ask::<Ballot>(request, SNAPSHOT_TIMEOUT) => {
                 Ok(SnapshotResponse::new(vote.map_err(|why| Unreachable::new(&why))?.into()))
             }
         }

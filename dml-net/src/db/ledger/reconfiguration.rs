@@ -1,5 +1,5 @@
 //! The leader's management of the ledger's members: it invites new nodes, promotes them, and replaces lost or
-//! removed ones.
+//! removed ones. It raises the feature level once all of them have the next one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 
 use dml_core::{
     NodeId,
-    ledger::{Presence, best_tolerance, next_voters, tolerated_failures},
+    ledger::{Batch, Presence, best_tolerance, next_voters, tolerated_failures},
 };
 use openraft::ChangeMembers;
 use tokio::time::{Instant, sleep, timeout};
@@ -18,7 +18,10 @@ use super::{
     format::{ReplicaHost, ReplicaId},
     replica::Replica,
 };
-use crate::protocol::ledger::REQUEST_TIMEOUT;
+use crate::protocol::{
+    clock::now,
+    ledger::{REQUEST_TIMEOUT, upgrade_incomplete},
+};
 
 /// The interval between surveys while nothing changes.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,11 +54,14 @@ pub(super) async fn run(context: &Context) {
             context.findings().conflict = None;
         } else if is_due {
             // Without a leader, any replica invites the others, because they may be voters that missed the bootstrap.
-            let survey = context.survey().await;
+            let survey = survey_members(context, &replica).await;
             record_findings(context, &replica, &survey);
             let has_invited = invite_outsiders(context, &replica, &survey).await;
             let has_changed =
                 is_leader && change_members(context, &replica, &survey, &mut absent_since).await;
+            if is_leader {
+                raise_level(context, &replica, &survey).await;
+            }
             // Each step enables the next, so follow one up promptly.
             last_survey = (!has_invited && !has_changed).then(|| (Instant::now(), view));
             if has_changed {
@@ -64,6 +70,30 @@ pub(super) async fn run(context: &Context) {
         }
         drop(replica);
         sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Surveys the active nodes. Those below the ledger's level count as outdated, so they are neither invited nor waited for.
+async fn survey_members(context: &Context, replica: &Replica) -> Survey {
+    let mut survey = context.survey().await;
+    let level = replica.machine.read().ledger.level();
+    for (node, status) in &mut survey.0 {
+        if status.as_ref().is_ok_and(|status| status.level < level) {
+            *status = Err(upgrade_incomplete(node));
+        }
+    }
+    survey
+}
+
+/// Commits a barrier if all members and all active nodes have a higher level than the ledger.
+async fn raise_level(context: &Context, replica: &Replica, survey: &Survey) {
+    let nodes = replica.members().hosts.into_values().chain(survey.0.keys().copied());
+    let lowest = nodes.map(|node| Some(survey.0.get(&node)?.as_ref().ok()?.level)).min().flatten();
+    let Some(level) = lowest.filter(|lowest| *lowest > replica.machine.read().ledger.level()) else { return };
+    let mut batch = Batch::new(now().as_millis() as u64, context.options.quota, Vec::new());
+    batch.barrier = Some(level);
+    if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.client_write(batch)).await {
+        tracing::info!(%level, "raised the ledger's feature level");
     }
 }
 
@@ -77,7 +107,11 @@ fn record_findings(context: &Context, replica: &Replica, survey: &Survey) {
         tracing::error!(own = %replica.lineage.id, %other, %node, "two ledgers have met: run `dml cluster recover --keep LEDGER`");
     }
     findings.conflict = conflict;
-    findings.excused = unwritable.chain(survey.outdated()).collect();
+    let excused: BTreeSet<NodeId> = unwritable.chain(survey.outdated()).collect();
+    for node in excused.difference(&findings.excused) {
+        tracing::warn!(%node, "writes to the ledger do not wait for a db node that is slow, full or not upgraded");
+    }
+    findings.excused = excused;
 }
 
 /// Sends the state to the nodes that have no ledger or a superseded one. Returns `true` if all of them took it.

@@ -1,6 +1,10 @@
 //! A running Raft replica (Ongaro, Ousterhout 2014, "In Search of an Understandable Consensus Algorithm").
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dml_core::NodeId;
 use openraft::{
@@ -78,7 +82,7 @@ impl Replica {
         let log = Log::new(disk.clone(), LogContents { vote, purged: start, committed, entries });
         let lineage = snapshot.lineage.clone();
         let machine = StateMachine::new(disk.clone(), snapshot);
-        let network = ReplicaNetwork { peers, ledger: lineage.id };
+        let network = ReplicaNetwork { peers, ledger: lineage.id, machine: machine.clone() };
         let config = Config {
             cluster_name: lineage.id.to_string(),
             heartbeat_interval: HEARTBEAT_MS,
@@ -118,6 +122,20 @@ impl Replica {
         self.raft.metrics().borrow().current_leader
     }
 
+    /// Returns the index up to which each node has this leader's log.
+    pub(super) fn matched_by_host(&self) -> BTreeMap<NodeId, u64> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        let mut hosts = BTreeMap::new();
+        for (id, matched) in metrics.replication.iter().flatten() {
+            if let Some((host, matched)) = metrics.membership_config.membership().get_node(id).zip(*matched) {
+                // A node that has lost its disk has two replicas for a while.
+                hosts.insert(host.0, matched.index.max(hosts.get(&host.0).copied().unwrap_or(0)));
+            }
+        }
+        hosts
+    }
+
     /// Completes when `leader` is no longer the leader, as far as this replica knows.
     pub(super) async fn leader_changed(&self, leader: ReplicaId) {
         let _ = self.raft.server_metrics().wait_for(|metrics| metrics.current_leader != Some(leader)).await;
@@ -148,6 +166,7 @@ impl Replica {
         let state = self.machine.read();
         ReplicaStatus {
             lineage: self.lineage.clone(),
+            level: state.ledger.level(),
             term,
             leader: self.leader(),
             members: self.members(),

@@ -37,6 +37,7 @@ impl Context {
         view.names = current.names;
         view.bytes = current.bytes;
         view.quota = current.quota;
+        view.level = Some(current.level);
         for (id, host, status) in hosts() {
             let index = status.map(|status| status.applied);
             view.members.push(LedgerMember {

@@ -1,6 +1,6 @@
 //! Reads and writes. Any node accepts them and forwards them to the leader.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dml_core::ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS};
 use serde::de::DeserializeOwned;
@@ -15,7 +15,10 @@ use super::{
 };
 use crate::protocol::{
     clock::now,
-    ledger::{Consistency, REQUEST_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE, no_quorum},
+    ledger::{
+        Consistency, REQUEST_TIMEOUT, ReadRequest, ReadResponse, SLOW_NODE, UPGRADE_INCOMPLETE, no_quorum,
+        slow_nodes,
+    },
     problem::Problem,
 };
 
@@ -24,6 +27,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// The time for which a [`Consistency::Available`] read tries to be linearizable.
 pub(super) const AVAILABLE_READ_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The time for which a committed write waits for further replicas. The error that names them must arrive within
+/// [`REQUEST_TIMEOUT`].
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn timed_out() -> Problem {
     no_quorum("they did not confirm the request in time, and a write may still take effect")
@@ -41,6 +48,13 @@ impl Context {
             let Some(replica) = self.find_or_create(command.operation.is_addition()).await? else {
                 return Ok(empty_ledger().apply(&Batch::new(0, u64::MAX, vec![command.clone()])));
             };
+            let level = command.operation.level();
+            if level > replica.machine.read().ledger.level() {
+                // The barrier follows within a second of the last upgrade, or of the ledger's creation.
+                return Err(Problem::unavailable(format!(
+                    "the ledger has not reached feature level {level}: `dml cluster` shows the node that holds it back"
+                )));
+            }
             let batcher =
                 if self.leader_of(&replica)? == replica.id { &self.proposed } else { &self.forwarded };
             batcher.submit(vec![command.clone()]).await
@@ -105,7 +119,7 @@ impl Context {
                 result => return result,
             };
             let is_hopeless = self.findings().minority_since.is_some_and(|since| since.elapsed() > limit);
-            if is_hopeless || Instant::now() + 4 * RETRY_DELAY > deadline {
+            if is_hopeless || problem.code == SLOW_NODE || Instant::now() + 4 * RETRY_DELAY > deadline {
                 return Err(problem);
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -122,7 +136,18 @@ impl Context {
             let present = voters.iter().filter(|(_, host)| active.contains(host)).count();
             return Err(no_quorum(format_args!("only {present} of {} voters are active", voters.len())));
         }
-        replica.leader().ok_or_else(no_leader)
+        match replica.leader() {
+            Some(leader) if leader == replica.id && self.yields_leadership(replica) => {
+                Err(slow_nodes([self.peers.me.id]))
+            }
+            leader => leader.ok_or_else(no_leader),
+        }
+    }
+
+    /// Returns `true` if this node's disk is slow, and the others can elect a leader without it.
+    pub(super) fn yields_leadership(&self, replica: &Replica) -> bool {
+        let is_slow = self.findings().is_slow;
+        is_slow && replica.has_majority_on(&(&self.peers.active() - &BTreeSet::from([self.peers.me.id])))
     }
 
     pub(super) async fn running_replica(&self) -> Result<Arc<Replica>, Problem> {
@@ -149,7 +174,7 @@ impl Context {
         let batch = Batch::new(now().as_millis() as u64, self.options.quota, commands);
         let commit = async {
             let committed = replica.raft.client_write(batch).await.map_err(|_| no_leader())?;
-            self.wait_for_replicas(&replica, committed.log_id.index).await;
+            self.wait_for_replicas(&replica, committed.log_id.index).await?;
             Ok(committed.data)
         };
         tokio::select! {
@@ -159,23 +184,23 @@ impl Context {
         }
     }
 
-    /// Waits until the entry at `index` is durable on [`REPLICAS`] nodes, or on all active ones. A majority alone would
-    /// not survive the loss of three disks out of five.
-    async fn wait_for_replicas(&self, replica: &Replica, index: u64) {
+    /// Waits until the entry at `index` is durable on [`REPLICAS`] nodes, or on all active ones that are not excused. A majority
+    /// alone would not survive the loss of three disks out of five.
+    async fn wait_for_replicas(&self, replica: &Replica, index: u64) -> Result<(), Problem> {
+        let deadline = Instant::now() + REPLICA_TIMEOUT;
         let mut metrics = replica.raft.metrics();
         loop {
-            let candidates = &self.peers.active() - &self.findings().excused;
-            let durable = {
-                let metrics = metrics.borrow_and_update();
-                let progress = metrics.replication.iter().flatten();
-                let caught_up =
-                    progress.filter(|(_, matched)| matched.is_some_and(|matched| matched.index >= index));
-                let hosts =
-                    caught_up.filter_map(|(id, _)| metrics.membership_config.membership().get_node(id));
-                hosts.filter(|host| candidates.contains(&host.0)).count()
-            };
-            if durable >= candidates.len().min(REPLICAS as usize) {
-                return;
+            metrics.mark_unchanged();
+            let matched = replica.matched_by_host();
+            let active = self.peers.active();
+            let awaited = self.findings().awaited(active, &matched, index);
+            let behind: Vec<_> = awaited.iter().filter(|node| matched.get(node) < Some(&index)).collect();
+            if awaited.len() - behind.len() >= awaited.len().min(REPLICAS as usize) {
+                return Ok(());
+            }
+            if Instant::now() >= deadline {
+                behind.iter().for_each(|node| self.findings().record_miss(**node));
+                return Err(slow_nodes(behind));
             }
             // The set of active nodes changes without notice, hence the timeout.
             if let Ok(Err(_)) = timeout(RETRY_DELAY, metrics.changed()).await {
@@ -192,7 +217,11 @@ fn empty_ledger() -> Ledger {
 }
 
 fn read_empty(request: &ReadRequest) -> ReadResponse {
-    ReadResponse { listing: empty_ledger().read(&request.actor, &request.query), min_replicas: 1 }
+    ReadResponse {
+        listing: empty_ledger().read(&request.actor, &request.query),
+        min_replicas: 1,
+        level: None,
+    }
 }
 
 /// Returns the error for a cluster with two ledgers.
@@ -212,7 +241,7 @@ pub(super) async fn read_replica(replica: &Replica, request: &ReadRequest) -> Re
     }
     let voters = replica.members().voters.iter().map(|voters| voters.len()).min().unwrap_or(0);
     let listing = replica.machine.read().ledger.read(&request.actor, &request.query);
-    Ok(ReadResponse { listing, min_replicas: REPLICAS.min(voters as u32 / 2 + 1) })
+    Ok(ReadResponse { listing, min_replicas: REPLICAS.min(voters as u32 / 2 + 1), level: None })
 }
 
 /// Sends a request to the leader, and gives up as soon as another is elected.
@@ -225,7 +254,8 @@ pub(super) async fn ask_leader<T: DeserializeOwned>(
     let connection = replica.network.connect(leader, host);
     tokio::select! {
         response = connection.ask(request, REQUEST_TIMEOUT) => {
-            response.map_err(|problem| if problem.status == 503 { timed_out() } else { problem })
+            let is_vague = |problem: &Problem| problem.status == 503 && problem.code != SLOW_NODE;
+            response.map_err(|problem| if is_vague(&problem) { timed_out() } else { problem })
         }
         () = replica.leader_changed(leader) => Err(timed_out()),
     }

@@ -10,13 +10,15 @@ use axum::{
     routing::{get, post},
 };
 use dml_core::{
-    ledger::{Command, Outcome},
+    Digest, FeatureLevel,
+    ledger::{Command, Key, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
 };
 use tokio::sync::watch;
 
 use super::{
+    backup::read_index,
     context::Context,
     message::{PeerRequest, ReplicaRequest},
     replica::{Replica, replica_failed},
@@ -24,8 +26,9 @@ use super::{
 };
 use crate::{
     protocol::{
+        backup::{EXPORT, ExportRequest, LedgerExport, MAX_ITEM_BYTES, REFERS},
         json::Json,
-        ledger::{PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, WRITE},
+        ledger::{PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, WRITE, level_too_low, slow_nodes},
         problem::Problem,
         routes::MAX_BLOB_BYTES,
         serving::{self, RoutesRequest, StatusRequest, StatusResponse},
@@ -48,7 +51,9 @@ pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> R
     let for_claims = leaving.clone();
     let claim = move |context, caller, request| claim(context, caller, request, for_claims);
     Router::new()
-        .route(WRITE, post(write))
+        .route(WRITE, post(write).layer(DefaultBodyLimit::max(2 * MAX_ITEM_BYTES)))
+        .route(EXPORT, post(export))
+        .route(REFERS, post(refers))
         .route(READ, post(read))
         .route(STATUS, get(async |State(context): State<Arc<Context>>| Json(context.view().await)))
         .route(RECOVER, post(recover))
@@ -72,7 +77,21 @@ async fn read(
     State(context): State<Arc<Context>>,
     Json(request): Json<ReadRequest>,
 ) -> Result<Json<ReadResponse>, Problem> {
-    context.read(request).await.map(Json)
+    Ok(Json(ReadResponse { level: Some(FeatureLevel::CURRENT), ..context.read(request).await? }))
+}
+
+async fn export(
+    State(context): State<Arc<Context>>,
+    Json(request): Json<ExportRequest>,
+) -> Result<Json<LedgerExport>, Problem> {
+    context.export(request).await.map(Json)
+}
+
+async fn refers(
+    State(context): State<Arc<Context>>,
+    Json((key, content)): Json<(Key, Digest)>,
+) -> Result<Json<bool>, Problem> {
+    context.refers(&key, content).await.map(Json)
 }
 
 async fn heartbeat(
@@ -147,7 +166,20 @@ async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Res
     let decode = move || serde_json::from_slice(&body);
     let request =
         if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
-    Ok(match request.map_err(|error| Problem::bad_request("bad-json", error.to_string()))? {
+    let mut request = request.map_err(|error| Problem::bad_request("bad-json", error.to_string()))?;
+    if let PeerRequest::AtLevel(level, inner) = request {
+        if level > FeatureLevel::CURRENT {
+            return Err(level_too_low(format!(
+                "the ledger has feature level {level}: upgrade {}",
+                context.peers.me.id
+            )));
+        }
+        request = *inner;
+    }
+    Ok(match request {
+        PeerRequest::AtLevel(..) => {
+            return Err(Problem::bad_request("bad-json", "the request states two levels"));
+        }
         PeerRequest::Status => Json(context.status().await).into_response(),
         PeerRequest::Enlist => Json(context.local.enlist().await?).into_response(),
         PeerRequest::Pledge(pledge) => Json(context.local.pledge(pledge).await?).into_response(),
@@ -182,6 +214,16 @@ async fn serve_replica(
             Json(replica.on_snapshot(vote, *snapshot).await?).into_response()
         }
         ReplicaRequest::Write(commands) => Json(context.proposed.submit(commands).await?).into_response(),
+        // Confirming a read renews the leader's lease, which would keep the others from electing a new one.
+        ReplicaRequest::Read(_)
+        | ReplicaRequest::ReadIndex
+        | ReplicaRequest::Status(_)
+        | ReplicaRequest::Workflows(_)
+            if replica.leader() == Some(replica.id) && context.yields_leadership(replica) =>
+        {
+            return Err(slow_nodes([context.peers.me.id]));
+        }
+        ReplicaRequest::ReadIndex => Json(read_index(replica).await?).into_response(),
         ReplicaRequest::Read(request) => Json(read_replica(replica, &request).await?).into_response(),
         ReplicaRequest::Heartbeat(heartbeat) => {
             Json(context.coordinate(replica, *heartbeat).await?).into_response()

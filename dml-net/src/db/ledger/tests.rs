@@ -23,6 +23,7 @@ use super::{
 /// One record per line: its key, a space and its value. Never change these. A new format gets a file of its own.
 const VERSION_1: &str = include_str!("../../../tests/fixtures/ledger-1.txt");
 const VERSION_2: &str = include_str!("../../../tests/fixtures/ledger-2.txt");
+const VERSION_3: &str = include_str!("../../../tests/fixtures/ledger-3.txt");
 
 fn records(fixture: &str) -> Vec<(Digest, Vec<u8>)> {
     let records = fixture.lines().map(|line| line.split_once(' ').unwrap());
@@ -216,18 +217,47 @@ fn version_2_is_read_and_replayed() {
     assert_eq!((state.ledger.deployments().count(), state.ledger.tasks_of("team", u64::MAX).count()), (2, 8));
 }
 
-#[tokio::test]
-async fn version_2_is_written_identically() {
+async fn written(sample: StoredReplica) -> String {
     let store = Arc::new(MemoryRecords::default());
     let disk = LedgerDisk::new(store.clone(), &StoredReplica::default());
-    let sample = sample_with_serving();
     disk.reset(sample.identity.unwrap(), sample.snapshot.unwrap()).await.unwrap();
     disk.save_vote(sample.vote.unwrap()).await.unwrap();
     disk.append(&Vec::from_iter(sample.entries.into_values())).await.unwrap();
     disk.save_applied(sample.applied.unwrap()).await.unwrap();
     let records = store.records().await.unwrap();
     let lines = records.iter().map(|(key, value)| format!("{key} {}\n", String::from_utf8_lossy(value)));
-    let written: String = lines.collect();
+    lines.collect()
+}
+
+/// Adds a barrier, and an import of everything that the state holds.
+fn sample_with_barrier() -> StoredReplica {
+    let mut sample = sample_with_serving();
+    let ledger = &mut sample.snapshot.as_mut().unwrap().ledger;
+    let mut barrier = Batch::new(0, u64::MAX, Vec::new());
+    barrier.barrier = Some(dml_core::FeatureLevel::new(3));
+    ledger.apply(&barrier);
+    let parts = ledger.export(&admin()).into_iter().flat_map(|item| item.into_parts()).zip(200..);
+    let imports = parts.map(|(part, id)| {
+        Command::new(digest(id), admin(), part.key, Operation::Import(part.state.into())).unwrap()
+    });
+    for (index, batch) in (7..).zip([barrier, Batch::new(0, u64::MAX, imports.collect())]) {
+        let position = LogPosition { term: 4, leader: 11, index };
+        sample.entries.insert(index, LogEntry { position, payload: Payload::Batch(batch) });
+    }
+    sample
+}
+
+#[tokio::test]
+async fn version_3_is_written_identically_and_marks_the_barrier_and_the_snapshot() {
+    let written = written(sample_with_barrier()).await;
+    assert!(written == VERSION_3, "the format has changed to:\n{written}");
+    assert_eq!(StoredReplica::decode(&records(VERSION_3)).unwrap(), sample_with_barrier());
+    assert_eq!(written.matches(r#""ledger_format":3"#).count(), 2);
+}
+
+#[tokio::test]
+async fn version_2_is_written_identically() {
+    let written = written(sample_with_serving()).await;
     assert!(written == VERSION_2, "the format has changed to:\n{written}");
 }
 
@@ -250,8 +280,8 @@ fn version_1_is_read_and_replayed() {
 fn a_newer_version_of_any_record_is_refused() {
     for n in 0..records(VERSION_1).len() {
         let mut records = records(VERSION_1);
-        records[n].1 = br#"{"v":255,"ledger_format":3,"other":[]}"#.into();
-        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(3))), "record {n}");
+        records[n].1 = br#"{"v":255,"ledger_format":4,"other":[]}"#.into();
+        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(4))), "record {n}");
     }
 }
 

@@ -24,6 +24,9 @@ pub struct LedgerView {
     pub bytes: u64,
     /// The limit on `bytes`.
     pub quota: u64,
+    /// The feature level that a replica needs. Absent if there is no ledger.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<dml_core::FeatureLevel>,
     /// The replicas.
     pub members: Vec<LedgerMember>,
     /// The other ledgers on active db nodes. Writes fail until only one remains.
@@ -37,6 +40,7 @@ impl LedgerView {
             state: LedgerState::Unused,
             id: None,
             leader: None,
+            level: None,
             term: 0,
             index: 0,
             names: 0,

@@ -8,6 +8,7 @@ mod deployment;
 mod ensemble;
 mod files;
 mod ledger;
+mod level;
 mod lineage;
 mod model;
 mod owner;
@@ -54,6 +55,7 @@ pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
 pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
 };
+pub use level::{LevelView, NodeLevel};
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
 pub use model::{FeatureView, ModelDetails, ModelView};
 pub use owner::WithOwner;

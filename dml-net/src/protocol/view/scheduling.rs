@@ -64,6 +64,12 @@ pub struct NodeDetails {
     /// The labels, slots and memory of an active worker. Absent if the node did not report them.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub resources: Option<WorkerResources>,
+    /// Set if a db node's disk takes more than a second for a small write. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub slow_disk: bool,
+    /// Set if the responding db node cannot reach any holder of some resource, or cannot rule that out. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub lacks_resources: bool,
 }
 
 impl NodeDetails {
@@ -78,7 +84,7 @@ impl NodeDetails {
                 // no lease but is still computing.
                 node.busy = node.busy.max(resources.busy).min(resources.slots);
             }
-            Self { node, resources }
+            Self { resources, ..Self::from(node) }
         });
         Some(details.collect())
     }
@@ -86,7 +92,7 @@ impl NodeDetails {
 
 impl From<NodeView> for NodeDetails {
     fn from(node: NodeView) -> Self {
-        Self { node, resources: None }
+        Self { node, resources: None, slow_disk: false, lacks_resources: false }
     }
 }
 

@@ -16,7 +16,10 @@ use hyper::{
 use tokio_rustls::rustls::{SignatureScheme, pki_types::CertificateDer};
 
 use super::{Identity, Principal, principal_of, verify};
-use crate::protocol::routes::{LOG_SEARCH, REBALANCE, REMOVE_NODE};
+use crate::protocol::{
+    backup::RECORDS,
+    routes::{LOG_SEARCH, REBALANCE, REMOVE_NODE},
+};
 
 /// The header in which a client sends the proof to a worker.
 pub(crate) const HEADER: &str = "dml-administrator";
@@ -28,7 +31,7 @@ const VALIDITY: Duration = Duration::from_secs(5 * 60);
 pub(crate) fn is_required(method: &Method, path: &str) -> bool {
     let creation_paths = || [RecordKind::Token, RecordKind::Revocation].map(creation_path);
     method == Method::POST
-        && ([LOG_SEARCH, REMOVE_NODE, REBALANCE].contains(&path)
+        && ([LOG_SEARCH, REMOVE_NODE, REBALANCE, RECORDS].contains(&path)
             || creation_paths().iter().any(|protected| protected == path))
 }
 

@@ -1,0 +1,85 @@
+//! Feature levels: one number that says which formats and procedures a node understands.
+//!
+//! A change that an earlier node would misread gets a [`Feature`] at a new level. Three mechanisms keep it from such nodes:
+//!
+//! - A worker refuses a request for the feature while it knows of a node below that level.
+//! - The ledger commits a barrier before it holds anything of a new level. See [`Ledger::level`](crate::ledger::Ledger::level).
+//! - A job states its level among its [`Requirements`](crate::Requirements). No earlier worker gets it, and no earlier db
+//!   node gets a replica of its resource.
+
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// The formats and procedures that a node understands. Each level includes the earlier ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(transparent)]
+pub struct FeatureLevel(u32);
+
+impl FeatureLevel {
+    /// The level of release 0.1.0.
+    pub const FIRST: Self = Self(1);
+
+    /// The level of release 0.2.0, which is the last whose nodes and formats do not state one.
+    pub const UNSTATED: Self = Self(2);
+
+    /// The level of this program.
+    pub const CURRENT: Self = Self(3);
+
+    /// Creates a level from its number.
+    pub const fn new(number: u32) -> Self {
+        Self(number)
+    }
+
+    /// Returns the level's number.
+    pub const fn number(self) -> u32 {
+        self.0
+    }
+
+    /// Returns the level as a message or a requirement states it.
+    pub fn stated(self) -> Option<Self> {
+        (self > Self::UNSTATED).then_some(self)
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A capability that nodes below some [`FeatureLevel`] lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// Trainings and studies with recipe 2.
+    Recipe2,
+    /// Tables in a bucket.
+    ObjectStorage,
+    /// Descriptions and tags of resources.
+    Annotations,
+    /// Restoring records and the ledger's items as they were stored.
+    Restore,
+}
+
+impl Feature {
+    /// Returns the first level that has the feature.
+    pub const fn level(self) -> FeatureLevel {
+        match self {
+            Self::Recipe2 | Self::ObjectStorage | Self::Annotations => FeatureLevel(2),
+            Self::Restore => FeatureLevel(3),
+        }
+    }
+}
+
+impl fmt::Display for Feature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Recipe2 => "recipe 2 and its options",
+            Self::ObjectStorage => "tables in an object store",
+            Self::Annotations => "descriptions and tags",
+            Self::Restore => "restores from snapshots",
+        })
+    }
+}

@@ -1,0 +1,94 @@
+//! Trainings in which a model fails on only one side of a partition.
+
+use super::{net::*, *};
+use crate::{Effort, Recipe, recipe::ENSEMBLE};
+
+fn start(seed: u64) -> (TestCluster, Digest) {
+    let mut net = TestCluster::new(2);
+    let mut best = training(&[SINGLE_UNIT; 4], seed);
+    best.spec.models[3].kind = ENSEMBLE.into();
+    best.spec
+        .models
+        .iter_mut()
+        .for_each(|model| model.params = Recipe::new(Effort::Best).apply(&model.params));
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    let (id, _) = net.create(1, Body::Training(best));
+    (net, id)
+}
+
+fn next_unit(net: &mut TestCluster, node: u8) -> Option<Assignment> {
+    let Response::Work(mut work) = net.request(node, claim("w", 1, 0)) else { panic!("no work") };
+    work.pop()
+}
+
+/// Reports a result that depends on the job's inputs, or a failure if its role is `failing`.
+fn finish(net: &mut TestCluster, node: u8, unit: &Assignment, failing: &str) -> Response {
+    let digest = Digest::of_value(&(&unit.spec, unit.lease.slot));
+    let outcome = match unit.lease.slot.piece {
+        _ if unit.spec.role == failing => WorkOutcome::Failed("out of memory".into()),
+        WorkUnit::Unit(_) => WorkOutcome::Partial(digest),
+        WorkUnit::Fold => WorkOutcome::State { state: digest, finished: true },
+    };
+    let extension = Extension { variant: unit.spec.variant(), ..Extension::default() };
+    let ticket = net.send_extended(node, report(unit.lease, outcome), extension);
+    net.replies.remove(&ticket).unwrap()
+}
+
+fn run(net: &mut TestCluster, node: u8, failing: &str) -> usize {
+    core::iter::from_fn(|| next_unit(net, node).map(|unit| finish(net, node, &unit, failing))).count()
+}
+
+fn results(net: &TestCluster, id: Digest) -> Vec<Option<Digest>> {
+    let catalog = &net.nodes[&1].catalog;
+    catalog.resource_records(id).iter().map(|id| catalog.job(id)?.result()).collect()
+}
+
+#[test]
+fn the_sides_converge_on_the_result_without_failures() {
+    let failures = [
+        ["", "fit/0/0"],
+        ["fit/2/0", ""],
+        ["fit/0/0", "fit/1/0"],
+        ["fit/0/1", "fit/1/1"],
+        ["fit/0/1", "fit/1/0"],
+    ];
+    for (seed, failing) in (0..20).zip(failures.iter().cycle()) {
+        let (mut undisturbed, id) = start(seed);
+        run(&mut undisturbed, 1, "");
+        let (mut net, _) = start(seed);
+        net.partition(&[2]);
+        run(&mut net, 1, failing[0]);
+        run(&mut net, 2, failing[1]);
+        net.partition(&[]);
+        net.advance(30);
+        let repeated = run(&mut net, 1, "");
+        net.assert_converged(2);
+        assert!(net.nodes.values().all(|node| node.divergences() == 0), "{failing:?}");
+        assert_eq!(repeated == 0, failing.contains(&"") || failing == &failures[4], "{failing:?}");
+        if failing == &failures[4] {
+            // The refit after the complete selection has failed wherever it ran.
+            undisturbed = start(seed).0;
+            run(&mut undisturbed, 1, failing[0]);
+        }
+        assert_eq!(results(&net, id), results(&undisturbed, id), "{failing:?}");
+    }
+}
+
+#[test]
+fn a_result_of_a_replaced_selection_is_refused() {
+    let (mut net, _) = start(0);
+    net.partition(&[2]);
+    let [partial, complete] = [(1, "fit/0/0"), (2, "")].map(|(node, failing)| {
+        loop {
+            let unit = next_unit(&mut net, node).unwrap();
+            if unit.spec.role == "select" {
+                return unit;
+            }
+            finish(&mut net, node, &unit, failing);
+        }
+    });
+    net.partition(&[]);
+    net.advance(15);
+    assert!(matches!(finish(&mut net, 1, &partial, ""), Response::Refused(Refusal::StaleLease { .. })));
+    assert_eq!(finish(&mut net, 1, &complete, ""), Response::Done);
+}

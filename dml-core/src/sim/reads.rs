@@ -1,0 +1,142 @@
+//! The checks that an acknowledged change can be read through any node, and that a name does not go back in time.
+//!
+//! A read may fail as unavailable. It may not succeed with an earlier state, or claim that the resource does not exist.
+
+use alloc::{boxed::Box, format, string::String, vec::Vec};
+use core::time::Duration;
+
+use super::{
+    Invariant,
+    acknowledgements::ExpectedChange,
+    host::Host,
+    invariants::MAX_RESPONSE_DELAY,
+    world::{SimEvent, World},
+};
+use crate::{
+    id::Digest,
+    node::{Event, Refusal, Request, Response, Ticket},
+    record::RecordKind,
+};
+
+/// The name that every new upload takes over.
+pub(super) const REUSED_NAME: &str = "latest";
+
+/// What the response to a read must reflect.
+pub(super) enum ExpectedRead {
+    /// A change that was acknowledged at this time.
+    Change(ExpectedChange, Duration),
+    /// The uploads that the node's routing table listed when a lookup of [`REUSED_NAME`] arrived.
+    Bearers(Vec<Digest>),
+}
+
+impl World<'_> {
+    /// Reads a change that `writer` is acknowledging through each node that takes the writer for active.
+    pub(super) fn read_everywhere(&mut self, writer: usize, change: ExpectedChange) {
+        if self.hosts.iter().any(|host| self.may_be_stale(&self.hosts[writer], host, &change)) {
+            return;
+        }
+        let writer = self.hosts[writer].me;
+        for host in 0..self.hosts.len() {
+            if self.hosts[host].me != writer && self.hosts[host].view.get(&writer.id) != Some(&writer) {
+                continue;
+            }
+            let ticket = self.schedule_read(host, Request::Watch { id: change.id, seen: 0, wait_ms: 0 });
+            self.history.reads.insert(ticket, ExpectedRead::Change(change.clone(), self.now));
+            if change.name.as_deref() == Some(REUSED_NAME) {
+                self.schedule_read(
+                    host,
+                    Request::Find { kind: RecordKind::Dataset, text: REUSED_NAME.into() },
+                );
+            }
+        }
+    }
+
+    fn schedule_read(&mut self, host: usize, request: Request) -> Ticket {
+        let ticket = self.next_id();
+        let time_ms = self.hosts[host].clock.wall(self.now);
+        let event = Box::new(Event::Request { ticket, request, time_ms }.into());
+        self.schedule_in(
+            Duration::ZERO,
+            SimEvent::Read { host, incarnation: self.hosts[host].incarnation, event },
+        );
+        ticket
+    }
+
+    /// Returns `true` if a host has another state of the resource, and the writer had a documented reason not to wait for it.
+    fn may_be_stale(&self, writer: &Host, host: &Host, change: &ExpectedChange) -> bool {
+        let in_memory = host.node.as_ref().and_then(|node| node.record(&change.root));
+        let Some(root) = in_memory.or(host.disk.latest(&change.root)) else { return false };
+        let is_known = writer.view.contains_key(&host.me.id)
+            && writer.node.as_ref().is_some_and(|node| node.routes_to(host.me.id, &change.root));
+        let is_excused =
+            self.operator.is_enabled || host.full_at.is_some_and(|at| at + MAX_RESPONSE_DELAY * 2 > self.now);
+        let is_overdue = change.received_at + self.settings.patience * 9 / 10 < self.now;
+        root.life > change.life || !change.is_on(&host.disk) && (!is_known || is_excused || is_overdue)
+    }
+
+    /// Notes what a node knows as it receives a lookup of [`REUSED_NAME`].
+    pub(super) fn observe_lookup(&mut self, host: usize, event: &Event) {
+        let Event::Request { ticket, request: Request::Find { text, .. }, .. } = event else { return };
+        let Some(node) = self.hosts[host].node.as_ref().filter(|_| text == REUSED_NAME) else { return };
+        let uploads =
+            self.resources.iter().filter(|resource| resource.name == REUSED_NAME).map(|resource| resource.id);
+        let known = uploads.filter(|id| self.hosts.iter().any(|holder| node.routes_to(holder.me.id, id)));
+        self.history.reads.insert(*ticket, ExpectedRead::Bearers(known.collect()));
+    }
+
+    /// Checks a response, if it answers an observed read.
+    pub(super) fn check_read(&mut self, host: usize, ticket: Ticket, response: &Response) {
+        let error = match self.history.reads.remove(&ticket) {
+            Some(ExpectedRead::Change(change, since)) => self.missing_change(&change, since, response),
+            Some(ExpectedRead::Bearers(known)) => self.missed_bearer(&known, response),
+            None => None,
+        };
+        if let Some(error) = error {
+            self.violate(Invariant::AcknowledgedIsDurable, || format!("a read through host {host} {error}"));
+        }
+    }
+
+    fn missing_change(
+        &self,
+        change: &ExpectedChange,
+        since: Duration,
+        response: &Response,
+    ) -> Option<String> {
+        let is_missing = if let Response::Family { entries, .. } = response {
+            !change.is_in(&entries[0].record)
+        } else {
+            matches!(response, Response::Refused(Refusal::NotFound { .. }))
+        };
+        let is_deleted = self
+            .history
+            .deletions
+            .get(&change.root)
+            .is_some_and(|at| *at + self.settings.patience * 2 >= since);
+        let has_other_members = self.history.views.back().is_some_and(|(at, _)| *at >= since);
+        (is_missing && !is_deleted && !has_other_members)
+            .then(|| format!("lacks the acknowledged {change:?}: {response:?}"))
+    }
+
+    fn missed_bearer(&self, known: &[Digest], response: &Response) -> Option<String> {
+        let Response::Found(found) = response else { return None };
+        let (_, latest) = self.history.assignments.get(found)?;
+        let is_later = |id: &&Digest| {
+            !self.history.deletions.contains_key(id)
+                && self.history.assignments.get(id).is_some_and(|(first, _)| first > latest)
+        };
+        known
+            .iter()
+            .find(is_later)
+            .map(|later| format!("resolves '{REUSED_NAME}' to {found:?}, although it knows of {later:?}"))
+    }
+
+    /// Notes the time at which a node has assigned [`REUSED_NAME`] to a resource, if it has.
+    pub(super) fn observe_assignment(&mut self, host: usize, id: Digest) {
+        let record = self.hosts[host].node.as_ref().and_then(|node| node.record(&id));
+        if let Some(at) = record.and_then(|record| record.names.assigned_at(REUSED_NAME)) {
+            let (first, latest) = self.history.assignments.entry(id).or_insert((at, at));
+            *first = at.min(*first);
+            *latest = at.max(*latest);
+        }
+    }
+}

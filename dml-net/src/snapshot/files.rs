@@ -1,0 +1,104 @@
+//! The files that hold a resource. Each is named after its digest, so equal content is stored once.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::body::Body;
+use dml_core::{
+    Digest,
+    ledger::{Key, Stamp},
+};
+use futures_util::stream;
+use tokio::sync::mpsc;
+
+use super::{report::SnapshotError, store::Store};
+use crate::{
+    client::{Client, UploadChunk},
+    protocol::backup::{RestoredRecord, SavedResource, frame},
+};
+
+/// The number of times that an upload is repeated after the failure of a node.
+const MAX_RETRIES: u32 = 2;
+
+/// A blob of a resource.
+pub(super) struct BlobFile {
+    pub(super) path: String,
+    pub(super) digest: Digest,
+    /// A record that refers to it.
+    pub(super) record: Digest,
+    pub(super) is_chunk: bool,
+}
+
+pub(super) fn records_path(digest: Digest) -> String {
+    format!("records/{digest}.json")
+}
+
+pub(super) async fn read_records(store: &Store, digest: Digest) -> Result<SavedResource, SnapshotError> {
+    let path = records_path(digest);
+    serde_json::from_slice(&store.read_checked(&path, digest).await?)
+        .map_err(|error| SnapshotError::damaged(store.locate(&path), format_args!("is invalid: {error}")))
+}
+
+/// Returns the distinct blobs of a resource. Rows and whole models get names under which other programs can use them.
+pub(super) fn blob_files(resource: &SavedResource) -> Vec<BlobFile> {
+    let chunks = BTreeSet::from_iter(resource.chunks());
+    let is_content = resource.root.dataset().and_then(Stamp::of).is_some();
+    let whole_models = resource.models().filter(|job| job.progress.units.is_empty());
+    let models: BTreeSet<Digest> = whole_models.filter_map(|job| job.result()).collect();
+    let mut records = BTreeMap::new();
+    for body in resource.jobs.iter().chain([&resource.root]).filter_map(|record| record.body.as_ref()) {
+        let id = body.id();
+        records.extend(body.blobs().into_iter().map(|blob| (blob, id)));
+    }
+    let file = |(digest, record): (Digest, Digest)| {
+        let is_chunk = chunks.contains(&digest);
+        let path = if is_chunk && !is_content {
+            format!("tables/{digest}.arrows")
+        } else if models.contains(&digest) {
+            format!("models/{digest}.dml")
+        } else {
+            format!("blobs/{digest}")
+        };
+        BlobFile { path, digest, record, is_chunk }
+    };
+    records.into_iter().map(file).collect()
+}
+
+/// Restores a resource, or content for the ledger's item `key`, from its files.
+pub(super) async fn upload(
+    store: &Store,
+    client: &Client,
+    resource: &SavedResource,
+    key: Option<&Key>,
+) -> Result<RestoredRecord, SnapshotError> {
+    let mut retries = 0;
+    loop {
+        let (sender, mut receiver) = mpsc::channel(1);
+        let body = Body::from_stream(stream::poll_fn(move |context| receiver.poll_recv(context)));
+        let result = tokio::select! {
+            biased;
+            Err(error) = send_frames(store, resource, sender) => return Err(error),
+            result = client.import_records(key, body) => result,
+        };
+        match result {
+            Err(error) if error.is_outage() && retries < MAX_RETRIES => retries += 1,
+            result => return Ok(result?),
+        }
+    }
+}
+
+async fn send_frames(
+    store: &Store,
+    resource: &SavedResource,
+    body: mpsc::Sender<UploadChunk>,
+) -> Result<(), SnapshotError> {
+    let mut files = blob_files(resource).into_iter();
+    let mut bytes = serde_json::to_vec(resource).expect("records have string keys").into();
+    loop {
+        for piece in frame(bytes) {
+            // The response says why the body was not read to its end.
+            let Ok(()) = body.send(Ok(piece)).await else { return Ok(()) };
+        }
+        let Some(file) = files.next() else { return Ok(()) };
+        bytes = store.read_checked(&file.path, file.digest).await?;
+    }
+}

@@ -1,0 +1,184 @@
+//! Restores the versions, deployments and workflows of a snapshot of format 1.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use dml_core::ledger::{Key, Version};
+
+use super::contents::{Contents, SavedDeployment, SavedWorkflow};
+use crate::{
+    client::Client,
+    protocol::view::{BackupItem, NameQuery, NewDeployment, NewWorkflow},
+    snapshot::{
+        index::has_diverged,
+        report::{Report, SnapshotError, found},
+        store::Store,
+    },
+    workflows,
+};
+
+/// The duration of one request that waits for a rollout.
+const ROLLOUT_WAIT: Duration = Duration::from_secs(10);
+
+/// Restores the versions that the cluster lacks, with their numbers, authors and times.
+pub(super) async fn restore_versions(
+    store: &Store,
+    client: &Client,
+    contents: &Contents,
+    report: &mut Report,
+) -> Result<(), SnapshotError> {
+    if contents.versions.is_empty() {
+        return Ok(());
+    }
+    let mut existing = existing_versions(client).await?;
+    let names: Vec<&[BackupItem]> = contents.versions.chunk_by(|a, b| a.key == b.key).collect();
+    for (done, items) in names.iter().enumerate() {
+        store.progress("restoring files and registered models", done, names.len());
+        let current = existing.remove(&items[0].key).unwrap_or_default();
+        let is_other_history =
+            has_diverged(&current, &Vec::from_iter(items.iter().map(|item| item.version.clone())));
+        // Only the newest version has the history of the aliases.
+        let newest = items.iter().find(|item| item.is_newest);
+        for item in *items {
+            let result = if is_other_history {
+                Err(SnapshotError::Conflict(
+                    "the cluster has other versions under this name: purge it first".into(),
+                ))
+            } else if current.iter().any(|version| version.number == item.version.number) {
+                Ok(())
+            } else {
+                let mut restored = item.clone();
+                restored.header = newest.unwrap_or(item).header.clone();
+                restore_version(client, contents, restored).await
+            };
+            let label = format!("{}@{}", item.key, item.version.number);
+            report.counts.versions += u64::from(report.tolerate("version", label, result)?.is_some());
+        }
+    }
+    Ok(())
+}
+
+async fn existing_versions(client: &Client) -> Result<BTreeMap<Key, Vec<Version>>, SnapshotError> {
+    let mut query = NameQuery { limit: Some(1000), ..NameQuery::default() };
+    let mut versions: BTreeMap<Key, Vec<Version>> = BTreeMap::new();
+    loop {
+        let page = client.backup_items(&query).await?;
+        page.items.into_iter().for_each(|item| versions.entry(item.key).or_default().push(item.version));
+        if page.next_cursor.is_none() {
+            return Ok(versions);
+        }
+        query.cursor = page.next_cursor;
+    }
+}
+
+async fn restore_version(
+    client: &Client,
+    contents: &Contents,
+    mut item: BackupItem,
+) -> Result<(), SnapshotError> {
+    if let Some(content) = &mut item.version.content {
+        *content = client.restore_content(&item.key, contents.content(content.digest).open().await?).await?;
+    }
+    client.restore_item(&item).await?;
+    Ok(())
+}
+
+/// Deploys the deployments that the cluster lacks.
+pub(super) async fn restore_deployments(
+    client: &Client,
+    contents: &Contents,
+    report: &mut Report,
+) -> Result<(), SnapshotError> {
+    for (name, saved) in &contents.deployments {
+        let result = restore_deployment(client, name, saved).await;
+        report.counts.deployments += u64::from(report.tolerate("deployment", name, result)?.is_some());
+    }
+    Ok(())
+}
+
+async fn restore_deployment(
+    client: &Client,
+    name: &str,
+    saved: &SavedDeployment,
+) -> Result<(), SnapshotError> {
+    if found(client.deployment(name, Duration::ZERO).await)?.is_some() {
+        return Ok(());
+    }
+    let canary = saved.canary.as_ref();
+    for version in [&saved.serving].into_iter().chain(canary.map(|canary| &canary.version)) {
+        let (model, number) = version.model.rsplit_once('@').unwrap_or((&version.model, "latest"));
+        if client.model_version(model, number).await?.digest != version.digest {
+            return Err(SnapshotError::Conflict(format!(
+                "{} is another model in this cluster",
+                version.model
+            )));
+        }
+    }
+    // The serving version goes first, because the alias may point to a version that fails to load.
+    let mut steps = vec![(&saved.serving.model, None)];
+    steps.extend(saved.follows.as_ref().map(|alias| (alias, None)));
+    steps.extend(canary.map(|canary| (&canary.version.model, Some(canary.percent))));
+    for (model, canary) in steps {
+        let new = NewDeployment { canary, min_workers: Some(saved.min_workers), ..NewDeployment::new(model) };
+        let mut deployment = client.deploy(name, &new).await?;
+        while deployment.loading.is_some() {
+            deployment = client.deployment(name, ROLLOUT_WAIT).await?;
+        }
+        if let Some(failure) = deployment.failure {
+            return Err(SnapshotError::Conflict(format!(
+                "{} failed to load: {}",
+                failure.model, failure.reason
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Applies the workflows that the cluster lacks.
+pub(super) async fn restore_workflows(
+    client: &Client,
+    contents: &Contents,
+    paused: bool,
+    report: &mut Report,
+) -> Result<(), SnapshotError> {
+    for (name, saved) in &contents.workflows {
+        let result = restore_workflow(client, name, saved, paused).await;
+        report.counts.workflows += u64::from(report.tolerate("workflow", name, result)?.is_some());
+    }
+    Ok(())
+}
+
+async fn restore_workflow(
+    client: &Client,
+    name: &str,
+    saved: &SavedWorkflow,
+    paused: bool,
+) -> Result<(), SnapshotError> {
+    if found(client.workflow(name).await)?.is_some() {
+        return Ok(());
+    }
+    let (owner, own_name) =
+        name.split_once(':').ok_or_else(|| SnapshotError::damaged("its name", "has no owner"))?;
+    let sources: Vec<_> = saved.earlier.iter().chain([&saved.applied]).collect();
+    // A definition decides which workflow it is applied to, so one with another name could replace an existing one.
+    for source in &sources {
+        if let Some(other) =
+            workflows::check(source).definition.filter(|definition| definition.name != own_name)
+        {
+            return Err(SnapshotError::damaged("one of its versions defines the workflow", other.name));
+        }
+    }
+    for source in sources {
+        // The pause keeps the triggers of earlier versions from firing.
+        client
+            .apply_workflow(&NewWorkflow {
+                owner: Some(owner.into()),
+                paused: true,
+                ..NewWorkflow::new(source)
+            })
+            .await?;
+    }
+    if !saved.paused && !paused {
+        client.resume_workflow(name).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,74 @@
+//! Snapshots of releases 0.1.0 and 0.2.0. They hold requests instead of results, so restoring them trains again.
+
+mod contents;
+mod ledger;
+mod resources;
+
+use std::fs;
+
+use self::contents::Contents;
+use super::{
+    report::{Report, SnapshotError},
+    store::{Store, if_present, with_file},
+};
+use crate::client::Client;
+
+/// The directory to which a snapshot of this format moves when a later one is saved in its place.
+const ASIDE: &str = "format-1";
+
+pub(super) async fn verify(store: &Store) -> Result<Report, SnapshotError> {
+    let contents = Contents::read(store).await?;
+    let files = contents.data_files();
+    let mut damage = Vec::new();
+    for (done, file) in files.iter().enumerate() {
+        store.progress("verifying", done, files.len());
+        match file.check().await {
+            Err(SnapshotError::Damaged(files)) => damage.extend(files),
+            result => result?,
+        }
+    }
+    match damage.is_empty() {
+        true => Ok(Report { counts: contents.counts(), ..Report::default() }),
+        false => Err(SnapshotError::Damaged(damage)),
+    }
+}
+
+pub(super) async fn restore(store: &Store, client: &Client, paused: bool) -> Result<Report, SnapshotError> {
+    let contents = Contents::read(store).await?;
+    let mut report = Report::default();
+    let limits = "a snapshot of format 1 has no tokens, runs, tasks or batch predictions, and only the latest name of each \
+                  resource: if a resource had several, check what the others refer to";
+    report.notes.push(limits.into());
+    // Registered models come first, because they are what production uses and they need no retraining.
+    ledger::restore_versions(store, client, &contents, &mut report).await?;
+    ledger::restore_deployments(client, &contents, &mut report).await?;
+    let ids = resources::restore(store, client, &contents, &mut report).await?;
+    // Workflows come last, so that restored files and aliases trigger no runs.
+    ledger::restore_workflows(client, &contents, paused, &mut report).await?;
+    resources::restore_annotations(client, &contents, &ids).await?;
+    Ok(report)
+}
+
+/// Moves a snapshot of this format out of the way, so that no program mistakes it for the latest. Returns a note if it did.
+pub(super) async fn set_aside(store: &Store) -> Result<Option<String>, SnapshotError> {
+    let Some(directory) = store.as_directory() else { return Ok(None) };
+    with_file(directory.into(), |directory| {
+        if !directory.join("renamed.json").exists() {
+            return Ok(None);
+        }
+        let aside = tempfile::Builder::new().prefix(&format!("{ASIDE}-")).tempdir_in(directory)?.keep();
+        // Both formats keep their models in the same directory.
+        fs::create_dir(aside.join("models"))?;
+        for model in if_present(fs::read_dir(directory.join("models")))?.into_iter().flatten() {
+            let model = model?;
+            let copy = aside.join("models").join(model.file_name());
+            fs::hard_link(model.path(), &copy).or_else(|_| fs::copy(model.path(), &copy).map(drop))?;
+        }
+        let lists = ["deployments.json", "workflows.json", "annotations.json", "renamed.json"];
+        for name in ["datasets", "trainings", "studies", "ledger"].into_iter().chain(lists) {
+            if_present(fs::rename(directory.join(name), aside.join(name)))?;
+        }
+        Ok(Some(format!("the previous snapshot has an earlier format, and is now in {}", aside.display())))
+    })
+    .await
+}

@@ -1,0 +1,172 @@
+//! The file that lists everything in a snapshot. It is written last, and its digest covers all other files through theirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::body::Bytes;
+use dml_core::{
+    Digest, FeatureLevel, RecordKind,
+    ledger::{Key, Namespace, SavedItem, Version},
+    record::Names,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{
+    report::{Omission, SnapshotError},
+    store::Store,
+};
+
+pub(super) const INDEX: &str = "snapshot.json";
+
+/// The version of the layout.
+const FORMAT: u32 = 2;
+
+/// The types of resource, each after those that it may depend on. Revocations precede the tokens that open the cluster.
+pub(super) const KINDS: [RecordKind; 6] = [
+    RecordKind::Revocation,
+    RecordKind::Token,
+    RecordKind::Dataset,
+    RecordKind::Training,
+    RecordKind::Study,
+    RecordKind::Prediction,
+];
+
+pub(super) fn is_credential(kind: RecordKind) -> bool {
+    matches!(kind, RecordKind::Token | RecordKind::Revocation)
+}
+
+/// Returns `true` if only an administrator can save resources of a kind. A batch prediction includes a model of any owner.
+pub(super) fn needs_admin(kind: RecordKind) -> bool {
+    is_credential(kind) || kind == RecordKind::Job
+}
+
+#[derive(Serialize, Deserialize)]
+struct IndexFile<'a> {
+    format: u32,
+    /// The feature level that a reader needs.
+    level: FeatureLevel,
+    /// The digest of the text of `index`.
+    digest: Digest,
+    #[serde(borrow)]
+    index: &'a RawValue,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Index {
+    pub(super) created_ms: u64,
+    /// The IDs of the cluster's db nodes.
+    pub(super) db_nodes: BTreeSet<String>,
+    pub(super) resources: Vec<IndexedResource>,
+    pub(super) ledger: Vec<SavedItem>,
+    /// The digest of the records of each content that `ledger` refers to.
+    pub(super) contents: BTreeMap<Digest, Digest>,
+    /// The number of resources and versions that only earlier snapshots found in the cluster.
+    pub(super) kept: u64,
+    pub(super) omissions: Vec<Omission>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct IndexedResource {
+    pub(super) id: Digest,
+    pub(super) kind: RecordKind,
+    /// The root record's names. They change more often than the rest, so they are not in its file.
+    pub(super) names: Names,
+    /// The digest of its records.
+    pub(super) records: Digest,
+}
+
+impl Index {
+    /// Returns `None` if the file does not exist.
+    pub(super) async fn read(store: &Store) -> Result<Option<Self>, SnapshotError> {
+        store.read(INDEX).await?.map(|bytes| Self::decode(&store.locate(INDEX), &bytes)).transpose()
+    }
+
+    pub(super) fn decode(path: &str, bytes: &[u8]) -> Result<Self, SnapshotError> {
+        let invalid = |error| SnapshotError::damaged(path, format_args!("is invalid: {error}"));
+        let IndexFile { format, level, digest, index } = serde_json::from_slice(bytes).map_err(invalid)?;
+        if format != FORMAT || level > FeatureLevel::CURRENT {
+            return Err(SnapshotError::Version(format!(
+                "{path} has format {format} at feature level {level}, and this program reads format {FORMAT} up to level \
+                 {}: use a newer dml",
+                FeatureLevel::CURRENT
+            )));
+        }
+        if Digest::of(index.get().as_bytes()) != digest {
+            return Err(SnapshotError::damaged(path, "does not match its recorded digest"));
+        }
+        serde_json::from_str(index.get()).map_err(invalid)
+    }
+
+    pub(super) fn encode(&self) -> Bytes {
+        let index = serde_json::value::to_raw_value(self).expect("the index has string keys");
+        let digest = Digest::of(index.get().as_bytes());
+        let file = IndexFile { format: FORMAT, level: FeatureLevel::CURRENT, digest, index: &index };
+        serde_json::to_vec(&file).expect("the index has string keys").into()
+    }
+}
+
+/// Returns a resource's name or short ID, for messages.
+pub(super) fn label(id: Digest, names: &Names) -> String {
+    names.latest().map_or_else(|| id.short(), String::from)
+}
+
+/// Returns the type of a ledger's item and its name with the owner, for messages.
+pub(super) fn describe(key: &Key) -> (&'static str, String) {
+    match Namespace::VERSIONED.contains(&key.namespace()) {
+        true => ("version", key.to_string()),
+        false => (key.namespace().name(), format!("{}:{}", key.owner(), key.name())),
+    }
+}
+
+/// The resource that each name refers to, with the time that decided it.
+#[derive(Default)]
+pub(super) struct LatestBearers(BTreeMap<(RecordKind, String), (u64, Digest)>);
+
+impl LatestBearers {
+    pub(super) fn add(&mut self, kind: RecordKind, id: Digest, names: &Names) {
+        for name in names.all() {
+            let bearer = bearer(id, names, name);
+            let latest = self.0.entry((kind, name.into())).or_insert(bearer);
+            *latest = bearer.max(*latest);
+        }
+    }
+
+    pub(super) fn get(&self, kind: RecordKind, name: &str) -> Option<(u64, Digest)> {
+        self.0.get(&(kind, name.into())).copied()
+    }
+}
+
+/// Returns the rank of a resource among the bearers of one of its names.
+pub(super) fn bearer(id: Digest, names: &Names, name: &str) -> (u64, Digest) {
+    (names.assigned_at(name).unwrap_or(0).max(names.created_ms()), id)
+}
+
+/// Returns the name that a resource gets in place of one that another resource keeps.
+pub(super) fn substitute(name: &str) -> String {
+    format!("{name}-restored")
+}
+
+/// Replaces the names that `is_taken` selects with their substitutes, and returns them.
+pub(super) fn give_up_names(names: &mut Names, is_taken: impl Fn(&Names, &str) -> bool) -> Vec<String> {
+    let taken: Vec<String> = names.all().filter(|name| is_taken(names, name)).map(String::from).collect();
+    for name in &taken {
+        let at = names.0.remove(name).unwrap_or(0);
+        names.assign(substitute(name), at);
+    }
+    taken
+}
+
+/// Returns `true` if the `current` versions of a name do not continue the `saved` ones, as after a purge or in another
+/// cluster. Merging the two would mix their histories.
+pub(super) fn has_diverged(current: &[Version], saved: &[Version]) -> bool {
+    let digest = |version: &Version| version.content.map(|content| content.digest);
+    saved.iter().any(|old| {
+        let nearest = current[..current.partition_point(|new| new.number <= old.number)].last();
+        nearest.is_some_and(|new| match new.number == old.number {
+            true => digest(new) != digest(old),
+            false => {
+                new.created_ms > old.created_ms && !saved.iter().any(|same| same.created_ms == new.created_ms)
+            }
+        })
+    })
+}

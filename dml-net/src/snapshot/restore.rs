@@ -1,0 +1,135 @@
+//! Restores a snapshot into a running cluster.
+
+use std::collections::BTreeSet;
+
+use axum::http::StatusCode;
+use dml_core::{Digest, Feature, RecordKind, ledger::Namespace};
+use futures_util::{StreamExt, stream};
+
+use super::{
+    files::{read_records, upload},
+    index::{Index, IndexedResource, KINDS, LatestBearers, give_up_names, is_credential, label, substitute},
+    report::{Report, SnapshotError, found},
+    restore_ledger::LedgerRestore,
+    store::{CONCURRENCY, Store},
+};
+use crate::{
+    client::{Client, ClientError},
+    protocol::{backup::ListedResource, format::counted, ledger::level_too_low, problem::Problem},
+};
+
+pub(super) async fn run(
+    store: &Store,
+    client: &Client,
+    mut index: Index,
+    paused: bool,
+) -> Result<Report, SnapshotError> {
+    check_level(client).await?;
+    // Without items to restore, the cluster needs no majority.
+    let existing = client.export_ledger(index.ledger.is_empty()).await?;
+    if !existing.actor.is_admin {
+        let detail =
+            "a restore needs an administrator: use `--identity admin.pem`, or a token of scope admin";
+        return Err(ClientError::from(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail)).into());
+    }
+    let is_same_cluster = client.nodes().await?.iter().any(|node| index.db_nodes.contains(&node.id));
+    let mut report = Report::default();
+    for omission in &index.omissions {
+        report.omit(&omission.kind, &omission.name, format_args!("it was not saved: {}", omission.reason));
+    }
+    if index.kept > 0 {
+        let kept = counted(index.kept, "item");
+        report
+            .notes
+            .push(format!("the snapshot was not pruned, and includes {kept} that its cluster no longer had"));
+    }
+    let mut resources = std::mem::take(&mut index.resources);
+    let mut ledger = LedgerRestore::new(store, client, &index, existing.items, paused, is_same_cluster);
+    // Serving comes first. Workflows come last, so that their runs find everything.
+    ledger.restore(&[Namespace::Model, Namespace::File, Namespace::Deployment], &mut report).await?;
+    for kind in KINDS {
+        let mut saved: Vec<_> = resources.extract_if(.., |resource| resource.kind == kind).collect();
+        let existing = client.export_list(kind).await?;
+        if kind == RecordKind::Token && is_same_cluster {
+            for token in saved.extract_if(.., |token| existing.iter().all(|other| other.id != token.id)) {
+                report.omit(kind.name(), label(token.id, &token.names), "this cluster has revoked it since");
+            }
+        } else if !is_credential(kind) {
+            yield_names(kind, &mut saved, &existing, &mut report);
+        }
+        restore_resources(store, client, saved, &mut report).await?;
+    }
+    ledger.restore(&[Namespace::Task, Namespace::Workflow, Namespace::Run], &mut report).await?;
+    ledger.wait_for_deployments(&mut report).await?;
+    Ok(report)
+}
+
+async fn check_level(client: &Client) -> Result<(), SnapshotError> {
+    let needed = Feature::Restore.level();
+    let node = match found(client.feature_level().await)? {
+        Some(view) if view.level >= needed => None,
+        Some(view) => {
+            view.held_back_by.into_iter().find(|node| node.level < Some(needed)).map(|node| node.node)
+        }
+        None => Some("the worker".into()),
+    };
+    let Some(node) = node else { return Ok(()) };
+    let detail = format!(
+        "a restore needs feature level {needed}, and {node} holds the cluster back: upgrade every node first"
+    );
+    Err(ClientError::from(level_too_low(detail)).into())
+}
+
+/// Leaves a name with the cluster's resource, if that is not one of its bearers in the snapshot.
+fn yield_names(
+    kind: RecordKind,
+    saved: &mut [IndexedResource],
+    existing: &[ListedResource],
+    report: &mut Report,
+) {
+    let mut latest = LatestBearers::default();
+    existing.iter().for_each(|resource| latest.add(kind, resource.id, &resource.names));
+    let bearers: BTreeSet<(Digest, String)> = saved
+        .iter()
+        .flat_map(|resource| resource.names.all().map(|name| (resource.id, name.into())))
+        .collect();
+    let mut taken = BTreeSet::new();
+    for resource in saved {
+        taken.extend(give_up_names(&mut resource.names, |_, name| {
+            latest.get(kind, name).is_some_and(|(_, id)| !bearers.contains(&(id, name.into())))
+        }));
+    }
+    report.notes.extend(taken.iter().map(|name| {
+        format!(
+            "the name '{name}' now refers to another {}; restoring as '{}'",
+            kind.name(),
+            substitute(name)
+        )
+    }));
+}
+
+async fn restore_resources(
+    store: &Store,
+    client: &Client,
+    saved: Vec<IndexedResource>,
+    report: &mut Report,
+) -> Result<(), SnapshotError> {
+    let total = saved.len();
+    let restores = stream::iter(saved).map(|entry| async move {
+        let restore = async {
+            let mut resource = read_records(store, entry.records).await?;
+            resource.root.names.clone_from(&entry.names);
+            upload(store, client, &resource, None).await?;
+            Ok(resource)
+        };
+        (restore.await, entry)
+    });
+    let mut restores = restores.buffered(CONCURRENCY).enumerate();
+    while let Some((done, (result, entry))) = restores.next().await {
+        store.progress(&format!("restoring {}", entry.kind.plural()), done + 1, total);
+        if let Some(resource) = report.tolerate(entry.kind.name(), label(entry.id, &entry.names), result)? {
+            report.counts.add_resource(&resource);
+        }
+    }
+    Ok(())
+}

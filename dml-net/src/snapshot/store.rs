@@ -1,0 +1,131 @@
+//! The files of a snapshot, in a directory or a bucket.
+
+use std::{
+    fs,
+    io::{self, Write},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use axum::body::Bytes;
+use dml_core::Digest;
+
+use super::report::SnapshotError;
+use crate::{protocol::problem::Problem, transport::storage::Storage};
+
+/// The number of resources that are transferred at once. Each holds one blob in memory.
+pub(super) const CONCURRENCY: usize = 8;
+
+#[derive(Clone)]
+enum Place {
+    Directory(PathBuf),
+    Bucket(Storage),
+}
+
+type ProgressFn = dyn Fn(&str, usize, usize) + Send + Sync;
+
+#[derive(Clone)]
+pub(super) struct Store {
+    place: Place,
+    pub(super) on_progress: Arc<ProgressFn>,
+}
+
+fn bucket_error(problem: Problem) -> SnapshotError {
+    SnapshotError::Storage(problem.detail.clone())
+}
+
+/// Runs an operation on a file, on a blocking thread.
+pub(super) async fn with_file<T: Send + 'static>(
+    path: PathBuf,
+    operation: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+) -> Result<T, SnapshotError> {
+    let operation = move || operation(&path).map_err(|error| format!("{}: {error}", path.display()));
+    let result = tokio::task::spawn_blocking(operation).await;
+    result.unwrap_or_else(|error| Err(error.to_string())).map_err(SnapshotError::Storage)
+}
+
+/// Converts a missing file to `None`.
+pub(super) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+impl Store {
+    pub(super) fn directory(directory: PathBuf) -> Self {
+        Self { place: Place::Directory(directory), on_progress: Arc::new(|_, _, _| ()) }
+    }
+
+    pub(super) fn bucket(bucket: Storage) -> Self {
+        Self { place: Place::Bucket(bucket), on_progress: Arc::new(|_, _, _| ()) }
+    }
+
+    pub(super) fn as_directory(&self) -> Option<&Path> {
+        if let Place::Directory(directory) = &self.place { Some(directory) } else { None }
+    }
+
+    /// Returns the path or the URL of a file, for messages.
+    pub(super) fn locate(&self, file: &str) -> String {
+        match &self.place {
+            Place::Directory(directory) => directory.join(file).display().to_string(),
+            Place::Bucket(bucket) => format!("{}/{file}", bucket.url().trim_end_matches('/')),
+        }
+    }
+
+    pub(super) fn progress(&self, activity: &str, done: usize, total: usize) {
+        (self.on_progress)(activity, done, total);
+    }
+
+    pub(super) async fn read(&self, file: &str) -> Result<Option<Bytes>, SnapshotError> {
+        match &self.place {
+            Place::Directory(directory) => {
+                with_file(directory.join(file), |path| if_present(fs::read(path).map(Bytes::from))).await
+            }
+            Place::Bucket(bucket) => bucket.get(file).await.map_err(bucket_error),
+        }
+    }
+
+    /// Reads a file that must have this digest.
+    pub(super) async fn read_checked(&self, file: &str, digest: Digest) -> Result<Bytes, SnapshotError> {
+        match self.read(file).await? {
+            Some(bytes) if Digest::of(&bytes) == digest => Ok(bytes),
+            Some(_) => Err(SnapshotError::damaged(self.locate(file), "does not match its recorded digest")),
+            None => Err(SnapshotError::damaged(self.locate(file), "is missing")),
+        }
+    }
+
+    /// Returns `true` if a file need not be written again. Downloads cost money, so a bucket's objects are trusted.
+    pub(super) async fn has(&self, file: &str, digest: Digest) -> Result<bool, SnapshotError> {
+        match &self.place {
+            Place::Directory(_) => Ok(self.read_checked(file, digest).await.is_ok()),
+            Place::Bucket(bucket) => Ok(bucket.head(file).await.map_err(bucket_error)?.is_some()),
+        }
+    }
+
+    /// Replaces a file atomically and durably.
+    pub(super) async fn write(&self, file: &str, bytes: Bytes) -> Result<(), SnapshotError> {
+        match &self.place {
+            Place::Directory(directory) => {
+                with_file(directory.join(file), move |path| write_file(path, &bytes)).await
+            }
+            Place::Bucket(bucket) => bucket.put(file, bytes).await.map_err(bucket_error),
+        }
+    }
+}
+
+/// Writes a file that only its owner can read.
+fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let directory = path.parent().filter(|parent| parent != &Path::new("")).unwrap_or(Path::new("."));
+    let mut builder = fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(directory)?;
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    file.write_all(bytes)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    #[cfg(unix)]
+    fs::File::open(directory)?.sync_all()?;
+    Ok(())
+}

@@ -1,0 +1,266 @@
+//! A restored cluster shows everything that the original showed, and a damaged snapshot changes nothing.
+
+mod api;
+mod random_state;
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use dml::snapshot::{RestoreOptions, SaveOptions, Snapshot, SnapshotError};
+use serde_json::{Value, json};
+
+use self::{
+    api::{Api, assert_same},
+    random_state::populate,
+};
+use crate::{deployments::until, storage::store::MockStore};
+
+async fn save(snapshot: &Snapshot, api: &Api) {
+    snapshot.save(&api.client, SaveOptions::default()).await.unwrap();
+}
+
+async fn restored(snapshot: &Snapshot) -> Api {
+    let api = Api::start(1, None).await;
+    snapshot.restore(&api.client, RestoreOptions::default()).await.unwrap();
+    api
+}
+
+/// `DML_SEEDS=100` runs more seeds.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_random_state_is_restored_whole_without_computing() {
+    let mut unused: Option<BTreeSet<String>> = None;
+    for seed in 0..std::env::var("DML_SEEDS").map_or(3, |count| count.parse().unwrap()) {
+        let bucket = MockStore::start().await;
+        let directory = tempfile::tempdir().unwrap();
+        let original = Api::start(1, (seed % 3 == 1).then(|| bucket.storage("original"))).await;
+        let copy =
+            Api::start(if seed % 3 == 0 { 3 } else { 1 }, (seed % 3 == 2).then(|| bucket.storage("copy")))
+                .await;
+        let snapshot = match seed % 2 {
+            0 => Snapshot::in_directory(directory.path()),
+            _ => Snapshot::in_bucket(bucket.storage("snapshot")),
+        };
+        let secrets = populate(&original, seed).await;
+        let saved = snapshot.save(&original.client, SaveOptions::default()).await.unwrap();
+        assert_eq!(snapshot.verify().await.unwrap().counts, saved.counts);
+        let (expected, empty_routes) = original.everything().await;
+        for _ in 0..2 {
+            assert_eq!(snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap(), saved);
+            assert_same(&expected, &copy.everything().await.0, seed);
+        }
+        assert_eq!(copy.client.nodes().await.unwrap().iter().filter_map(|node| node.pieces).sum::<u64>(), 0);
+        for secret in &secrets {
+            assert_eq!(
+                copy.call_as(secret, "GET", "/v1/files", Value::Null).await,
+                original.call_as(secret, "GET", "/v1/files", Value::Null).await
+            );
+        }
+        // What comes next is the same too.
+        let mut outcomes = Vec::new();
+        for api in [&original, &copy] {
+            api.call("POST", "/v1/deployments/live/rollback", Value::Null).await;
+            outcomes.push((
+                api.get("/v1/deployments/live?wait=60s").await["serving"].take(),
+                api.call("POST", "/v1/deployments/live/predict", json!({"rows": [{"x": 2}]})).await,
+                api.call("POST", "/v1/registry/live/aliases/champion/rollback", Value::Null).await,
+                api.ok("PUT", "/v1/files/a", "next".into()).await["version"].take(),
+            ));
+        }
+        assert_eq!(outcomes[0], outcomes[1], "seed {seed}");
+        unused = Some(unused.map_or_else(|| empty_routes.clone(), |unused| &unused & &empty_routes));
+        original.cluster.stop().await;
+        copy.cluster.stop().await;
+    }
+    assert_eq!(
+        unused,
+        Some(BTreeSet::new()),
+        "add what these routes show to snapshots and to the random state"
+    );
+}
+
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damage_to_any_file_is_refused_before_anything_changes_and_repaired_by_the_next_snapshot() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let original = Api::start(1, None).await;
+    original.upload("t", 30).await;
+    original.train("m", "t", 1).await;
+    original.ok("PUT", "/v1/files/f", "text".into()).await;
+    save(&snapshot, &original).await;
+    let empty = Api::start(1, None).await;
+    let before = empty.everything().await;
+    for file in files(directory.path()) {
+        let intact = fs::read(&file).unwrap();
+        let mut flipped = intact.clone();
+        flipped[intact.len() / 2] ^= 1;
+        for damaged in [Some(&flipped[..]), Some(&intact[..intact.len() - 1]), None] {
+            damaged.map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes)).unwrap();
+            for result in
+                [snapshot.verify().await, snapshot.restore(&empty.client, RestoreOptions::default()).await]
+            {
+                let Err(SnapshotError::Damaged(damage)) = result else { panic!("{file:?}: {result:?}") };
+                assert!(damage[0].contains(file.to_str().unwrap()), "{damage:?}");
+            }
+        }
+        fs::write(&file, flipped).unwrap();
+        save(&snapshot, &original).await;
+        snapshot.verify().await.unwrap();
+    }
+    assert_eq!(empty.everything().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reused_place_revives_nothing_that_acts_and_changes_no_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let original = Api::start(1, None).await;
+    original.upload("sales", 30).await;
+    let mistake = original.upload("sales", 40).await;
+    original.ok("POST", "/v1/workflows", json!({"source": "name = 'w'\nsteps.a.set = {}"})).await;
+    original.ok("POST", "/v1/tokens", json!({"label": "leaked", "scope": "read"})).await;
+    for content in ["right", "wrong"] {
+        original.ok("PUT", "/v1/files/f", content.into()).await;
+    }
+    save(&snapshot, &original).await;
+    let other = restored(&snapshot).await;
+    other.ok("DELETE", "/v1/tokens/leaked", Value::Null).await;
+    let unsecured = dml::Cluster::start(Default::default()).unwrap();
+    for client in [other.client.clone(), unsecured.client()] {
+        let error = snapshot.restore(&client, RestoreOptions::default()).await.unwrap_err();
+        assert!(error.to_string().starts_with("1 item left out: token leaked"), "{error}");
+    }
+    original.ok("DELETE", "/v1/tokens/leaked", Value::Null).await;
+    let error = snapshot.restore(&original.client, RestoreOptions::default()).await.unwrap_err();
+    assert_eq!(error.to_string(), "1 item left out: token leaked: this cluster has revoked it since");
+
+    for path in [&format!("datasets/{mistake}"), "workflows/w", "file-versions/f?version=2"] {
+        original.ok("DELETE", &format!("/v1/{path}"), Value::Null).await;
+    }
+    save(&snapshot, &original).await;
+    let copy = restored(&snapshot).await;
+    for path in ["/v1/datasets/sales", "/v1/workflows", "/v1/tokens", "/v1/files/f"] {
+        assert_eq!(copy.get(path).await, original.get(path).await, "{path}");
+    }
+    assert_eq!(copy.get("/v1/datasets/sales-restored").await["id"], mistake);
+
+    fs::copy(&files(&directory.path().join("earlier"))[0], directory.path().join("snapshot.json")).unwrap();
+    restored(&snapshot).await.get("/v1/workflows/w").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_work_continues_unless_the_restore_is_paused() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let original = Api::start(1, None).await;
+    original.upload("t", 30).await;
+    original.train("m", "t", 1).await;
+    original.deploy("m").await;
+    original.cluster.stop_workers().await;
+    let original = original.with_idle_worker();
+    original
+        .ok(
+            "POST",
+            "/v1/trainings",
+            json!({"name": "late", "dataset": "t", "target": "y", "models": [{"kind": "ridge"}]}),
+        )
+        .await;
+    original.ok("POST", "/v1/deployments/live/tasks", json!({"dataset": "t"})).await;
+    for (name, option) in [("again", ""), ("once", "at_most_once = true")] {
+        let source = format!("name = '{name}'\ntrigger.file = 'go'\n[steps.a]\nset = {{}}\n{option}");
+        original.ok("POST", "/v1/workflows", json!({"source": source})).await;
+    }
+    original.ok("PUT", "/v1/files/go", "1".into()).await;
+    save(&snapshot, &original).await;
+
+    for (paused, expected) in [
+        (true, json!(["cancelled", "cancelled"])),
+        (false, json!(["succeeded", "succeeded", "cancelled", "succeeded"])),
+    ] {
+        let copy = Api::start(1, None).await;
+        let mut options = RestoreOptions::default();
+        options.paused = paused;
+        snapshot.restore(&copy.client, options).await.unwrap();
+        copy.ok("PUT", "/v1/files/go", "2".into()).await;
+        for (path, expected) in [
+            ("/v1/runs", expected),
+            ("/v1/tasks", json!(["succeeded"])),
+            ("/v1/trainings", json!(["succeeded", "succeeded"])),
+        ] {
+            let states = async || {
+                Value::from_iter(copy.items(path).await.into_iter().map(|mut item| item["state"].take()))
+            };
+            until(path, async || (states().await == expected).then_some(())).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_users_export_only_what_they_can_read_and_restore_nothing() {
+    let api = Api::start(1, None).await;
+    let dataset = api.upload("t", 30).await;
+    api.ok("PUT", "/v1/files/hr:pay", "private".into()).await;
+    api.ok("PUT", "/v1/files/sales:own", "own".into()).await;
+    let token = api.ok("POST", "/v1/tokens", json!({"label": "s", "owner": "sales", "scope": "write"})).await;
+    let secret = token["secret"].as_str().unwrap();
+    let content = api.get("/v1/backup/ledger").await["items"][0]["state"]["versions"][1][0]["content"].take();
+    let [record, digest, token] =
+        [&content["id"], &content["digest"], &token["id"]].map(|id| id.as_str().unwrap());
+    api.train("m", "t", 1).await;
+    let prediction = api.ok("POST", "/v1/predictions", json!({"model": "m", "dataset": "t"})).await;
+    let [prediction, model] = ["id", "model"].map(|field| prediction[field].as_str().unwrap());
+    for (path, status) in [
+        (format!("records/{prediction}/content/{model}"), 404),
+        ("lists/token".into(), 403),
+        (format!("records/{token}"), 403),
+        (format!("records/{record}"), 404),
+        (format!("records/{record}?key=file:hr:pay"), 404),
+        (format!("records/{record}/content/{digest}?key=file:sales:own"), 404),
+        (format!("records/{dataset}/content/{digest}?chunk=true"), 404),
+    ] {
+        let path = format!("/v1/backup/{path}");
+        api.get(&path).await;
+        assert_eq!(api.call_as(secret, "GET", &path, Value::Null).await.0, status, "{path}");
+    }
+    assert!(
+        !api.call_as(secret, "GET", "/v1/backup/ledger", Value::Null).await.1.to_string().contains("hr:")
+    );
+    for path in ["/v1/backup/ledger", "/v1/backup/records"] {
+        assert_eq!(api.call_as(secret, "POST", path, json!({})).await.0, 403);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_without_the_holders_of_a_resource_fails_and_so_does_its_restore() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let mut cluster =
+        dml::Cluster::start(dml::cluster::Options { dbs: 3, replication: 1, ..Default::default() }).unwrap();
+    let client = cluster.client();
+    crate::common::upload(&client, "t", b"x,y\n1,2\n3,4\n".into()).await;
+    let holder = client.routing("t").await.unwrap().owner.unwrap();
+    for db in cluster.dbs() {
+        let route = dml::core::node::Request::Route { id: client.dataset("t").await.unwrap().id };
+        until("the node knows the holder", async || {
+            matches!(db.ask(route.clone()).await, Ok(dml::core::node::Response::Route(_))).then_some(())
+        })
+        .await;
+    }
+    cluster.kill_db(cluster.dbs().iter().position(|db| db.id() == holder).unwrap());
+    let is_incomplete = |result| matches!(result, Err(SnapshotError::Incomplete(_)));
+    until("the holder is missed", async || {
+        is_incomplete(snapshot.save(&client, SaveOptions::default()).await).then_some(())
+    })
+    .await;
+    assert!(is_incomplete(snapshot.verify().await));
+    assert!(is_incomplete(
+        snapshot.restore(&Api::start(1, None).await.client, RestoreOptions::default()).await
+    ));
+}

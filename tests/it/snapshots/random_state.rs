@@ -1,0 +1,105 @@
+//! Builds a cluster's state from random requests.
+
+use dml::core::rng;
+use serde_json::{Value, json};
+
+use super::api::{Api, NAMES};
+
+/// The number of types of change.
+const CHANGES: u64 = 16;
+
+/// Makes each type of change once and then random ones, and returns the secrets of all tokens that it created.
+pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
+    let mut draws = 0..;
+    let mut below = |count: u64| rng::below(seed, draws.next().unwrap(), count);
+    let mut secrets = Vec::new();
+    api.upload("base", 25).await;
+    api.deploy(&api.train("base", "base", 100).await).await;
+    for step in 0..3 * CHANGES {
+        let name = NAMES[below(4) as usize];
+        let owner = ["default", "hr"][below(2) as usize];
+        let number = below(1000);
+        let any = async |collection: &str| {
+            let keys = api.keys(&format!("/v1/{collection}")).await;
+            keys.get(number as usize % keys.len().max(1)).cloned().unwrap_or("absent".into())
+        };
+        let dataset = any("datasets").await;
+        // The requests that use `call` may be refused in the current state.
+        match if step < CHANGES { step } else { below(CHANGES) } {
+            // Few tables and few names, so that names are reused and resources have several.
+            0 | 1 => drop(api.upload(name, 30 + number % 3).await),
+            2 | 3 => drop(api.train(name, &dataset, 1 + number % 2).await),
+            4 => {
+                let study = json!({"name": name, "dataset": dataset, "target": "y", "trials": 2, "keep": 1, "models": [{"kind": "ridge"}]});
+                let id = api.finish("/v1/studies", study).await;
+                let best = api.get(&format!("/v1/studies/{id}")).await["training"].take();
+                api.call(
+                    "GET",
+                    &format!("/v1/trainings/{}?wait=120s", best.as_str().unwrap_or(name)),
+                    Value::Null,
+                )
+                .await;
+            }
+            5 => drop(
+                api.finish("/v1/predictions", json!({"model": any("models").await, "dataset": dataset}))
+                    .await,
+            ),
+            6 => {
+                let request = json!({"name": name, "dataset": dataset, "target": "y", "seed": number, "requires": {"labels": ["absent"]}});
+                let id = api.ok("POST", "/v1/trainings", request).await["id"].take();
+                api.ok("POST", &format!("/v1/trainings/{}/cancel", id.as_str().unwrap()), Value::Null).await;
+            }
+            7 => {
+                let raw = api.upload("raw", 50).await;
+                api.train(name, &raw, 1 + number).await;
+                api.ok("DELETE", &format!("/v1/datasets/{raw}"), Value::Null).await;
+            }
+            8 => {
+                for content in ["".into(), "x".repeat(number as usize)] {
+                    api.ok("PUT", &format!("/v1/files/{owner}:{name}"), content.into()).await;
+                }
+                api.ok("PUT", &format!("/v1/file-readers/{owner}:{name}?reader=sales"), Value::Null).await;
+            }
+            9 => api.deploy(&any("models").await).await,
+            10 => drop(api.finish("/v1/deployments/live/tasks", json!({"dataset": dataset})).await),
+            11 => {
+                let action = [format!("set.n = {number}"), "import.file = 'absent.csv'".into()];
+                let source = format!(
+                    "name = '{name}'\ntrigger.cron = '0 0 29 2 *'\nsteps.a.{}",
+                    action[number as usize % 2]
+                );
+                api.ok(
+                    "POST",
+                    "/v1/workflows",
+                    json!({"source": source, "owner": owner, "paused": number % 3 == 0}),
+                )
+                .await;
+                api.ok("POST", "/v1/workflows", json!({"source": source})).await;
+                api.finish("/v1/runs", json!({"workflow": name})).await;
+            }
+            12 => {
+                let token = api
+                    .ok("POST", "/v1/tokens", json!({"label": name, "owner": owner, "scope": "read"}))
+                    .await;
+                secrets.push(token["secret"].as_str().unwrap().into());
+                api.ok("POST", "/v1/revocations", json!({"node": format!("worker-{number:012x}")})).await;
+            }
+            13 => {
+                for collection in
+                    ["datasets", "trainings", "studies", "models", "deployments", "tasks", "workflows"]
+                {
+                    let path = format!("/v1/annotations/{collection}/{}", any(collection).await);
+                    let (status, _) =
+                        api.call("PATCH", &path, json!({"description": name, "tags": {name: owner}})).await;
+                    assert!(status < 300 || path.ends_with("absent"), "{path}: {status}");
+                }
+            }
+            _ => {
+                let collection =
+                    ["datasets", "trainings", "studies", "files", "workflows", "tokens"][number as usize % 6];
+                api.call("DELETE", &format!("/v1/{collection}/{name}"), Value::Null).await;
+            }
+        }
+    }
+    secrets
+}
