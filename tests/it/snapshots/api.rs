@@ -17,8 +17,8 @@ use dml::{
     compute::Engine,
     core::{self, Scope, Token, node},
     net::{
+        client::escape,
         link::Link,
-        protocol::{routes::escape, secret::Secret},
         worker::{self, Resources},
     },
 };
@@ -50,7 +50,7 @@ const MEASURED: [&str; 6] =
 /// The names that tests give to anything.
 pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-static ADMIN: std::sync::LazyLock<Secret> = std::sync::LazyLock::new(|| Secret::random().unwrap());
+const ADMIN: &str = "dml_0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a";
 
 type Responses = BTreeMap<String, (u16, Value)>;
 
@@ -66,7 +66,7 @@ impl Api {
         resources.storage = storage;
         let options = Options { dbs, slots: 2, guarded: true, ..Options::default() };
         let cluster = Cluster::start_with_resources(options, resources).unwrap();
-        let body = core::Body::Token(Token::new(ADMIN.reveal(), Scope::Admin, None));
+        let body = core::Body::Token(Token::new(ADMIN, Scope::Admin, None));
         for db in cluster.dbs() {
             db.ask(node::Request::Create { body: body.clone(), name: None }).await.unwrap();
         }
@@ -75,9 +75,7 @@ impl Api {
 
     fn new(router: Router, cluster: Cluster) -> Self {
         let as_admin = map_request(async |mut request: Request| {
-            request
-                .headers_mut()
-                .insert("authorization", format!("Bearer {}", ADMIN.reveal()).parse().unwrap());
+            request.headers_mut().insert("authorization", format!("Bearer {ADMIN}").parse().unwrap());
             request
         });
         Self { cluster, client: Client::new([Peer::router(router.clone().layer(as_admin))]), router }
@@ -109,7 +107,7 @@ impl Api {
     }
 
     pub(super) async fn call(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
-        self.call_as(ADMIN.reveal(), method, path, body).await
+        self.call_as(ADMIN, method, path, body).await
     }
 
     pub(super) async fn ok(&self, method: &str, path: &str, body: Value) -> Value {
