@@ -126,19 +126,21 @@ impl Drop for Abandoned {
     }
 }
 
-/// Delays the ledger's messages to a node, and returns the count of those that their sender abandons.
+/// Delays a node's responses to the ledger's messages, and returns the count of those that their sender abandons.
 fn delay_messages(network: &InProcess, slow: &Db, delay: Duration) -> Arc<AtomicU32> {
     let abandoned = Arc::new(AtomicU32::new(0));
     let count = abandoned.clone();
     let delay = from_fn(move |request: Request, next: Next| {
         let count = count.clone();
         async move {
-            if request.uri().path() == "/v1/ledger/peer" {
+            let is_delayed = request.uri().path() == "/v1/ledger/peer";
+            let response = next.run(request).await;
+            if is_delayed {
                 let mut guard = Abandoned(Some(count));
                 tokio::time::sleep(delay).await;
                 guard.0.take();
             }
-            next.run(request).await
+            response
         }
     });
     network.insert(slow.address(), slow.router().layer(delay));

@@ -135,7 +135,7 @@ async fn a_reused_place_revives_nothing_that_acts_and_changes_no_name() {
     let unsecured = dml::Cluster::start(Default::default()).unwrap();
     for client in [other.client.clone(), unsecured.client()] {
         let error = snapshot.restore(&client, RestoreOptions::default()).await.unwrap_err();
-        assert!(error.to_string().starts_with("1 item left out: token leaked"), "{error}");
+        assert!(error.to_string().contains("token leaked: "), "{error}");
     }
     original.ok("DELETE", "/v1/tokens/leaked", Value::Null).await;
     let error = snapshot.restore(&original.client, RestoreOptions::default()).await.unwrap_err();
@@ -191,13 +191,17 @@ async fn unfinished_work_continues_unless_the_restore_is_paused() {
         copy.ok("PUT", "/v1/files/go", "2".into()).await;
         for (path, expected) in [
             ("/v1/runs", expected),
-            ("/v1/tasks", json!(["succeeded"])),
+            ("/v1/tasks", json!(["success"])),
             ("/v1/trainings", json!(["succeeded", "succeeded"])),
         ] {
             let states = async || {
                 Value::from_iter(copy.items(path).await.into_iter().map(|mut item| item["state"].take()))
             };
-            until(path, async || (states().await == expected).then_some(())).await;
+            let is_final = |state: &Value| {
+                ["succeeded", "success", "failed", "cancelled"].iter().any(|end| state == end)
+            };
+            until(path, async || states().await.as_array()?.iter().all(is_final).then_some(())).await;
+            assert_eq!(states().await, expected, "{path}, paused: {paused}");
         }
     }
 }

@@ -23,8 +23,8 @@ pub(super) const REUSED_NAME: &str = "latest";
 
 /// What the response to a read must reflect.
 pub(super) enum ExpectedRead {
-    /// A change that was acknowledged at this time.
-    Change(ExpectedChange, Duration),
+    /// A change that was acknowledged at this time, when these hosts had its resource.
+    Change(ExpectedChange, Duration, Vec<usize>),
     /// The uploads that the node's routing table listed when a lookup of [`REUSED_NAME`] arrived.
     Bearers(Vec<Digest>),
 }
@@ -41,7 +41,8 @@ impl World<'_> {
                 continue;
             }
             let ticket = self.schedule_read(host, Request::Watch { id: change.id, seen: 0, wait_ms: 0 });
-            self.history.reads.insert(ticket, ExpectedRead::Change(change.clone(), self.now));
+            let holders = self.hosts_with(&change.root).collect();
+            self.history.reads.insert(ticket, ExpectedRead::Change(change.clone(), self.now, holders));
             if change.name.as_deref() == Some(REUSED_NAME) {
                 self.schedule_read(
                     host,
@@ -49,6 +50,11 @@ impl World<'_> {
                 );
             }
         }
+    }
+
+    fn hosts_with(&self, root: &Digest) -> impl Iterator<Item = usize> {
+        (0..self.hosts.len())
+            .filter(|host| self.hosts[*host].node.as_ref().is_some_and(|node| node.record(root).is_some()))
     }
 
     fn schedule_read(&mut self, host: usize, request: Request) -> Ticket {
@@ -87,7 +93,9 @@ impl World<'_> {
     /// Checks a response, if it answers an observed read.
     pub(super) fn check_read(&mut self, host: usize, ticket: Ticket, response: &Response) {
         let error = match self.history.reads.remove(&ticket) {
-            Some(ExpectedRead::Change(change, since)) => self.missing_change(&change, since, response),
+            Some(ExpectedRead::Change(change, since, holders)) => {
+                self.missing_change(&change, since, &holders, response)
+            }
             Some(ExpectedRead::Bearers(known)) => self.missed_bearer(&known, response),
             None => None,
         };
@@ -100,10 +108,13 @@ impl World<'_> {
         &self,
         change: &ExpectedChange,
         since: Duration,
+        holders: &[usize],
         response: &Response,
     ) -> Option<String> {
         let is_missing = if let Response::Family { entries, .. } = response {
-            !change.is_in(&entries[0].record)
+            // A copy that was sent before the change can reach a new holder after it, unknown to the writer.
+            let has_new_holder = self.hosts_with(&change.root).any(|host| !holders.contains(&host));
+            !change.is_in(&entries[0].record) && !has_new_holder
         } else {
             matches!(response, Response::Refused(Refusal::NotFound { .. }))
         };

@@ -1,4 +1,4 @@
-//! Detection of full or hung disks.
+//! Detection of full, hung or slow disks.
 //!
 //! When a write finds no space or an operation does not complete, the state machine is notified. Until the
 //! disk is writable again, other nodes do not wait for this one, and they schedule the work on the resources
@@ -12,6 +12,7 @@ use std::{
     },
 };
 
+use dml_core::Digest;
 use dml_store::StoreError;
 use tokio::{
     sync::watch,
@@ -19,6 +20,15 @@ use tokio::{
 };
 
 use super::{DbState, unwrap_join};
+
+/// The time within which a tiny write must be durable. Writes to the ledger need two within their timeout.
+const PROBE_LIMIT: Duration = Duration::from_secs(1);
+
+/// The number of times in a row that the limit must pass for a disk to be slow.
+const SLOW_AFTER: u32 = 3;
+
+/// The number of timely probes in a row, one per second, after which a slow disk has recovered.
+const RECOVERED_AFTER: u32 = 5;
 
 /// What the node's operations have shown about its disk. Clones share it.
 #[derive(Clone, Default)]
@@ -115,4 +125,55 @@ async fn report_disk_full(state: &Weak<DbState>, full: bool) -> Option<u64> {
 
 async fn free_bytes(state: &DbState) -> u64 {
     state.blobs.disk_space().await.ok().flatten().map_or(0, |space| space.free)
+}
+
+/// Probes the disk whenever an operation is delayed, and tells the state machine while it is slow.
+///
+/// A long operation may just be a large one. It therefore only starts a series of tiny writes, whose times decide.
+pub(super) async fn watch_speed(state: Weak<DbState>, mut delays: watch::Receiver<()>) {
+    while delays.changed().await.is_ok() && probe_until_healthy(&state).await.is_some() {}
+}
+
+/// Returns `None` if the node has stopped.
+async fn probe_until_healthy(state: &Weak<DbState>) -> Option<()> {
+    let mut overruns = 0;
+    let mut timely = 0;
+    while timely < RECOVERED_AFTER {
+        let store = state.upgrade()?.blobs.store();
+        // Removing a record that never exists is a durable write that leaves nothing behind.
+        let mut probe =
+            tokio::task::spawn_blocking(move || store.commit(&[(Digest::of(b"disk probe"), None)]));
+        timely += 1;
+        while timeout(PROBE_LIMIT, &mut probe).await.is_err() {
+            timely = 0;
+            overruns += 1;
+            if overruns == SLOW_AFTER {
+                let node = state.upgrade()?.me.id;
+                tracing::warn!(%node, "the disk is slow; writes do not wait for this node while most others are healthy");
+            }
+            report_speed(state, overruns >= SLOW_AFTER).await?;
+        }
+        if timely > 0 {
+            if overruns < SLOW_AFTER {
+                return Some(());
+            }
+            sleep(PROBE_LIMIT).await;
+            report_speed(state, true).await?;
+        }
+    }
+    tracing::info!("the disk is no longer slow");
+    report_speed(state, false).await
+}
+
+/// Reports the disk's state. Whether the node is excused depends on the others, so this is repeated while it is slow.
+async fn report_speed(state: &Weak<DbState>, is_slow: bool) -> Option<()> {
+    let state = state.upgrade()?;
+    let is_bypassed = state.inbox.command(move |node| {
+        node.set_disk_slow(is_slow);
+        is_slow && node.is_excused() && node.members().any(|(_, is_active)| is_active)
+    });
+    let is_bypassed = is_bypassed.await?;
+    state.disk_health.set_bypassed(is_bypassed);
+    state.ledger.set_slow(is_bypassed);
+    Some(())
 }

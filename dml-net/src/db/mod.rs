@@ -25,7 +25,6 @@ mod probe;
 mod routes;
 mod runtime;
 mod scrub;
-mod slow_disk;
 mod startup;
 mod storage;
 
@@ -328,7 +327,7 @@ impl Db {
         tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
         tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));
         tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
-        tokio::spawn(slow_disk::watch(Arc::downgrade(&db.state), disk_health.delays()));
+        tokio::spawn(disk_health::watch_speed(Arc::downgrade(&db.state), disk_health.delays()));
         tokio::spawn(disk_health::watch(Arc::downgrade(&db.state), disk_health));
         if db.state.identity.is_some() {
             tokio::spawn(watch_revocations(Arc::downgrade(&db.state)));

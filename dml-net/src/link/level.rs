@@ -37,11 +37,14 @@ impl Link {
     ///
     /// Silence proves nothing. Otherwise a failure would change the recipe, and thus the ID, of a repeated request.
     pub(crate) async fn node_without(&self, feature: Feature) -> Option<String> {
-        self.node_levels().await.into_iter().find(|(_, level)| *level < feature.level()).map(|(node, _)| node)
+        let [db_nodes, workers] = self.node_levels().await;
+        let workers = workers.into_iter().map(|(id, level)| (format!("the worker {id}"), level));
+        db_nodes.into_iter().chain(workers).find(|(_, level)| *level < feature.level()).map(|(node, _)| node)
     }
 
     pub(crate) async fn level(&self) -> LevelView {
         let (nodes, ledger) = tokio::join!(self.node_levels(), self.ledger_status());
+        let nodes = nodes.concat();
         let (ledger, members) = match ledger {
             Ok(view) if view.id.is_some() => {
                 (Some(view.level.unwrap_or(FeatureLevel::UNSTATED)), view.members)
@@ -59,7 +62,7 @@ impl Link {
     }
 
     /// Returns the db nodes that respond and the active workers, with their levels.
-    async fn node_levels(&self) -> Vec<(String, FeatureLevel)> {
+    async fn node_levels(&self) -> [Vec<(String, FeatureLevel)>; 2] {
         let nodes = self.lock().possibly_active();
         let probes =
             nodes.iter().map(async |node| Some((self.name_of(&node.peer), db_level(&node.peer).await?)));
@@ -67,7 +70,7 @@ impl Link {
         let (db_nodes, workers) = tokio::join!(join_all(probes), self.ask_extended(&request));
         let workers = workers.ok().and_then(NodeDetails::workers).unwrap_or_default();
         let workers = workers.iter().filter_map(|worker| Some((worker.id.clone(), worker_level(worker)?)));
-        db_nodes.into_iter().flatten().chain(workers).collect()
+        [db_nodes.into_iter().flatten().collect(), workers.collect()]
     }
 
     fn name_of(&self, peer: &Peer) -> String {

@@ -37,7 +37,7 @@ pub(super) fn is_credential(kind: RecordKind) -> bool {
 
 /// Returns `true` if only an administrator can save resources of a kind. A batch prediction includes a model of any owner.
 pub(super) fn needs_admin(kind: RecordKind) -> bool {
-    is_credential(kind) || kind == RecordKind::Job
+    is_credential(kind) || kind == RecordKind::Prediction
 }
 
 #[derive(Serialize, Deserialize)]

@@ -135,7 +135,8 @@ impl Replay<'_> {
     /// Registers the model files of a training that cannot be repeated, the best one last.
     async fn register_models(&mut self, saved: &TrainingView) -> Result<(), SnapshotError> {
         let name = label(saved.name.as_ref(), saved.id);
-        let registered = format!("restored-{}", saved.id.short());
+        // Under an owner of their own, so that every user gets back exactly the registry that was saved.
+        let registered = format!("restored:training-{}", saved.id.short());
         let mut models = finished_models(saved);
         if models.is_empty() {
             return Err(SnapshotError::Conflict("its dataset is missing".into()));
