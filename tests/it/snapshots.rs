@@ -169,7 +169,7 @@ async fn unfinished_work_continues_unless_the_restore_is_paused() {
         .ok(
             "POST",
             "/v1/trainings",
-            json!({"name": "late", "dataset": "t", "target": "y", "models": [{"kind": "ridge"}]}),
+            json!({"name": "late", "dataset": "t", "seed": 7, "target": "y", "models": [{"kind": "ridge"}]}),
         )
         .await;
     original.ok("POST", "/v1/deployments/live/tasks", json!({"dataset": "t"})).await;
