@@ -102,6 +102,13 @@ async fn run(
             return Err(CliError::not_found(error.to_string())
                 .hint("pass a directory or URL that `dml snapshot` wrote"));
         }
+        Err(ref error @ SnapshotError::Damaged(ref files))
+            if files.iter().any(|file| file.contains("snapshot.json")) =>
+        {
+            return Err(CliError::input(error.to_string()).hint(
+                "nothing was changed; take the snapshot again, or set this index aside and copy one from `earlier/` in its place",
+            ));
+        }
         Err(error @ SnapshotError::Damaged(_)) => {
             return Err(CliError::input(error.to_string()).hint(
                 "nothing was changed; to repair it, delete those files and take the snapshot again in the same place, or \

@@ -118,6 +118,43 @@ async fn damage_to_any_file_is_refused_before_anything_changes_and_repaired_by_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_partial_restore_says_which_names_go_back() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let original = Api::start(1, None).await;
+    let earlier = original.upload("sales", 30).await;
+    original.upload("sales", 400).await;
+    save(&snapshot, &original).await;
+    let tables = files(&directory.path().join("tables"));
+    fs::remove_file(tables.iter().max_by_key(|file| file.metadata().unwrap().len()).unwrap()).unwrap();
+    // An editor's byte order mark is no damage.
+    let index = directory.path().join("snapshot.json");
+    fs::write(&index, format!("\u{feff}{}", fs::read_to_string(&index).unwrap())).unwrap();
+    let mut options = RestoreOptions::default();
+    options.skip_damaged = true;
+    let result = snapshot.restore(&Api::start(1, None).await.client, options).await;
+    let Err(SnapshotError::Incomplete(report)) = result else { panic!("{result:?}") };
+    assert!(
+        report.notes[0].ends_with(&format!("'sales' refers to an earlier one, {}", &earlier[..12])),
+        "{report:?}"
+    );
+}
+
+/// Never change the fixture. A new format gets one of its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fixture_of_format_2_is_restored() {
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/bins/tests/fixtures/snapshot-2");
+    let copy = restored(&Snapshot::in_directory(fixture)).await;
+    assert_eq!(copy.get("/v1/datasets/line").await["rows"], 20);
+    for list in ["trainings", "predictions", "registry", "tasks", "workflows", "runs"] {
+        assert_eq!(copy.items(&format!("/v1/{list}")).await.len(), 1, "{list}");
+    }
+    // The model was trained on y = 2x + 0.5.
+    let response = copy.ok("POST", "/v1/deployments/live/predict", json!({"rows": [{"x": 10}]})).await;
+    assert!((response["predictions"][0]["prediction"].as_f64().unwrap() - 20.5).abs() < 1e-3, "{response}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_reused_place_revives_nothing_that_acts_and_changes_no_name() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());

@@ -209,7 +209,7 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     expect_level(api, 2, 2, json!([{"node": old_id, "level": 2}]));
     cluster.kill(3);
     expect_level(api, 2, 2, json!([{"node": old_id, "level": null}]));
-    // The ledger replaces an absent member after five minutes.
+    // The level rises once the ledger has dropped the absent member.
     expect_level(api, 3, 3, json!([]));
     acknowledged.put(api, "after".into()).unwrap();
     send(api, "POST", "/v1/registry/m/versions", &json!({"model": "m0"}));

@@ -83,6 +83,7 @@ impl Index {
 
     pub(super) fn decode(path: &str, bytes: &[u8]) -> Result<Self, SnapshotError> {
         let invalid = |error| SnapshotError::damaged(path, format_args!("is invalid: {error}"));
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let IndexFile { format, level, digest, index } = serde_json::from_slice(bytes).map_err(invalid)?;
         if format != FORMAT || level > FeatureLevel::CURRENT {
             return Err(SnapshotError::Version(format!(

@@ -8,7 +8,9 @@ use futures_util::{StreamExt, stream};
 
 use super::{
     files::{read_records, upload},
-    index::{Index, IndexedResource, KINDS, LatestBearers, give_up_names, is_credential, label, substitute},
+    index::{
+        Index, IndexedResource, KINDS, LatestBearers, bearer, give_up_names, is_credential, label, substitute,
+    },
     report::{Report, SnapshotError, found},
     restore_ledger::LedgerRestore,
     store::{CONCURRENCY, Store},
@@ -115,6 +117,8 @@ async fn restore_resources(
     report: &mut Report,
 ) -> Result<(), SnapshotError> {
     let total = saved.len();
+    let mut restored = LatestBearers::default();
+    let mut omitted = Vec::new();
     let restores = stream::iter(saved).map(|entry| async move {
         let restore = async {
             let mut resource = read_records(store, entry.records).await?;
@@ -129,6 +133,23 @@ async fn restore_resources(
         store.progress(&format!("restoring {}", entry.kind.plural()), done + 1, total);
         if let Some(resource) = report.tolerate(entry.kind.name(), label(entry.id, &entry.names), result)? {
             report.counts.add_resource(&resource);
+            restored.add(entry.kind, entry.id, &entry.names);
+        } else {
+            omitted.push(entry);
+        }
+    }
+    for IndexedResource { id, kind, names, .. } in omitted {
+        for name in names.all() {
+            if let Some((_, earlier)) =
+                restored.get(kind, name).filter(|other| *other < bearer(id, &names, name))
+            {
+                report.notes.push(format!(
+                    "without the {} {}, the name '{name}' refers to an earlier one, {}",
+                    kind.name(),
+                    id.short(),
+                    earlier.short()
+                ));
+            }
         }
     }
     Ok(())

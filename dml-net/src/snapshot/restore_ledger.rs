@@ -86,7 +86,7 @@ impl<'a> LedgerRestore<'a> {
         if existing.is_some_and(|existing| has_other_settings(existing, &item.state)) {
             let noun = item.key.namespace().name();
             report.notes.push(format!(
-                "the {noun} {} has changed since the snapshot, and stays as it is",
+                "the {noun} {} differs from the snapshot, and stays as it is",
                 item.key.relative_to("")
             ));
         }
