@@ -21,7 +21,7 @@ use crate::{
 /// The name that every new upload takes over.
 pub(super) const REUSED_NAME: &str = "latest";
 
-/// What the response to a read must reflect.
+/// The expected result of a read.
 pub(super) enum ExpectedRead {
     /// A change that was acknowledged at this time, when these hosts had its resource.
     Change(ExpectedChange, Duration, Vec<usize>),

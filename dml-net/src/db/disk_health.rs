@@ -30,7 +30,7 @@ const SLOW_AFTER: u32 = 3;
 /// The number of timely probes in a row, one per second, after which a slow disk has recovered.
 const RECOVERED_AFTER: u32 = 5;
 
-/// What the node's operations have shown about its disk. Clones share it.
+/// The observed health of the node's disk. Clones share it.
 #[derive(Clone, Default)]
 pub(super) struct DiskHealth {
     /// The last time at which the disk was full or hung.

@@ -92,14 +92,14 @@ impl Display for Omission {
     }
 }
 
-/// What was saved, verified or restored.
+/// The result of saving, verifying or restoring a snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Report {
     /// The numbers of items.
     #[serde(flatten)]
     pub counts: Counts,
-    /// What was left out. There is any only in [`SnapshotError::Incomplete`].
+    /// The omitted items. Empty except in [`SnapshotError::Incomplete`].
     pub omissions: Vec<Omission>,
     /// Remarks for the user.
     pub notes: Vec<String>,

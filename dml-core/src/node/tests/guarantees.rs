@@ -1,4 +1,4 @@
-//! What an acknowledgement and a name promise despite lost messages, slow disks and earlier nodes.
+//! Tests of acknowledgements and names under lost messages, slow disks and nodes of earlier versions.
 
 use super::{net::*, *};
 use crate::{FeatureLevel, JobRequirements, Requirements, Value, WorkerResources, record::Names};
