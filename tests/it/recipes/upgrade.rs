@@ -53,7 +53,7 @@ async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     let claim =
         Claim { worker: "old".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
     link.ask(&Request::Claim(claim)).await.unwrap();
-    assert_falls_back(&cluster.api, "but old runs").await;
+    assert_falls_back(&cluster.api, "worker old").await;
     link.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
     assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 2);
 }
