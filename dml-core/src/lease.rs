@@ -163,11 +163,12 @@ impl Leases {
     /// can be adopted.
     ///
     /// Leases are lost when their owner crashes. The next owner may grant a running unit again before its worker
-    /// renews, and that worker has done more of the work.
+    /// renews, and that worker has done more of the work. That excuses no worker whose lease has expired on this node.
     pub(crate) fn yield_to(&mut self, now: Duration, inherited: &Lease) {
         let is_foreign = !(self.first_epoch..=self.epoch).contains(&inherited.epoch);
         let granted_at = self.held.get(&inherited.slot).and_then(|held| held.granted_at);
-        if is_foreign && granted_at.is_some_and(|at| now < at + self.duration / 2) {
+        let has_expired = self.lost_count(&inherited.slot) > 0;
+        if is_foreign && !has_expired && granted_at.is_some_and(|at| now < at + self.duration / 2) {
             self.held.remove(&inherited.slot);
         }
     }
@@ -406,6 +407,17 @@ mod tests {
         assert!(new.epoch > old.epoch && !leases.renew(at(22), &old));
         leases.release(at(22), &old, Duration::ZERO);
         assert!(leases.renew(at(22), &new));
+    }
+
+    #[test]
+    fn an_inherited_lease_that_has_expired_does_not_displace_its_successor() {
+        let inherited = Leases::new(LEASE, 1000).grant(at(0), slot(0), ROOT, "a");
+        let mut leases = Leases::new(LEASE, 0);
+        leases.adopt(at(20), &inherited, "a");
+        leases.expire(at(20));
+        let successor = leases.grant(at(21), slot(0), ROOT, "b");
+        leases.yield_to(at(22), &inherited);
+        assert_eq!(leases.holder(&successor), Some("b"));
     }
 
     #[test]
