@@ -23,7 +23,7 @@ pub(super) const REUSED_NAME: &str = "latest";
 
 /// The expected result of a read.
 pub(super) enum ExpectedRead {
-    /// A change that was acknowledged at this time, when these hosts had its resource.
+    /// A change that was acknowledged at this time, when these hosts lacked its resource and were taken for dead.
     Change(ExpectedChange, Duration, Vec<usize>),
     /// The uploads that the node's routing table listed when a lookup of [`REUSED_NAME`] arrived.
     Bearers(Vec<Digest>),
@@ -35,14 +35,20 @@ impl World<'_> {
         if self.hosts.iter().any(|host| self.may_be_stale(&self.hosts[writer], host, &change)) {
             return;
         }
-        let writer = self.hosts[writer].me;
+        let Host { me: writer, ref view, .. } = self.hosts[writer];
+        let cut_off: Vec<usize> = (0..self.hosts.len())
+            .filter(|host| {
+                !view.contains_key(&self.hosts[*host].me.id) && !self.has_resource(*host, &change.root)
+            })
+            .collect();
         for host in 0..self.hosts.len() {
             if self.hosts[host].me != writer && self.hosts[host].view.get(&writer.id) != Some(&writer) {
                 continue;
             }
             let ticket = self.schedule_read(host, Request::Watch { id: change.id, seen: 0, wait_ms: 0 });
-            let holders = self.hosts_with(&change.root).collect();
-            self.history.reads.insert(ticket, ExpectedRead::Change(change.clone(), self.now, holders));
+            self.history
+                .reads
+                .insert(ticket, ExpectedRead::Change(change.clone(), self.now, cut_off.clone()));
             if change.name.as_deref() == Some(REUSED_NAME) {
                 self.schedule_read(
                     host,
@@ -52,9 +58,8 @@ impl World<'_> {
         }
     }
 
-    fn hosts_with(&self, root: &Digest) -> impl Iterator<Item = usize> {
-        (0..self.hosts.len())
-            .filter(|host| self.hosts[*host].node.as_ref().is_some_and(|node| node.record(root).is_some()))
+    fn has_resource(&self, host: usize, root: &Digest) -> bool {
+        self.hosts[host].node.as_ref().is_some_and(|node| node.record(root).is_some())
     }
 
     fn schedule_read(&mut self, host: usize, request: Request) -> Ticket {
@@ -93,8 +98,8 @@ impl World<'_> {
     /// Checks a response, if it answers an observed read.
     pub(super) fn check_read(&mut self, host: usize, ticket: Ticket, response: &Response) {
         let error = match self.history.reads.remove(&ticket) {
-            Some(ExpectedRead::Change(change, since, holders)) => {
-                self.missing_change(&change, since, &holders, response)
+            Some(ExpectedRead::Change(change, since, cut_off)) => {
+                self.missing_change(&change, since, &cut_off, response)
             }
             Some(ExpectedRead::Bearers(known)) => self.missed_bearer(&known, response),
             None => None,
@@ -108,13 +113,13 @@ impl World<'_> {
         &self,
         change: &ExpectedChange,
         since: Duration,
-        holders: &[usize],
+        cut_off: &[usize],
         response: &Response,
     ) -> Option<String> {
         let is_missing = if let Response::Family { entries, .. } = response {
-            // A copy that was sent before the change can reach a new holder after it, unknown to the writer.
-            let has_new_holder = self.hosts_with(&change.root).any(|host| !holders.contains(&host));
-            !change.is_in(&entries[0].record) && !has_new_holder
+            // A paused node that was taken for dead is on the other side of a partition, where an earlier copy may await it.
+            let was_partitioned = cut_off.iter().any(|host| self.has_resource(*host, &change.root));
+            !change.is_in(&entries[0].record) && !was_partitioned
         } else {
             matches!(response, Response::Refused(Refusal::NotFound { .. }))
         };
