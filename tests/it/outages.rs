@@ -10,10 +10,12 @@ use std::{
 };
 
 use axum::{
+    Router,
     body::to_bytes,
     extract::Request,
     middleware::{Next, from_fn},
     response::IntoResponse,
+    routing::post,
 };
 use dml::{
     Client, Db, Digest, Peer, Problem, Registry, Worker,
@@ -169,6 +171,23 @@ async fn a_follower_that_misses_every_heartbeat_acknowledges_writes_and_a_slower
         serde_json::from_slice(&to_bytes(response.into_body(), usize::MAX).await.unwrap()).unwrap();
     assert!(problem.code == "slow-node" && problem.detail.starts_with(slow.id()), "{problem}");
     client.put_file("f", "y", None).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_gets_no_messages_forwards_writes_and_does_not_depose_the_leader() {
+    let network = InProcess::default();
+    let (nodes, client, leader) = three_nodes(&network).await;
+    let term = client.ledger().await.unwrap().term;
+    let (deaf, _) = nodes.iter().rfind(|(db, _)| db.id() != leader).unwrap();
+    let losing = Router::new().route("/v1/ledger/peer", post(std::future::pending::<()>));
+    network.insert(deaf.address(), losing.fallback_service(deaf.router()));
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    let (_worker, through_deaf) = worker([network.peer(deaf.address())]);
+    through_deaf.put_file("f", "y", None).await.unwrap();
+
+    network.insert(deaf.address(), deaf.router());
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(client.ledger().await.unwrap().term, term);
 }
 
 async fn writes_outlast_a_slow_disk(is_leader: bool) {

@@ -6,7 +6,7 @@ use dml_core::{Digest, ledger::Batch};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{context::Context, replica::Replica};
+use super::{context::Context, message::ReplicaRequest, replica::Replica, requests::ask_leader};
 use crate::protocol::{clock::now, ledger::REQUEST_TIMEOUT};
 
 const TICK: Duration = Duration::from_millis(250);
@@ -20,7 +20,7 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of content records that are deleted concurrently.
 const CONCURRENT_DELETIONS: usize = 32;
 
-/// Allows elections only while a majority of the voters is active.
+/// Allows elections only while a majority of the voters is active, and is not known to follow the leader.
 ///
 /// openraft has no pre-vote. Without this, a replica in a minority would keep raising its term, and depose a healthy
 /// leader when it returns. Nor can it transfer leadership, so a leader with a slow disk falls silent until it is replaced.
@@ -29,13 +29,20 @@ pub(super) async fn guard_elections(context: &Context) {
         let replica = context.local.running().await;
         let has_majority = replica.has_majority_on(&context.peers.active());
         let may_lead = !context.yields_leadership(&replica);
-        replica.raft.runtime_config().elect(has_majority && may_lead);
+        let may_campaign = has_majority && may_lead && !misses_a_working_leader(&replica).await;
+        replica.raft.runtime_config().elect(may_campaign);
         replica.raft.runtime_config().heartbeat(may_lead);
         drop(replica);
         let since = context.findings().minority_since.unwrap_or_else(Instant::now);
         context.findings().minority_since = (!has_majority).then_some(since);
         sleep(TICK).await;
     }
+}
+
+/// Returns `true` if the leader's messages do not reach this replica, although a majority has just confirmed the leader.
+async fn misses_a_working_leader(replica: &Replica) -> bool {
+    let Some(leader) = replica.silent_leader() else { return false };
+    matches!(timeout(TICK, ask_leader::<u64>(replica, leader, ReplicaRequest::ReadIndex)).await, Ok(Ok(_)))
 }
 
 /// Takes a snapshot when the log has outgrown the state, so that the cost per command stays constant. Also stores how

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -51,6 +51,7 @@ pub(super) struct Replica {
     pub(super) disk: LedgerDisk,
     pub(super) network: ReplicaNetwork,
     append_permits: Arc<Semaphore>,
+    last_append: Mutex<Instant>,
     /// The index of the last entry that was stored at the start, and the deadline for applying it.
     replay: (u64, Instant),
 }
@@ -100,7 +101,9 @@ impl Replica {
         raft.with_raft_state(|_| ()).await.map_err(replica_failed)?;
         let append_permits = Arc::new(Semaphore::new(MAX_PENDING_APPENDS));
         let replay = (log.last_position().index, Instant::now() + REPLAY_TIMEOUT);
-        let replica = Self { id, lineage, raft, log, machine, disk, network, append_permits, replay };
+        let last_append = Mutex::new(Instant::now());
+        let replica =
+            Self { id, lineage, raft, log, machine, disk, network, append_permits, last_append, replay };
         if replica.members().has_majority(|voter, _| voter == id) {
             replica.campaign().await;
         }
@@ -120,6 +123,12 @@ impl Replica {
 
     pub(super) fn leader(&self) -> Option<ReplicaId> {
         self.raft.metrics().borrow().current_leader
+    }
+
+    /// Returns the leader, if this replica follows it and has missed two of its heartbeats.
+    pub(super) fn silent_leader(&self) -> Option<ReplicaId> {
+        let silence = self.last_append.lock().unwrap_or_else(PoisonError::into_inner).elapsed();
+        self.leader().filter(|leader| *leader != self.id && silence > Duration::from_millis(3 * HEARTBEAT_MS))
     }
 
     /// Returns the index up to which each node has this leader's log.
@@ -185,6 +194,7 @@ impl Replica {
         entries: Vec<LogEntry>,
         committed: Option<LogPosition>,
     ) -> Result<AppendResult, Problem> {
+        *self.last_append.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
         let rpc = AppendEntriesRequest {
             vote: vote.into(),
             prev_log_id: previous.map(Into::into),
