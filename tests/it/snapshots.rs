@@ -1,6 +1,7 @@
 //! A restored cluster shows everything that the original showed, and a damaged snapshot changes nothing.
 
 mod api;
+mod omissions;
 mod random_state;
 
 use std::{
@@ -279,29 +280,28 @@ async fn other_users_export_only_what_they_can_read_and_restore_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_without_the_holders_of_a_resource_fails_and_so_does_its_restore() {
+async fn a_queued_run_still_waits_for_a_later_one_that_is_running() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());
-    let mut cluster =
-        dml::Cluster::start(dml::cluster::Options { dbs: 3, replication: 1, ..Default::default() }).unwrap();
-    let client = cluster.client();
-    crate::common::upload(&client, "t", b"x,y\n1,2\n3,4\n".into()).await;
-    let holder = client.routing("t").await.unwrap().owner.unwrap();
-    for db in cluster.dbs() {
-        let route = dml::core::node::Request::Route { id: client.dataset("t").await.unwrap().id };
-        until("the node knows the holder", async || {
-            matches!(db.ask(route.clone()).await, Ok(dml::core::node::Response::Route(_))).then_some(())
-        })
-        .await;
+    let idle = async || {
+        let api = Api::start(1, None).await;
+        api.cluster.stop_workers().await;
+        api.with_idle_worker()
+    };
+    let original = idle().await;
+    let source = "name = 'w'\nmax_active_runs = 1\nsteps.a.set = {}";
+    original.ok("POST", "/v1/workflows", json!({"source": source})).await;
+    let first = original.ok("POST", "/v1/runs", json!({"workflow": "w"})).await;
+    original.ok("POST", "/v1/runs", json!({"workflow": "w"})).await;
+    for action in ["cancel", "retry"] {
+        original
+            .ok("POST", &format!("/v1/runs/{}/{action}", first["id"].as_str().unwrap()), Value::Null)
+            .await;
     }
-    cluster.kill_db(cluster.dbs().iter().position(|db| db.id() == holder).unwrap());
-    let is_incomplete = |result| matches!(result, Err(SnapshotError::Incomplete(_)));
-    until("the holder is missed", async || {
-        is_incomplete(snapshot.save(&client, SaveOptions::default()).await).then_some(())
-    })
-    .await;
-    assert!(is_incomplete(snapshot.verify().await));
-    assert!(is_incomplete(
-        snapshot.restore(&Api::start(1, None).await.client, RestoreOptions::default()).await
-    ));
+    save(&snapshot, &original).await;
+    let copy = idle().await;
+    snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap();
+    let runs = copy.items("/v1/runs").await;
+    assert_eq!(Vec::from_iter(runs.iter().map(|run| &run["state"])), ["queued", "running"]);
+    assert_eq!(runs, original.items("/v1/runs").await);
 }

@@ -237,8 +237,11 @@ impl Ledger {
                 version
                     .filter(|version| version.definition.steps.len() == run.steps.len())
                     .ok_or(Rejection::NoVersion)?;
-                self.data.created_runs = (self.data.created_runs + 1).max(run.number);
-                self.insert_run(Run { number: self.data.created_runs, ..run.clone() });
+                // Runs are listed by number, and are not imported in that order.
+                let is_taken = self.data.runs.contains_key(&run.number);
+                let number = if is_taken { self.data.created_runs + 1 } else { run.number };
+                self.data.created_runs = self.data.created_runs.max(number);
+                self.insert_run(Run { number, ..run.clone() });
                 self.unsettled.insert(workflow);
             }
             SavedState::Deployment(_) | SavedState::Task(_) | SavedState::Run(_) => {}

@@ -7,7 +7,7 @@ use std::{
 
 use dml_core::{
     ledger::{Key, ModelVersion, Namespace, SavedItem, SavedState},
-    workflow::Run,
+    workflow::{Run, RunState},
 };
 use tokio::time::{Instant, sleep};
 
@@ -65,8 +65,12 @@ impl<'a> LedgerRestore<'a> {
         report: &mut Report,
     ) -> Result<(), SnapshotError> {
         for namespace in namespaces {
-            let items: Vec<_> =
+            let mut items: Vec<_> =
                 self.index.ledger.iter().filter(|item| item.key.namespace() == *namespace).collect();
+            // A queued run would start at once if the running ones that it waits for were not there yet.
+            items.sort_by_key(
+                |item| matches!(&item.state, SavedState::Run(run) if run.state == RunState::Queued),
+            );
             for (done, item) in items.iter().enumerate() {
                 self.restore_item((*item).clone(), report).await?;
                 self.store.progress(&format!("restoring {}s", namespace.name()), done + 1, items.len());

@@ -74,11 +74,7 @@ impl Api {
     }
 
     fn new(router: Router, cluster: Cluster) -> Self {
-        let as_admin = map_request(async |mut request: Request| {
-            request.headers_mut().insert("authorization", format!("Bearer {ADMIN}").parse().unwrap());
-            request
-        });
-        Self { cluster, client: Client::new([Peer::router(router.clone().layer(as_admin))]), router }
+        Self { cluster, client: as_admin(router.clone()), router }
     }
 
     /// Sends further requests to a worker that computes nothing.
@@ -87,6 +83,11 @@ impl Api {
         let worker =
             Worker::new(link, Arc::new(Engine::new(Registry::default())), worker::Options::default());
         Self::new(worker.router(), self.cluster)
+    }
+
+    /// Returns a client whose requests get the responses of `routes`, if it has them.
+    pub(super) fn client_with(&self, routes: Router) -> Client {
+        as_admin(routes.fallback_service(self.router.clone()))
     }
 
     /// Sends a string as it is, and anything else as JSON. A response that is not JSON is returned as its digest.
@@ -223,6 +224,14 @@ impl Api {
         paths.dedup();
         paths
     }
+}
+
+fn as_admin(router: Router) -> Client {
+    let authorize = map_request(async |mut request: Request| {
+        request.headers_mut().insert("authorization", format!("Bearer {ADMIN}").parse().unwrap());
+        request
+    });
+    Client::new([Peer::router(router.layer(authorize))])
 }
 
 fn remove_measurements(value: &mut Value) {
