@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(simulation injected-bugs fuzz openapi otlp disks chaos memory static release containers kubernetes install wheel upgrade
-    aarch64 type-check semver advisories)
+FULL=(simulation injected-bugs fuzz openapi fair-scaling otlp disks chaos memory static release containers kubernetes install
+    wheel upgrade aarch64 type-check semver advisories)
 source tests/platforms/toolchain.sh
 
 full_simulation() {
@@ -19,6 +19,10 @@ full_fuzz() {
 full_openapi() {
     packages curl
     bash tests/openapi/run.sh
+}
+
+full_fair-scaling() {
+    run_tests --test programs deployments::query_rates_stay -- --ignored --nocapture
 }
 
 full_otlp() {

@@ -94,7 +94,7 @@ gate_external-tools() {
 }
 
 gate_fair-scaling() {
-    run_tests --test programs deployments::query_rates -- --ignored --nocapture
+    run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
 }
 
 gate_portability() { bash tests/baseline/run.sh; }

@@ -272,20 +272,33 @@ fn spread(rates: &[f64]) -> f64 {
 }
 
 #[test]
+#[ignore = "measures rates for a minute, so it runs alone"]
+fn query_rates_of_two_deployments_converge() {
+    let cluster = DbCluster::<3>::allocate().started();
+    let [(_first, api), _second, _third] = [(); 3].map(|()| worker(&cluster));
+    deploy_in_turn(api, &[("a", 2_000), ("b", 20_000)]);
+}
+
+#[test]
 #[ignore = "measures rates for three minutes, so it runs alone"]
 fn query_rates_stay_within_a_fifth_of_each_other() {
     let cluster = DbCluster::<3>::allocate().started();
     let [(_first, api), _second, third] = [(); 3].map(|()| worker(&cluster));
     let costs = [("a", 2_000), ("b", 20_000), ("c", 5_000), ("d", 10_000)];
+    deploy_in_turn(api, &costs);
+    drop(third);
+    assert_rates_converge(api, &costs.map(|(name, _)| name));
+}
+
+/// Deploys models that were trained on these numbers of rows, and checks the rates after each.
+fn deploy_in_turn(api: SocketAddr, costs: &[(&str, u64)]) {
     costs.iter().for_each(|(name, rows)| train(api, name, *rows));
     upload(api, "queries", 200_000);
-    let names = costs.map(|(name, _)| name);
-    deploy(api, "a", "a");
-    submit(api, "a");
-    for count in 2..=4 {
+    let names = Vec::from_iter(costs.iter().map(|(name, _)| *name));
+    deploy(api, names[0], names[0]);
+    submit(api, names[0]);
+    for count in 2..=names.len() {
         deploy(api, names[count - 1], names[count - 1]);
         assert_rates_converge(api, &names[..count]);
     }
-    drop(third);
-    assert_rates_converge(api, &names);
 }
