@@ -5,7 +5,7 @@ GATE=(
     # Clippy locks the build directory, which the tests need only as they start.
     "tests, python-lint dependencies clippy docs"
     # Each of these keeps about one core busy. Steps with fixed ports must not share any.
-    "console external-tools s3 storage transfers manifests simulation fuzz,
+    "console external-tools s3 storage transfers book manifests simulation fuzz,
      openapi python onnx clients examples portability balancer"
     "fair-scaling"
 )
@@ -24,6 +24,7 @@ gate_tools() {
     database_servers
     conda_tools seaweedfs=4.18
     conda_tools actionlint=1.7.12
+    conda_tools mdbook=0.5.2
     bash tests/clients/venv.sh clients tests/clients/requirements.txt
     python_tools
 }
@@ -97,6 +98,7 @@ gate_fair-scaling() {
     run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
 }
 
+gate_book() { conda_tools mdbook=0.5.2 && docs/build.sh; }
 gate_portability() { bash tests/baseline/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }

@@ -24,7 +24,7 @@ x-environment: &environment
   # A network alias that resolves to all db nodes.
   DML_JOIN: db
   DML_LOG_FORMAT: json
-  # The cluster key, which nodes use to authenticate each other (docs/security.md). To run without certificates, replace
+  # The cluster key, which nodes use to authenticate each other (docs/operations/security.md). To run without certificates, replace
   # this with DML_INSECURE: "true". Anyone on the network can then read and delete everything.
   DML_IDENTITY: /run/secrets/cluster.pem
 
@@ -37,7 +37,7 @@ x-db: &db
   networks:
     cluster:
       aliases: [db]
-  # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+  # A db node is healthy once all data has its replicas, however long that takes (docs/operations/cluster-changes.md#rollouts).
   healthcheck:
     test: [CMD, /program, --check, --replicated]
     interval: 5s

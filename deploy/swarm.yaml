@@ -24,7 +24,7 @@ x-environment: &environment
   DML_LOG_FORMAT: json
   # A node has addresses on several networks. Peers reach it on this one, the `cluster` network below.
   DML_ADVERTISE: 10.77.0.0/16
-  # The cluster key, which nodes use to authenticate each other (docs/security.md). To run without certificates, replace
+  # The cluster key, which nodes use to authenticate each other (docs/operations/security.md). To run without certificates, replace
   # this with DML_INSECURE: "true" and remove the `secrets` entries. Anyone on these networks can then read and delete
   # everything.
   DML_IDENTITY: /run/secrets/cluster.pem
@@ -51,7 +51,7 @@ services:
     volumes: ["db:/var/lib/dml"]
     networks: [cluster]
     stop_grace_period: 30s
-    # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+    # A db node is healthy once all data has its replicas, however long that takes (docs/operations/cluster-changes.md#rollouts).
     healthcheck:
       test: [CMD, /program, --check, --replicated]
       interval: 5s

@@ -1,6 +1,6 @@
 """Times DML and LightGBM from a CSV file to a model of 100 boosting iterations and its holdout score.
 
-Needs numpy, pandas and lightgbm. docs/benchmarks.md has the method.
+Needs numpy, pandas and lightgbm. docs/internals/benchmarks.md has the method.
 """
 
 import argparse

@@ -2,7 +2,7 @@
 
 Tables and results are kept in the scratch directory. DML is always rerun, and a peer only on tables for which
 it has no result. The report covers all stored results of the selected tables.
-docs/benchmarks.md has the method.
+docs/internals/benchmarks.md has the method.
 """
 
 import os

@@ -127,11 +127,11 @@ fn remap_ports(script: &str) -> String {
 
 /// Returns the paths of all pages that may contain commands.
 fn pages() -> Vec<String> {
-    let mut pages: Vec<String> = fs::read_dir(root().join("docs"))
-        .unwrap()
-        .map(|entry| format!("docs/{}", entry.unwrap().file_name().display()))
-        .filter(|page| page.ends_with(".md"))
-        .collect();
+    let contents = fs::read_to_string(root().join("docs/SUMMARY.md")).unwrap();
+    let links = contents.lines().filter_map(|line| line.strip_suffix(')')?.split("](").nth(1));
+    let mut pages: Vec<String> =
+        links.filter(|link| !link.starts_with("../")).map(|link| format!("docs/{link}")).collect();
+    assert!(pages.len() > 30, "{pages:?}");
     pages.extend(["README.md".into(), "clients/python/README.md".into()]);
     pages.sort();
     pages
@@ -145,7 +145,11 @@ fn the_readme() {
 #[test]
 #[ignore = "needs curl and gzip"]
 fn the_quick_starts() {
-    for page in ["docs/quick-start.md", "docs/quick-start.es.md", "docs/quick-start.pt.md"] {
+    for page in [
+        "docs/getting-started/quick-start.md",
+        "docs/getting-started/quick-start.es.md",
+        "docs/getting-started/quick-start.pt.md",
+    ] {
         run(page);
     }
 }

@@ -1,4 +1,4 @@
-# Ensembles behind two load balancers (docs/training.md#ensembles): three db nodes, three workers, and independent nginx
+# Ensembles behind two load balancers (docs/guides/training.md#ensembles): three db nodes, three workers, and independent nginx
 # instances on ports 80 and 81. From the repository root:
 #
 #   docker compose -f deploy/ensemble/compose.yaml up --build -d
@@ -29,7 +29,7 @@ x-db: &db
   networks:
     cluster:
       aliases: [db]
-  # A db node is healthy once all data has its replicas, however long that takes (docs/cluster-changes.md#rollouts).
+  # A db node is healthy once all data has its replicas, however long that takes (docs/operations/cluster-changes.md#rollouts).
   healthcheck:
     test: [CMD, /program, --check, --replicated]
     interval: 5s

@@ -11,9 +11,25 @@ fn pages() -> Vec<String> {
         "CONTRIBUTING.md",
         "clients/python/README.md",
         "data/README.md",
+        "docs/SUMMARY.md",
     ];
-    let book = fs::read_dir("docs").unwrap().map(|entry| entry.unwrap().path().display().to_string());
-    named.map(String::from).into_iter().chain(book.filter(|path| path.ends_with(".md"))).collect()
+    named.map(String::from).into_iter().chain(chapters()).collect()
+}
+
+/// Returns the paths of the pages in the manual's parts.
+fn chapters() -> impl Iterator<Item = String> {
+    let list = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let files = list(Path::new("docs")).filter(|part| part.is_dir()).flat_map(move |part| list(&part));
+    files.map(|path| path.display().to_string()).filter(|path| path.ends_with(".md"))
+}
+
+#[test]
+fn the_contents_list_every_page() {
+    let contents = fs::read_to_string("docs/SUMMARY.md").unwrap();
+    for page in chapters() {
+        let is_listed = links(&contents).any(|link| Path::new("docs").join(link) == Path::new(&page));
+        assert!(is_listed, "add {page} to docs/SUMMARY.md");
+    }
 }
 
 /// Returns the link targets in a Markdown text.
@@ -102,7 +118,7 @@ fn documented_error_codes_match_the_source() {
     for own in ["io", "kind-taken", "no-words"] {
         assert!(found.remove(own), "{own}");
     }
-    let page = fs::read_to_string("docs/reference.md").unwrap();
+    let page = fs::read_to_string("docs/reference/errors.md").unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let documented: BTreeSet<String> = rows
         .filter(|(_, rest)| rest.starts_with(|c: char| c.is_ascii_digit()))
@@ -114,6 +130,6 @@ fn documented_error_codes_match_the_source() {
     let stale: Vec<_> = documented.iter().filter(|code| !named(code)).collect();
     assert!(
         missing.is_empty() && stale.is_empty(),
-        "not in docs/reference.md: {missing:?}; only there: {stale:?}"
+        "not in docs/reference/errors.md: {missing:?}; only there: {stale:?}"
     );
 }

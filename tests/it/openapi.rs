@@ -65,11 +65,11 @@ async fn every_described_operation_is_routed() {
 /// The reference page mentions every path.
 #[tokio::test]
 async fn every_operation_is_documented() {
-    let page = std::fs::read_to_string("docs/reference.md").unwrap();
+    let page = std::fs::read_to_string("docs/reference/rest-api.md").unwrap();
     let (_, api) = send(&cluster(1, 1).api, "GET", "/openapi.json").await;
     for path in api["paths"].as_object().unwrap().keys() {
         let last = path.rsplit_once('/').unwrap().1;
         let end = if last == "{id}" { path.as_str() } else { last };
-        assert!(page.contains(end), "docs/reference.md does not mention {path}");
+        assert!(page.contains(end), "docs/reference/rest-api.md does not mention {path}");
     }
 }

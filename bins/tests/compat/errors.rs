@@ -12,14 +12,17 @@ use super::{
 test_each_release!(every_error_code_exists);
 
 fn every_error_code_exists(release: &Release) {
-    let manual = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference.md")).unwrap();
+    let manual =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/errors.md")).unwrap();
     let documented: BTreeMap<&str, &str> = manual.lines().filter_map(parse_row).collect();
     let mut problems = Vec::new();
     for line in release.text("error-codes.txt").lines() {
         let (code, statuses) = line.split_once(' ').unwrap();
         for status in statuses.split(' ') {
             if !documented.get(code).is_some_and(|statuses| statuses.contains(status)) {
-                problems.push(format!("docs/reference.md does not list error {code} with status {status}"));
+                problems.push(format!(
+                    "docs/reference/errors.md does not list error {code} with status {status}"
+                ));
             }
         }
     }

@@ -12,7 +12,7 @@ def test_the_manual(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(ROOT / "data", "data")
     names = {}
-    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL):
+    for block in re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/python.md").read_text(), re.DOTALL):
         exec(block, names)
     assert len(names["predictions"]) == len(names["penguins"])
     assert names["loaded"].score(names["X"], names["y"]) > 0.95
@@ -21,7 +21,7 @@ def test_the_manual(tmp_path, monkeypatch):
 def test_the_production_page(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(ROOT / "data", "data")
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python-production.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/python-production.md").read_text(), re.DOTALL)
     # A step's source must be in a file.
     pathlib.Path("script.py").write_text("".join(blocks))
     names = runpy.run_path("script.py")

@@ -22,7 +22,7 @@ COPIED = [
     "dml-core/tests/membership/world.rs",
     "clients/python/README.md",
     "clients/python/tests/*.py",
-    "docs/python*.md",
+    "docs/**/python*.md",
     "data/README.md",
     "data/*.csv",
     "data/**/*.json",
@@ -55,7 +55,8 @@ def freeze_sources(checkout: pathlib.Path, out: pathlib.Path) -> None:
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(file, copy)
 
-    reference = (checkout / "docs/reference.md").read_text()
+    pages = [checkout / f"docs/{page}.md" for page in ("reference", "reference/errors", "reference/metrics")]
+    reference = "\n".join(page.read_text() for page in pages if page.exists())
     rows = sorted(set(re.findall(r"(?m)^\| `([a-z0-9-]+)` \| (\d{3}[^|]*)\|", reference)))
     codes = (" ".join([code, *re.findall(r"\d{3}", statuses)]) + "\n" for code, statuses in rows)
     write(out / "fixtures/error-codes.txt", "".join(codes))
@@ -66,7 +67,7 @@ def freeze_sources(checkout: pathlib.Path, out: pathlib.Path) -> None:
 
 def metrics(reference: str, heading: str) -> Iterator[str]:
     """Gives a line for the type and for each label of the metrics under a heading of the reference."""
-    section = reference.split("\n## Metrics\n")[1].split(f"### {heading}\n")[1].split("\n#")[0]
+    section = reference.split("# Metrics\n")[1].split(f"## {heading}\n")[1].split("\n#")[0]
     for names, type in re.findall(r"(?m)^\| (`.*?`) \| (counter|gauge|histogram) \|", section):
         for name, labels in re.findall(r"`(\w+)(?:\{(.*?)\})?`", names):
             yield f"{name} {type}\n"
