@@ -56,6 +56,7 @@ async fn until_dead(pid: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs python3"]
 async fn datasets_and_results_pass_through_scripts() {
     let (_cluster, client) = allowing(&["sh", "python3"]).await;
     let python = r#"

@@ -80,8 +80,11 @@ impl Api {
     /// Sends further requests to a worker that computes nothing.
     pub(super) fn with_idle_worker(self) -> Self {
         let link = Link::new([Peer::router(self.cluster.dbs()[0].router())]);
-        let worker =
-            Worker::new(link, Arc::new(Engine::new(Registry::default())), worker::Options::default());
+        let worker = Worker::new(
+            link,
+            Arc::new(Engine::new(Registry::default())),
+            worker::Options { guarded: true, ..Default::default() },
+        );
         Self::new(worker.router(), self.cluster)
     }
 
