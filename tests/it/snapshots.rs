@@ -302,6 +302,6 @@ async fn a_queued_run_still_waits_for_a_later_one_that_is_running() {
     let copy = idle().await;
     snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap();
     let runs = copy.items("/v1/runs").await;
-    assert_eq!(Vec::from_iter(runs.iter().map(|run| &run["state"])), ["queued", "running"]);
+    assert_eq!(Vec::from_iter(runs.iter().map(|run| &run["state"])), ["running", "queued"]);
     assert_eq!(runs, original.items("/v1/runs").await);
 }

@@ -21,7 +21,9 @@ def test_the_manual(tmp_path, monkeypatch):
 def test_the_production_page(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(ROOT / "data", "data")
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/python-production.md").read_text(), re.DOTALL)
+    blocks = re.findall(
+        r"```python\n(.*?)```", (ROOT / "docs/guides/python-production.md").read_text(), re.DOTALL
+    )
     # A step's source must be in a file.
     pathlib.Path("script.py").write_text("".join(blocks))
     names = runpy.run_path("script.py")
