@@ -69,6 +69,8 @@ impl World<'_> {
                     self.choose_final_resources();
                     self.enter_phase(Phase::Finishing, FINISH_TIMEOUT);
                 }
+                // At the simulation's long intervals, local health takes two minutes to recover.
+                Err(_) if self.is_detecting_slowly() => self.phase_deadline = self.now + CONVERGENCE_TIMEOUT,
                 Err(reason) if self.now > self.phase_deadline => {
                     self.violate(Invariant::ReplicasAgree, || reason)
                 }

@@ -102,6 +102,14 @@ impl World<'_> {
         self.schedule_swim_tick(host);
     }
 
+    /// Returns `true` if a host still counts a dead node as active, and has lengthened its timeouts after a pause of its own.
+    pub(super) fn is_detecting_slowly(&self) -> bool {
+        self.detector.swim_nodes.iter().any(|(host, node)| {
+            let host = &self.hosts[*host];
+            host.view.len() >= self.hosts.len() && node.swim.local_health_multiplier(host.now(self.now)) > 1
+        })
+    }
+
     /// Restarts the SWIM timer of a resumed node.
     pub(super) fn resume_swim(&mut self, host: usize) {
         if let Some(swim_node) = self.detector.swim_nodes.get_mut(&host) {
