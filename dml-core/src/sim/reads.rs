@@ -29,18 +29,26 @@ pub(super) enum ExpectedRead {
     Bearers(Vec<Digest>),
 }
 
+/// Asks the node as well as its failure detector, whose notifications wait while the process is paused.
+fn takes_for_active(host: &Host, other: &Host) -> bool {
+    let mut members = host.node.iter().flat_map(|node| node.members());
+    host.view.contains_key(&other.me.id)
+        && members.any(|(member, is_active)| is_active && member.id == other.me.id)
+}
+
 impl World<'_> {
     /// Reads a change that `writer` is acknowledging through each node that takes the writer for active.
     pub(super) fn read_everywhere(&mut self, writer: usize, change: ExpectedChange) {
         if self.hosts.iter().any(|host| self.may_be_stale(&self.hosts[writer], host, &change)) {
             return;
         }
-        let Host { me: writer, ref view, .. } = self.hosts[writer];
         let cut_off: Vec<usize> = (0..self.hosts.len())
             .filter(|host| {
-                !view.contains_key(&self.hosts[*host].me.id) && !self.has_resource(*host, &change.root)
+                !takes_for_active(&self.hosts[writer], &self.hosts[*host])
+                    && !self.has_resource(*host, &change.root)
             })
             .collect();
+        let writer = self.hosts[writer].me;
         for host in 0..self.hosts.len() {
             if self.hosts[host].me != writer && self.hosts[host].view.get(&writer.id) != Some(&writer) {
                 continue;
@@ -77,7 +85,7 @@ impl World<'_> {
     fn may_be_stale(&self, writer: &Host, host: &Host, change: &ExpectedChange) -> bool {
         let in_memory = host.node.as_ref().and_then(|node| node.record(&change.root));
         let Some(root) = in_memory.or(host.disk.latest(&change.root)) else { return false };
-        let is_known = writer.view.contains_key(&host.me.id)
+        let is_known = takes_for_active(writer, host)
             && writer.node.as_ref().is_some_and(|node| node.routes_to(host.me.id, &change.root));
         let is_excused =
             self.operator.is_enabled || host.full_at.is_some_and(|at| at + MAX_RESPONSE_DELAY * 2 > self.now);
