@@ -1,5 +1,6 @@
 //! Command-line arguments and help text.
 
+mod annotations;
 mod auth;
 mod autoscale;
 mod cluster_changes;
@@ -7,6 +8,7 @@ mod columns;
 mod datasets;
 mod deployments;
 mod fit;
+mod groups;
 mod logs;
 mod models;
 mod names;
@@ -28,8 +30,10 @@ use dml_net::{
 
 use program::{node::ServerArgs, steps::StepArgs};
 
+use self::groups::Grouped;
 pub(crate) use self::{
-    auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
+    annotations::{AnnotateArgs, ResourceType},
+    auth::{CertCommand, CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
     autoscale::{AutoscaleArgs, KubernetesArgs, PoolCommand, ScalingArgs},
     cluster_changes::ChangeCommand,
     columns::ColumnArgs,
@@ -38,14 +42,14 @@ pub(crate) use self::{
     fit::FitArgs,
     logs::LogsArgs,
     models::{ModelCommand, ModelFormat},
-    names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs},
+    names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs, VersionCommand},
     requirements::RequirementArgs,
     sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
     train::TrainArgs,
     transfers::{DatasetExportArgs, DatasetImportArgs},
-    workflows::{BackfillArgs, RunCommand, WorkflowCommand, parse_assignment},
+    workflows::{BackfillArgs, RunCommand, StartArgs, WorkflowCommand, parse_assignment},
 };
 
 /// Train, compare and export machine learning models for tabular data.
@@ -53,7 +57,7 @@ pub(crate) use self::{
 /// Without --cluster, dml runs an embedded cluster in this process and stores its data in ./.dml.
 #[derive(Debug, Parser)]
 #[command(name = "dml", version, after_help = EXAMPLES, disable_help_subcommand = true)]
-#[command(mut_args = globalize_step_option)]
+#[command(mut_args = globalize_step_option, grouped = groups::TOP_LEVEL)]
 pub(crate) struct Args {
     /// Connect to a running cluster through these workers, failing over in order
     #[arg(long, global = true, value_name = "URL,…", env = "DML_CLUSTER", hide_env_values = true, help_heading = GLOBAL)]
@@ -150,7 +154,11 @@ Use `dml model kinds` to list the algorithms and their hyperparameters.")]
 
 The final training has the study's name, so you can pass that name to `dml predict`.")]
     Tune(TuneArgs),
-    /// Predict with a model
+    /// Predict a table with a model, which need not be deployed
+    ///
+    /// The table becomes a dataset, and the results are stored as a batch prediction (see `dml prediction`). One
+    /// invalid row fails the command. Use `dml task submit` instead to query a deployment, which also takes images
+    /// and imported ONNX models, and reports errors row by row.
     #[command(after_help = "Examples:
   dml predict penguins-species new.csv                 Use the best model and print to stdout
   dml predict penguins-species/ridge new.csv -o out.parquet --keep island
@@ -187,12 +195,21 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: FileCommand,
     },
-    /// Inspect, export and register models, and list algorithms
+    /// Inspect and export models, and list algorithms
+    #[command(grouped = groups::MODEL)]
     Model {
         #[command(subcommand)]
         command: ModelCommand,
     },
-    /// Inspect batch predictions and fetch their results
+    /// Register models under versioned names, and move their aliases
+    ///
+    /// `dml model show`, `dml model get`, `dml predict` and `dml deploy` take a registered version as NAME@VERSION or
+    /// NAME@ALIAS.
+    Registry {
+        #[command(subcommand)]
+        command: RegistryCommand,
+    },
+    /// Inspect, fetch and remove the batch predictions that `dml predict` stores
     Prediction {
         #[command(subcommand)]
         command: PredictionCommand,
@@ -212,19 +229,28 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: WorkflowCommand,
     },
-    /// Inspect, watch, retry and cancel the runs of workflows
+    /// Start, inspect, retry and cancel the runs of workflows
     Run {
         #[command(subcommand)]
         command: RunCommand,
     },
-    /// List, remove and rebalance the cluster's nodes, manage its certificates and recover its ledger
-    #[command(after_help = "Examples:
-  dml --cluster http://127.0.0.1:7300 cluster
-  dml cluster init --out secrets                   Create certificates for a secure cluster")]
+    /// List, remove and rebalance the cluster's nodes, and recover its ledger
+    ///
+    /// Without a command, lists the nodes and shows slow disks, the state of the ledger and the feature level.
+    #[command(after_help = "Example:\n  dml --cluster http://127.0.0.1:7300 cluster", grouped = groups::CLUSTER)]
     Cluster {
         #[command(subcommand)]
         command: Option<ClusterCommand>,
     },
+    /// Create, renew and revoke certificates, and let nodes join with a token
+    #[command(
+        after_help = "Example:\n  dml cert init --out secrets      Create certificates for a secure cluster"
+    )]
+    Cert {
+        #[command(subcommand)]
+        command: CertCommand,
+    },
+    Annotate(AnnotateArgs),
     Autoscale(AutoscaleArgs),
     /// Show live cluster activity
     #[command(after_help = "Examples:
@@ -251,9 +277,10 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     ///
     /// To explain a model's predictions, use `dml predict --explain`.
     #[command(
-        after_help = "Examples:\n  dml explain penguins-species\n  dml --cluster http://127.0.0.1:7300 explain 973329b735d3"
+        after_help = "Examples:\n  dml status penguins-species\n  dml --cluster http://127.0.0.1:7300 status 973329b735d3",
+        visible_alias = "explain"
     )]
-    Explain {
+    Status {
         /// The name or ID of a dataset, training, study, model or prediction
         #[arg(value_name = "NAME-or-ID")]
         id: String,
@@ -340,8 +367,10 @@ impl Command {
             | Self::Dataset { command: DatasetCommand::Import(_) | DatasetCommand::Sql(_) }
             | Self::Features { command: FeaturesCommand::Put(_) | FeaturesCommand::Apply(_) }
             | Self::File { command: FileCommand::Put { .. } }
-            | Self::Model { command: ModelCommand::Registered(RegistryCommand::Register { .. }) }
-            | Self::Workflow { command: WorkflowCommand::Apply { .. } | WorkflowCommand::Run { .. } }
+            | Self::Model { command: ModelCommand::Registered(VersionCommand::Register { .. }) }
+            | Self::Registry { command: RegistryCommand::Version(VersionCommand::Register { .. }) }
+            | Self::Run { command: RunCommand::Start(_) }
+            | Self::Workflow { command: WorkflowCommand::Apply { .. } | WorkflowCommand::Run(_) }
             | Self::Restore { .. } => true,
             Self::Dataset { .. }
             | Self::Features { .. }
@@ -356,7 +385,10 @@ impl Command {
             | Self::Run { .. }
             | Self::Cluster { .. }
             | Self::Token { .. }
-            | Self::Explain { .. }
+            | Self::Status { .. }
+            | Self::Cert { .. }
+            | Self::Registry { .. }
+            | Self::Annotate(_)
             | Self::Lineage { .. }
             | Self::Snapshot { .. }
             | Self::Autoscale(_)
@@ -473,13 +505,26 @@ pub(crate) enum PredictionCommand {
         /// The name or ID of the prediction
         prediction: String,
     },
-    /// Print a prediction's results as CSV
-    #[command(after_help = "Example:\n  dml prediction results new-species -o results.csv")]
-    Results {
+    /// Show a prediction's progress until it finishes
+    Watch {
+        /// The name or ID of the prediction
+        prediction: String,
+    },
+    /// Print or save a prediction's results
+    #[command(
+        visible_alias = "results",
+        after_help = "Example:\n  dml prediction get new-species -o results.csv"
+    )]
+    Get {
         /// The name or ID of the prediction
         prediction: String,
         #[command(flatten)]
         output: OutputArgs,
+    },
+    /// Remove a prediction and its results
+    Rm {
+        /// The name or ID of the prediction
+        prediction: String,
     },
 }
 

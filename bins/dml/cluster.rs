@@ -129,7 +129,7 @@ pub(crate) async fn token(
             session
                 .console
                 .eprint("this token works once and will not be shown again; on the new machine, run:");
-            session.console.eprint("  dml cluster join TOKEN --at ADDRESS-OF-DB:7301 --out node.pem");
+            session.console.eprint("  dml cert join TOKEN --at ADDRESS-OF-DB:7301 --out node.pem");
             token.clone()
         },
     )

@@ -1,4 +1,4 @@
-//! `dml explain`: shows a resource's replicas, owner and leases, and why it is waiting.
+//! `dml status`: shows a resource's replicas, owner and leases, and why it is waiting.
 
 use std::time::Duration;
 

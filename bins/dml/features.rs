@@ -1,4 +1,4 @@
-//! `dml features`: stores, lists and applies feature sets.
+//! `dml features`: stores, lists, applies and removes feature sets.
 
 use comfy_table::Cell;
 use dml_net::{
@@ -38,7 +38,18 @@ pub(crate) async fn run(session: &Session<'_>, command: FeaturesCommand) -> Resu
             sql::show_result(session, &apply(session, &options.feature_set, &raw, options.name).await?, file)
                 .await
         }
+        FeaturesCommand::Rm { name } => {
+            session.client.delete_file(&file_name(&name), None).await?;
+            let text = || format!("removed the feature set {name}; the models that use it keep working");
+            session.console.show(&json!({ "removed": name }), text)
+        }
     }
+}
+
+/// Returns the name of the versioned file that holds the feature set `[OWNER:]NAME`.
+pub(crate) fn file_name(name: &str) -> String {
+    let (owner, name) = name.split_at(name.find(':').map_or(0, |colon| colon + 1));
+    format!("{owner}{FEATURE_SET_PREFIX}{name}")
 }
 
 /// Returns the dataset of a training or a study, after its feature set if it has one.

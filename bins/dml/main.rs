@@ -1,6 +1,7 @@
 //! The `dml` command-line client. It works with a remote cluster or with one embedded in this process.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line program prints to its user")]
 
+mod annotate;
 mod args;
 mod atomic_file;
 mod autoscale;
@@ -54,11 +55,15 @@ mod workflow;
 use std::{process::ExitCode, sync::Arc};
 
 use clap::CommandFactory;
+use dml_core::RecordKind;
 use dml_net::{telemetry::logs::LogBuffer, view::Role};
 use program::{config, log};
 use tracing_subscriber::filter::LevelFilter;
 
-use args::{Args, ClusterCommand, Command, ModelCommand, PredictionCommand, RoleArg, WorkflowCommand};
+use args::{
+    Args, CertCommand, ClusterCommand, Command, ModelCommand, PredictionCommand, RegistryCommand, RoleArg,
+    WorkflowCommand,
+};
 use connect::Session;
 use console::Console;
 use error::CliError;
@@ -93,7 +98,11 @@ fn main() -> ExitCode {
 async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), CliError> {
     let Args { cluster, ca, identity, token, data, steps, command, .. } = args;
     let connection = connect::ConnectOptions { cluster, ca, identity, token, data, steps, logs };
-    let Some(command) = command else { return welcome::run(console, &connection).await };
+    let command = match command {
+        None => return welcome::run(console, &connection).await,
+        Some(Command::Cluster { command: Some(ClusterCommand::Cert(command)) }) => Command::Cert { command },
+        Some(command) => command,
+    };
     match command {
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -101,14 +110,14 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             console.bytes(&script)
         }
         Command::Man { directory } => man_pages::write(console, &directory),
-        Command::Cluster { command: Some(ClusterCommand::Init { out }) } => certificate::init(console, &out),
-        Command::Cluster { command: Some(ClusterCommand::Certify { role, key, certificate, out }) } => {
+        Command::Cert { command: CertCommand::Init { out } } => certificate::init(console, &out),
+        Command::Cert { command: CertCommand::Certify { role, key, certificate, out } } => {
             certificate::certify(console, role, &key, &certificate.initial_options(), &out)
         }
-        Command::Cluster { command: Some(ClusterCommand::Renew { file, key, certificate }) } => {
+        Command::Cert { command: CertCommand::Renew { file, key, certificate } } => {
             certificate::renew(console, &file, &key, certificate.options())
         }
-        Command::Cluster { command: Some(ClusterCommand::Join { secret, at, certificate, out }) } => {
+        Command::Cert { command: CertCommand::Join { secret, at, certificate, out } } => {
             let from_env = || std::env::var("DML_JOIN_TOKEN").unwrap_or_default();
             let token = if secret == "-" { from_env() } else { secret };
             certificate::join(console, &token, &at, &certificate.initial_options(), &out).await
@@ -149,7 +158,10 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Top(_)
         | Command::Logs(_)
         | Command::Lineage { .. }
-        | Command::Explain { .. } => {
+        | Command::Registry { .. }
+        | Command::Cert { .. }
+        | Command::Annotate(_)
+        | Command::Status { .. } => {
             let session = connection.connect(console, command.writes(), command.runs_steps())?;
             // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
             let outcome = tokio::select! {
@@ -179,42 +191,58 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Study { command } => study::run(session, command).await,
         Command::File { command } => file::run(session, command).await,
         Command::Model { command } => model::run(session, command).await,
+        Command::Registry { command: RegistryCommand::Ls(names) } => {
+            registry::list(session, &names.query()).await
+        }
+        Command::Registry { command: RegistryCommand::Version(command) } => {
+            registry::run(session, command).await
+        }
         Command::Prediction { command } => match command {
             PredictionCommand::Ls(page) => predict::list(session, page).await,
             PredictionCommand::Show { prediction } => predict::show(session, &prediction).await,
-            PredictionCommand::Results { prediction, output } => {
+            PredictionCommand::Watch { prediction } => predict::watch(session, &prediction).await,
+            PredictionCommand::Rm { prediction } => {
+                listing::remove(session, RecordKind::Prediction, &prediction).await
+            }
+            PredictionCommand::Get { prediction, output } => {
                 predict::results(session, &prediction, &output).await
             }
         },
+        Command::Cert { command: CertCommand::Token { label, role, expires } } => {
+            let role = match role {
+                RoleArg::Db => Role::Db,
+                RoleArg::Worker => Role::Worker,
+            };
+            cluster::token(session, label, role, expires).await
+        }
+        Command::Cert { command: CertCommand::Revoke { node } } => cluster::revoke(session, &node).await,
+        Command::Cert { command: CertCommand::Revoked(page) } => cluster::revoked(session, page).await,
         Command::Cluster { command } => match command {
-            Some(ClusterCommand::Token { label, role, expires }) => {
-                let role = match role {
-                    RoleArg::Db => Role::Db,
-                    RoleArg::Worker => Role::Worker,
-                };
-                cluster::token(session, label, role, expires).await
-            }
             Some(ClusterCommand::Change(command)) => cluster_changes::run(session, command).await,
-            Some(ClusterCommand::Revoke { node }) => cluster::revoke(session, &node).await,
             Some(ClusterCommand::Recover { keep }) => ledger::recover(session, keep.as_deref()).await,
-            Some(ClusterCommand::Revoked(page)) => cluster::revoked(session, page).await,
-            Some(
-                ClusterCommand::Init { .. }
-                | ClusterCommand::Certify { .. }
-                | ClusterCommand::Renew { .. }
-                | ClusterCommand::Join { .. },
-            )
-            | None => cluster::show(session).await,
+            Some(ClusterCommand::Cert(_)) | None => cluster::show(session).await,
         },
         Command::Snapshot { directory, prune, .. } => snapshot::create(session, &directory, prune).await,
         Command::Restore { directory, paused, skip_damaged } => {
             snapshot::restore(session, &directory, paused, skip_damaged).await
         }
         Command::Token { command } => token::run(session, command).await,
-        Command::Explain { id } => explain::run(session, &id).await,
+        Command::Annotate(options) => annotate::run(session, options).await,
+        Command::Status { id } => explain::run(session, &id).await,
         Command::Lineage { name } => lineage::run(session, &name).await,
         Command::Logs(options) => logs::run(session, options).await,
         Command::Top(options) => top::run(session, &options).await,
-        Command::Up(_) | Command::Autoscale(_) | Command::Completions { .. } | Command::Man { .. } => Ok(()),
+        // `run` has handled these without a session.
+        Command::Cert {
+            command:
+                CertCommand::Init { .. }
+                | CertCommand::Certify { .. }
+                | CertCommand::Renew { .. }
+                | CertCommand::Join { .. },
+        }
+        | Command::Up(_)
+        | Command::Autoscale(_)
+        | Command::Completions { .. }
+        | Command::Man { .. } => Ok(()),
     }
 }

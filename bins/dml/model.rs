@@ -71,10 +71,11 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
                 None => show(),
             }
         }
-        ModelCommand::Download { model, format, output } => download(session, &model, format, output).await,
+        ModelCommand::Get { model, format, output } => download(session, &model, format, output).await,
         ModelCommand::Push { model, destination, all } => s3::push(session, &model, &destination, all).await,
         ModelCommand::Pull { source, output } => s3::pull(console, &source, output).await,
         ModelCommand::Kinds { kind } => list_algorithms(session, kind.as_deref()).await,
+        ModelCommand::Registry(names) => registry::list(session, &names.query()).await,
         ModelCommand::Registered(command) => registry::run(session, command).await,
     }
 }

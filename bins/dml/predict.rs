@@ -266,7 +266,13 @@ pub(crate) async fn show(session: &Session<'_>, id: &str) -> Result<(), CliError
     })
 }
 
-/// Runs `dml prediction results`.
+/// Runs `dml prediction watch`.
+pub(crate) async fn watch(session: &Session<'_>, id: &str) -> Result<(), CliError> {
+    let prediction = wait_until_finished(session, session.client.prediction(id, 0).await?).await?;
+    show(session, &prediction.id.to_string()).await
+}
+
+/// Runs `dml prediction get`.
 pub(crate) async fn results(session: &Session<'_>, id: &str, output: &OutputArgs) -> Result<(), CliError> {
     let prediction = session.client.prediction(id, 0).await?;
     let json = session.console.json;

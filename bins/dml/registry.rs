@@ -1,4 +1,4 @@
-//! The `dml model` commands for the registry: versions, aliases and annotations.
+//! `dml registry`: registered models with their versions, aliases and annotations.
 
 use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
 
@@ -8,13 +8,13 @@ use dml_core::ledger::{Reference, Selector};
 use dml_net::{
     protocol::tensor::TensorSpec,
     serving::onnx::Declaration,
-    view::{AliasView, AnnotationChange, ModelVersionView, NamedVersion, NewModelVersion},
+    view::{AliasView, ModelVersionView, NameQuery, NamedVersion, NewModelVersion},
 };
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 
 use crate::{
-    args::{DeclarationArgs, RegistryCommand},
+    args::{DeclarationArgs, VersionCommand},
     connect::{Session, quote},
     console::{Console, ago, name_or_id, right_aligned},
     error::CliError,
@@ -22,37 +22,18 @@ use crate::{
     leaderboard, listing, offline, progress, transfer,
 };
 
-pub(crate) async fn run(session: &Session<'_>, command: RegistryCommand) -> Result<(), CliError> {
+pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Result<(), CliError> {
     let console = session.console;
     let client = &session.client;
     match command {
-        RegistryCommand::Register { model, name, description, tags, expect, declaration } => {
+        VersionCommand::Register { model, name, description, tags, expect, declaration } => {
             let mut new = NewModelVersion::new(model);
             new.description = description.unwrap_or_default();
             new.tags.extend(tags);
             new.expect = expect;
             register(session, &name, &new, &declaration).await
         }
-        RegistryCommand::Registry(names) => {
-            let page = client.registered_models(&names.query()).await?;
-            let empty = format!(
-                "no registered models: `{} model register MODEL NAME` adds one",
-                session.connection.command_prefix()
-            );
-            let headings = ["name", "latest", "aliases", "target", "updated", "shared with", "description"];
-            listing::show_page(console, &page, &headings, &empty, |model| {
-                vec![
-                    Cell::new(&model.name),
-                    right_aligned(model.latest.version),
-                    Cell::new(pairs(&model.aliases)),
-                    Cell::new(&model.latest.lineage.target),
-                    Cell::new(ago(model.latest.created_ms)),
-                    Cell::new(model.readers.join(", ")),
-                    Cell::new(model.description.lines().next().unwrap_or_default()),
-                ]
-            })
-        }
-        RegistryCommand::Versions { name, page } => {
+        VersionCommand::Versions { name, page } => {
             let page = client.model_versions(&name, &page.query()).await?;
             let headings =
                 ["version", "aliases", "algorithm", "score", "training", "author", "created", "tags"];
@@ -75,7 +56,7 @@ pub(crate) async fn run(session: &Session<'_>, command: RegistryCommand) -> Resu
                 ]
             })
         }
-        RegistryCommand::Alias { alias: reference, version, expect, remove } => {
+        VersionCommand::Alias { alias: reference, version, expect, remove } => {
             let (name, alias) = split_alias(&reference)?;
             match version {
                 Some(version) => {
@@ -97,30 +78,46 @@ pub(crate) async fn run(session: &Session<'_>, command: RegistryCommand) -> Resu
                 }
             }
         }
-        RegistryCommand::Rollback { alias: reference } => {
+        VersionCommand::Rollback { alias: reference } => {
             let (name, alias) = split_alias(&reference)?;
             let moved = client.roll_back_alias(name, &alias).await?;
             console.show(&moved, || format!("{reference} points to {moved} again"))
         }
-        RegistryCommand::Annotate { name: reference, description, tags, untag } => {
-            let mut change = AnnotationChange::default();
-            change.description = description;
-            change.tags.extend(untag.into_iter().map(|key| (key, None)));
-            change.tags.extend(tags.into_iter().map(|(key, value)| (key, Some(value))));
+        VersionCommand::Annotate { name: reference, edit } => {
             let (name, version) = name_and_number(session, &reference).await?;
-            client.annotate_model(name, version, &change).await?;
+            client.annotate_model(name, version, &edit.into_change()).await?;
             console.show(&json!({ "name": name, "version": version }), || format!("updated {reference}"))
         }
-        RegistryCommand::Purge { name: reference } => {
+        VersionCommand::Purge { name: reference } => {
             let (name, version) = name_and_number(session, &reference).await?;
             client.purge_model(name, version).await?;
             console.show(&json!({ "purged": name, "version": version }), || format!("purged {reference}"))
         }
-        RegistryCommand::Share(share) => {
+        VersionCommand::Share(share) => {
             client.share_model(&share.name, &share.reader, !share.revoke).await?;
             show_sharing(console, &share)
         }
     }
+}
+
+pub(crate) async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> {
+    let page = session.client.registered_models(query).await?;
+    let empty = format!(
+        "no registered models: `{} registry register MODEL NAME` adds one",
+        session.connection.command_prefix()
+    );
+    let headings = ["name", "latest", "aliases", "target", "updated", "shared with", "description"];
+    listing::show_page(session.console, &page, &headings, &empty, |model| {
+        vec![
+            Cell::new(&model.name),
+            right_aligned(model.latest.version),
+            Cell::new(pairs(&model.aliases)),
+            Cell::new(&model.latest.lineage.target),
+            Cell::new(ago(model.latest.created_ms)),
+            Cell::new(model.readers.join(", ")),
+            Cell::new(model.description.lines().next().unwrap_or_default()),
+        ]
+    })
 }
 
 async fn register(
@@ -151,7 +148,7 @@ async fn register(
             true => format!("deploy {champion} --name {}", quote(name)),
             false => format!("predict {champion} NEW.csv"),
         };
-        console.eprint(&format!("\nNext steps:\n  {dml} model alias {champion} 1\n  {dml} {usage}"));
+        console.eprint(&format!("\nNext steps:\n  {dml} registry alias {champion} 1\n  {dml} {usage}"));
     }
     Ok(())
 }
@@ -238,7 +235,7 @@ fn split_alias(reference: &str) -> Result<(&str, String), CliError> {
 }
 
 /// Splits `NAME[@VERSION-or-ALIAS]`, and resolves the version to its number.
-async fn name_and_number<'a>(
+pub(crate) async fn name_and_number<'a>(
     session: &Session<'_>,
     reference: &'a str,
 ) -> Result<(&'a str, Option<u64>), CliError> {
@@ -278,7 +275,7 @@ pub(crate) fn version_fields(version: &ModelVersionView) -> Vec<(&'static str, S
     ]
 }
 
-fn pairs(map: &BTreeMap<String, impl std::fmt::Display>) -> String {
+pub(crate) fn pairs(map: &BTreeMap<String, impl std::fmt::Display>) -> String {
     map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
 }
 

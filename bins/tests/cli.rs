@@ -10,6 +10,7 @@ mod parity;
 mod sql;
 mod tables;
 mod training;
+mod verbs;
 mod workflows;
 
 use std::{

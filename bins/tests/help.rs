@@ -10,7 +10,7 @@ use std::{
 
 use crate::support::clean;
 
-const PROGRAMS: [(&str, &str); 3] = [
+pub(crate) const PROGRAMS: [(&str, &str); 3] = [
     ("dml", env!("CARGO_BIN_EXE_dml")),
     ("db", env!("CARGO_BIN_EXE_db")),
     ("worker", env!("CARGO_BIN_EXE_worker")),
@@ -50,8 +50,10 @@ fn assert_snapshot(name: &str, text: &str) {
 
 /// Returns the subcommands that a help page lists.
 fn commands(help: &str) -> Vec<String> {
-    let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let listed = listed.take_while(|line| !line.is_empty());
+    let is_list = |section: &&str| {
+        section.to_lowercase().lines().next().is_some_and(|line| line.ends_with("commands:"))
+    };
+    let listed = help.split("\n\n").filter(is_list).flat_map(str::lines);
     // Names are indented by two spaces, and continued descriptions by more.
     let names = listed.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     names.filter_map(|line| line.split_whitespace().next()).map(Into::into).collect()

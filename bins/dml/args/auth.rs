@@ -1,4 +1,4 @@
-//! Arguments of `dml token` and `dml cluster`, which manage access tokens, certificates and the ledger.
+//! Arguments of `dml token`, `dml cert` and `dml cluster`, which manage access tokens, certificates and the ledger.
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -54,6 +54,22 @@ pub(crate) enum ScopeArg {
 pub(crate) enum ClusterCommand {
     #[command(flatten)]
     Change(super::ChangeCommand),
+    #[command(flatten)]
+    Cert(CertCommand),
+    /// Restart the ledger of files and registered models after a majority of the db nodes is lost for good
+    ///
+    /// The ledger continues from the most recent log on the active db nodes, so start every node that still has its
+    /// disk first. Do not use this while the missing nodes are only unreachable: if they are still working, there will
+    /// be two ledgers, and the writes of one must be discarded.
+    Recover {
+        /// If there are two ledgers, keep the one with this ID and discard the other
+        #[arg(long, value_name = "LEDGER")]
+        keep: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CertCommand {
     /// Create a cluster key, a CA certificate and an administrator certificate
     Init {
         /// The output directory, created if missing
@@ -87,8 +103,8 @@ pub(crate) enum ClusterCommand {
     },
     /// Create a single-use join token for a node; it is shown only once
     #[command(after_help = "Example:
-  dml --cluster https://10.0.0.7:7300 --identity admin.pem cluster token rack-3 --role worker
-  dml cluster join TOKEN --at 10.0.0.5:7301 --out node.pem            (on the new machine)
+  dml --cluster https://10.0.0.7:7300 --identity admin.pem cert token rack-3 --role worker
+  dml cert join TOKEN --at 10.0.0.5:7301 --out node.pem            (on the new machine)
   worker --identity node.pem --listen 0.0.0.0:7300 --join 10.0.0.5:7301")]
     Token {
         /// A label that identifies the machine
@@ -116,22 +132,12 @@ pub(crate) enum ClusterCommand {
     },
     /// Permanently revoke the certificate of a db node, worker or administrator
     Revoke {
-        /// The certificate's holder, as shown by `dml cluster` or `dml cluster init`
+        /// The certificate's holder, as shown by `dml cluster` or `dml cert init`
         #[arg(value_name = "NODE")]
         node: String,
     },
     /// List revoked certificates, newest first
     Revoked(ListArgs),
-    /// Restart the ledger of files and registered models after a majority of the db nodes is lost for good
-    ///
-    /// The ledger continues from the most recent log on the active db nodes, so start every node that still has its
-    /// disk first. Do not use this while the missing nodes are only unreachable: if they are still working, there will
-    /// be two ledgers, and the writes of one must be discarded.
-    Recover {
-        /// If there are two ledgers, keep the one with this ID and discard the other
-        #[arg(long, value_name = "LEDGER")]
-        keep: Option<String>,
-    },
 }
 
 const LONG_LIFETIME: Duration = Duration::from_secs(3650 * 24 * 3600);

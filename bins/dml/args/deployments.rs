@@ -53,7 +53,8 @@ pub(crate) enum DeploymentCommand {
     },
     /// Send tables or images to a deployment, and print the predictions as CSV
     ///
-    /// Each file is one online request. For large batches, use `dml task submit`.
+    /// Each file is one online request, and the exit code is 4 if any fails. For large batches, use
+    /// `dml task submit`.
     #[command(after_help = "Examples:
   dml deployment query penguins new.csv
   dml deployment query photos cat.jpg dog.png")]
@@ -100,7 +101,8 @@ pub(crate) enum TaskCommand {
     ///
     /// Local files are first stored as versioned files under tasks/inputs/, unless they are already there. The
     /// output is a versioned file with one row per query. A query that fails has its reason in the `error` column,
-    /// and does not fail the task.
+    /// and does not fail the task or change the exit code. For a model that is not deployed, or for explanations,
+    /// use `dml predict`.
     #[command(after_help = "Examples:
   dml task submit penguins new.csv --keep id -o predictions.csv
   dml task submit penguins --dataset survey --format parquet --detach
@@ -125,11 +127,12 @@ pub(crate) enum TaskCommand {
     Watch(TaskId),
     /// Print or save a task's output, waiting for it if necessary
     #[command(after_help = "Examples:
-  dml task output 3f2a9c | head
-  dml task output 3f2a9c -o predictions.csv
+  dml task get 3f2a9c | head
+  dml task get 3f2a9c -o predictions.csv
 
 Without -o, the output is printed in the format that the task was submitted with, even with --json.")]
-    Output {
+    #[command(visible_alias = "output")]
+    Get {
         #[command(flatten)]
         task: TaskId,
         /// Write to this file instead of stdout

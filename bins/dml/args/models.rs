@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 
-use super::{ListArgs, RegistryCommand};
+use super::{ListArgs, VersionCommand, names::NamesArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ModelCommand {
@@ -28,10 +28,11 @@ pub(crate) enum ModelCommand {
     },
     /// Save a model to a file
     #[command(after_help = "Examples:
-  dml model download penguins-species
-  dml model download penguins-species --format onnx
-  dml model download penguins-species/ridge --format json -o ridge.json")]
-    Download {
+  dml model get penguins-species
+  dml model get penguins-species --format onnx
+  dml model get penguins-species/ridge --format json -o ridge.json")]
+    #[command(visible_alias = "download")]
+    Get {
         /// The name or ID of a model, a registered version, or a training to select its best model
         model: String,
         /// The file format
@@ -80,8 +81,10 @@ The endpoint and credentials come from the environment, as for `dml model push`.
         /// Show only this algorithm
         kind: Option<String>,
     },
+    /// List registered models, as `dml registry ls` does
+    Registry(NamesArgs),
     #[command(flatten)]
-    Registered(RegistryCommand),
+    Registered(VersionCommand),
 }
 
 /// The file format of a downloaded model.

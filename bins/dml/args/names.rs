@@ -1,9 +1,11 @@
-//! Arguments of `dml file` and of the `dml model` commands for the registry.
+//! Arguments of `dml file` and `dml registry`.
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use dml_net::view::NameQuery;
+
+use super::annotations::EditArgs;
 
 /// Pagination of a list of names or versions.
 #[derive(Debug, clap::Args)]
@@ -152,12 +154,22 @@ pub(crate) struct DeclarationArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegistryCommand {
+    /// List registered models in name order
+    #[command(visible_alias = "list")]
+    Ls(NamesArgs),
+    #[command(flatten)]
+    Version(VersionCommand),
+}
+
+// `dml model` has these commands too, but its `ls` lists the models of trainings.
+#[derive(Debug, Subcommand)]
+pub(crate) enum VersionCommand {
     /// Register a model as the next version of a name
     #[command(after_help = "Examples:
-  dml model register penguins-species penguins              The best model, or the whole ensemble
-  dml model register penguins-species/logistic penguins --tag stage=test
-  dml model register penguins.dml penguins --description 'From the laptop'
-  dml model register resnet.onnx photos --spec resnet.json --labels classes.txt
+  dml registry register penguins-species penguins              The best model, or the whole ensemble
+  dml registry register penguins-species/logistic penguins --tag stage=test
+  dml registry register penguins.dml penguins --description 'From the laptop'
+  dml registry register resnet.onnx photos --spec resnet.json --labels classes.txt
 
 Use the result as penguins@1 or penguins@latest wherever a model is expected. An ONNX model
 runs only in a deployment: see `dml deploy`.")]
@@ -180,8 +192,6 @@ runs only in a deployment: see `dml deploy`.")]
         #[command(flatten)]
         declaration: DeclarationArgs,
     },
-    /// List registered models in name order
-    Registry(NamesArgs),
     /// List the versions of a registered model, newest first
     Versions {
         /// The registered model
@@ -191,9 +201,9 @@ runs only in a deployment: see `dml deploy`.")]
     },
     /// Point an alias to a version, or show its history
     #[command(after_help = "Examples:
-  dml model alias penguins@champion 2
-  dml model alias penguins@champion               Show who moved it, and when
-  dml model alias penguins@champion --remove")]
+  dml registry alias penguins@champion 2
+  dml registry alias penguins@champion               Show who moved it, and when
+  dml registry alias penguins@champion --remove")]
     Alias {
         /// The registered model and the alias
         #[arg(value_name = "NAME@ALIAS")]
@@ -214,20 +224,13 @@ runs only in a deployment: see `dml deploy`.")]
         alias: String,
     },
     /// Change the description and tags of a registered model or of one version
-    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    #[command(group = clap::ArgGroup::new("change").args(["description", "tags", "untag"]).required(true).multiple(true))]
     Annotate {
         /// The registered model, or one version of it
         #[arg(value_name = "NAME[@VERSION]")]
         name: String,
-        /// Replace the description
-        #[arg(long, value_name = "TEXT", group = "change")]
-        description: Option<String>,
-        /// Set a tag (repeatable)
-        #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag, group = "change")]
-        tags: Vec<(String, String)>,
-        /// Remove a tag (repeatable)
-        #[arg(long, value_name = "KEY", group = "change")]
-        untag: Vec<String>,
+        #[command(flatten)]
+        edit: EditArgs,
     },
     /// Permanently remove all versions of a registered model, or one
     Purge {
@@ -239,6 +242,6 @@ runs only in a deployment: see `dml deploy`.")]
     Share(ShareArgs),
 }
 
-fn parse_tag(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn parse_tag(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=').map(|(key, value)| (key.into(), value.into())).ok_or("a tag has the form KEY=VALUE")
 }

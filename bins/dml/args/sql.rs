@@ -80,6 +80,11 @@ pub(crate) enum FeaturesCommand {
     /// Apply a feature set to a table, and store the result as a dataset
     #[command(after_help = "Example:\n  dml features apply rooms new.csv -o features.csv")]
     Apply(Box<ApplyFeaturesArgs>),
+    /// Remove a feature set, keeping its versions for the models that use them
+    Rm {
+        /// The feature set
+        name: String,
+    },
 }
 
 #[derive(Debug, clap::Args)]

@@ -34,15 +34,7 @@ Without --cluster, schedules fire only while `dml up` serves the same data direc
   dml workflow run weekly.toml --param days=30
   dml workflow run weekly.toml --connections connections.toml --allow-exec python3
   dml --cluster http://127.0.0.1:7300 workflow run weekly-churn --detach")]
-    Run {
-        /// A TOML or JSON file, - for stdin, or a stored workflow as NAME[@VERSION]
-        #[arg(value_name = "FILE-or-NAME")]
-        workflow: String,
-        #[command(flatten)]
-        params: ParamArgs,
-        #[command(flatten)]
-        wait: WaitArgs,
-    },
+    Run(StartArgs),
     /// List workflows in name order
     #[command(visible_alias = "list")]
     Ls(NamesArgs),
@@ -78,7 +70,7 @@ impl WorkflowCommand {
     /// Returns `true` if the command waits for runs.
     pub(super) fn waits(&self) -> bool {
         match self {
-            Self::Run { wait, .. } => !wait.detach,
+            Self::Run(options) => !options.wait.detach,
             Self::Backfill(options) => !options.wait.detach && !options.dry_run,
             Self::Check(_)
             | Self::Apply { .. }
@@ -90,6 +82,17 @@ impl WorkflowCommand {
             | Self::Schema => false,
         }
     }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StartArgs {
+    /// A TOML or JSON file, - for stdin, or a stored workflow as NAME[@VERSION]
+    #[arg(value_name = "FILE-or-NAME")]
+    pub(crate) workflow: String,
+    #[command(flatten)]
+    pub(crate) params: ParamArgs,
+    #[command(flatten)]
+    pub(crate) wait: WaitArgs,
 }
 
 #[derive(Debug, clap::Args)]
@@ -156,6 +159,9 @@ pub(crate) struct BackfillArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RunCommand {
+    /// Start a run and wait for it, as `dml workflow run` does
+    #[command(after_help = "Example:\n  dml run start weekly.toml --param days=30")]
+    Start(StartArgs),
     /// List your runs, newest first
     #[command(visible_alias = "list")]
     Ls {
@@ -213,7 +219,7 @@ impl RunCommand {
     pub(super) fn waits(&self) -> bool {
         match self {
             Self::Watch { .. } => true,
-            Self::Retry { wait, .. } => !wait.detach,
+            Self::Start(StartArgs { wait, .. }) | Self::Retry { wait, .. } => !wait.detach,
             Self::Ls { .. } | Self::Show { .. } | Self::Logs { .. } | Self::Cancel(_) => false,
         }
     }

@@ -41,7 +41,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TaskCommand) -> Result<(
             let task = wait_for_success(session, find(session, &task.id).await?).await?;
             report_success(session, &task, None).await
         }
-        TaskCommand::Output { task, output } => {
+        TaskCommand::Get { task, output } => {
             let destination = Destination::open(output.as_deref().unwrap_or("-".as_ref()))?;
             let task = wait_for_success(session, find(session, &task.id).await?).await?;
             report_success(session, &task, Some(destination)).await
@@ -104,7 +104,7 @@ fn command(session: &Session<'_>, verb: &str, task: &TaskView) -> String {
 }
 
 /// Returns the task with this ID, or the user's only task whose ID starts with it.
-async fn find(session: &Session<'_>, id: &str) -> Result<TaskView, CliError> {
+pub(crate) async fn find(session: &Session<'_>, id: &str) -> Result<TaskView, CliError> {
     let not_found = match session.client.task(id, Duration::ZERO).await.map_err(CliError::from) {
         Err(error) if error.is_not_found() && !id.is_empty() => error,
         found => return found,
@@ -170,7 +170,7 @@ async fn report_success(
             None => console.eprint(&summary),
         },
         None => console.show(task, || {
-            let fetch = command(session, "output", task);
+            let fetch = command(session, "get", task);
             format!("{summary} into the file {}. Print it with\n  {fetch}", task.outputs.join(", "))
         })?,
     }

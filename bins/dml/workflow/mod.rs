@@ -13,7 +13,7 @@ use dml_net::view::{NameQuery, NewRun, NewWorkflow, WorkflowView};
 use serde_json::json;
 
 use crate::{
-    args::WorkflowCommand,
+    args::{StartArgs, WorkflowCommand},
     connect::{Session, quote},
     console::{ago, right_aligned},
     error::CliError,
@@ -27,14 +27,7 @@ pub(crate) async fn run(session: &Session<'_>, command: WorkflowCommand) -> Resu
         WorkflowCommand::Check(options) => definition::check(console, &options.file),
         WorkflowCommand::Schema => definition::print_schema(console),
         WorkflowCommand::Apply { definition, paused } => apply(session, &definition.file, paused).await,
-        WorkflowCommand::Run { workflow, params, wait } => {
-            let mut new = match definition::is_file(&workflow) {
-                true => NewRun::source(definition::read_valid(&workflow)?),
-                false => NewRun::workflow(workflow),
-            };
-            new.params = params.values();
-            runs::follow(session, client.start_run(&new).await?, wait.detach).await
-        }
+        WorkflowCommand::Run(options) => start(session, options).await,
         WorkflowCommand::Ls(names) => list(session, &names.query()).await,
         WorkflowCommand::Show { name, source } => show(session, &name, source).await,
         WorkflowCommand::Pause(workflow) => {
@@ -52,6 +45,16 @@ pub(crate) async fn run(session: &Session<'_>, command: WorkflowCommand) -> Resu
             console.show(&json!({ "removed": name }), || format!("removed the workflow {name}"))
         }
     }
+}
+
+async fn start(session: &Session<'_>, options: StartArgs) -> Result<(), CliError> {
+    let StartArgs { workflow, params, wait } = options;
+    let mut new = match definition::is_file(&workflow) {
+        true => NewRun::source(definition::read_valid(&workflow)?),
+        false => NewRun::workflow(workflow),
+    };
+    new.params = params.values();
+    runs::follow(session, session.client.start_run(&new).await?, wait.detach).await
 }
 
 async fn apply(session: &Session<'_>, file: &str, paused: bool) -> Result<(), CliError> {

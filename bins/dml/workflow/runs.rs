@@ -1,4 +1,4 @@
-//! `dml run`: lists, shows, watches, retries and cancels the runs of workflows.
+//! `dml run`: starts, lists, shows, watches, retries and cancels the runs of workflows.
 
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ pub(crate) async fn run(session: &Session<'_>, command: RunCommand) -> Result<()
     let client = &session.client;
     let find = async |id: &str| client.run(id, Duration::ZERO).await;
     match command {
+        RunCommand::Start(options) => super::start(session, options).await,
         RunCommand::Ls { workflow, state, limit, cursor } => {
             let mut query = RunQuery::default();
             query.workflow = workflow;

@@ -21,7 +21,7 @@ pub(super) fn run(directory: &Path, line: &str) -> RunOutput {
 }
 
 /// Returns a directory with the training `birds`, which has two models, and the table `new.csv`.
-fn trained() -> TempDir {
+pub(super) fn trained() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
     fs::copy(PENGUINS, at.join("penguins.csv")).unwrap();
