@@ -46,19 +46,20 @@ struct Options {
         value_delimiter = ','
     )]
     join: Vec<SeedAddress>,
-    /// Number of replicas of each resource; all but one can fail
+    /// Number of replicas of each resource, from 1 to 16; all but one can fail
     #[arg(long, value_name = "N", env = "DML_REPLICATION", hide_env_values = true, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: u32,
     /// The data directory, created if missing
     #[arg(long, value_name = "DIR", env = "DML_DATA", hide_env_values = true, default_value = "./.dml-db")]
     data: PathBuf,
-    /// Reject uploads when free disk space falls below this
+    /// Reject uploads and results when free disk space falls below this; 0 disables the check
     #[arg(long, value_name = "MIB", env = "DML_KEEP_FREE", hide_env_values = true, default_value_t = KEEP_FREE >> 20, value_parser = clap::value_parser!(u64).range(..=1 << 40))]
     keep_free: u64,
     /// Create the ledger of files and registered models only when this many db nodes are active [default: 2 with --join, otherwise 1]
     #[arg(long, value_name = "N", env = "DML_EXPECT", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..))]
     expect: Option<u16>,
-    /// Limit the memory of the ledger's names and versions, which does not include their content
+    /// Limit the memory of the ledger's names, versions, deployments and tasks, without their content, from 1 to
+    /// 128; the leader's value applies
     #[arg(long, value_name = "MIB", env = "DML_LEDGER_QUOTA", hide_env_values = true, default_value_t = LedgerOptions::default().quota >> 20, value_parser = clap::value_parser!(u64).range(1..=128))]
     ledger_quota: u64,
     /// With --check: also fail until the cluster has been fully replicated once since the node started

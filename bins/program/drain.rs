@@ -14,7 +14,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The triggers of a worker's shutdown, and the time that it takes to drain.
 #[derive(Debug, clap::Args)]
 pub struct DrainArgs {
-    /// On SIGTERM, take no new work and wait up to this long for running work, such as 5m [default: stop within 5 s]
+    /// On SIGTERM, take no new work and wait up to this long for running work, such as 5m; at most 1d
+    /// [default: stop within 5 s]
     #[arg(long, value_name = "DURATION", env = "DML_DRAIN_TIMEOUT", hide_env_values = true, value_parser = parse_duration)]
     drain_timeout: Option<Duration>,
     /// Also shut down when standard input closes, so that the worker does not outlive `dml autoscale local`

@@ -18,7 +18,7 @@ const MAX_WORKERS_PER_DIRECTORY: u32 = 1024;
 /// Options for a node's log files.
 #[derive(Debug, clap::Args)]
 pub struct LogFileArgs {
-    /// Limit the total size of the log files that `dml logs` searches
+    /// Limit the total size of the log files that `dml logs` searches; at least 64KiB
     #[arg(long, value_name = "SIZE", env = "DML_LOG_SIZE", hide_env_values = true, default_value = "128MiB", value_parser = parse_log_size)]
     log_size: u64,
 }

@@ -21,7 +21,7 @@ pub struct NodeArgs {
     /// Advertise this address to other nodes, or this machine's address in this subnet
     #[arg(long, value_name = "ADDR-or-NETWORK", env = "DML_ADVERTISE", hide_env_values = true)]
     pub advertise: Option<Advertise>,
-    /// Enable TLS with the cluster key from `dml cluster init`, or with this node's certificate and key
+    /// Enable TLS with the cluster key from `dml cert init`, or with this node's certificate and key
     #[arg(long, value_name = "FILE", env = "DML_IDENTITY", hide_env_values = true)]
     pub identity: Option<PathBuf>,
     /// Allow listening on a non-loopback address without --identity

@@ -8,7 +8,7 @@ mod errors;
 mod fixtures;
 mod help;
 mod ledger;
-mod metrics;
+pub(crate) mod metrics;
 mod model_files;
 mod openapi;
 mod rest;

@@ -13,6 +13,8 @@ mod cluster_changes;
 mod compat;
 mod deployments;
 mod docs;
+#[path = "../../tests/support/generated.rs"]
+mod generated;
 mod help;
 mod identity;
 mod kill;
@@ -20,6 +22,7 @@ mod ledger;
 mod logs;
 mod nodes;
 mod operate;
+mod reference;
 mod s3;
 mod support;
 mod workflows;

@@ -1,6 +1,6 @@
 //! The releases' Prometheus metrics are still served, with their types and labels.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::LazyLock};
 
 use serde_json::json;
 
@@ -11,8 +11,16 @@ use super::{
 };
 use crate::support::checks::until;
 
+/// The `/metrics` pages of a db node and of a worker. The manual's reference is generated from them too.
+pub(crate) static PAGES: LazyLock<[String; 2]> = LazyLock::new(scrape_until_complete);
+
 #[test]
 fn every_metric_is_served() {
+    LazyLock::force(&PAGES);
+}
+
+/// Exercises a db node and a worker, and returns their pages. Panics if a metric of a release does not appear.
+fn scrape_until_complete() -> [String; 2] {
     let directory = tempfile::tempdir().unwrap();
     let db = Server::db(&V0_2.unpack("db", directory.path()));
     let worker = Server::worker(&db);
@@ -22,19 +30,22 @@ fn every_metric_is_served() {
     let rows = vec![&V0_2.expected().inputs.rows["orders"][0]; 300];
     worker.post("/v1/deployments/returns/predict", &json!({"rows": [{"items": "many"}]}));
 
-    for (program, server) in [("db", &db), ("worker", &worker)] {
+    [("db", &db), ("worker", &worker)].map(|(program, server)| {
         let lists = RELEASES.map(|release| release.text(&format!("metrics-{program}.txt"))).concat();
         // Process metrics are read from /proc.
         let expected =
             lists.lines().filter(|line| cfg!(target_os = "linux") || !line.starts_with("process_"));
+        let mut page = String::new();
         until(TIMEOUT, &format!("{program} serves every metric"), || {
             // Drift is reported once enough queries have been sampled.
             worker.post("/v1/deployments/returns/predict", &json!({"rows": rows}));
-            let served = features(str::from_utf8(&server.download("/metrics", "*/*")).unwrap());
+            page = str::from_utf8(&server.download("/metrics", "*/*")).unwrap().into();
+            let served = features(&page);
             let missing: Vec<&str> = expected.clone().filter(|line| !served.contains(*line)).collect();
             if missing.is_empty() { Ok(()) } else { Err(missing.join(", ")) }
         });
-    }
+        page
+    })
 }
 
 /// Returns the lines `METRIC TYPE`, `METRIC LABEL=` and `METRIC LABEL="VALUE"` for a page in the text format.
@@ -56,7 +67,7 @@ fn features(page: &str) -> BTreeSet<String> {
 }
 
 /// Returns the text between the outer braces of a sample.
-fn labels(sample: &str) -> Option<&str> {
+pub(crate) fn labels(sample: &str) -> Option<&str> {
     let (_, rest) = sample.split_once('{')?;
     let (labels, _) = rest.rsplit_once('}')?;
     Some(labels)
