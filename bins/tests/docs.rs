@@ -77,9 +77,7 @@ fn run(page: &str) {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
     fs::create_dir(&data).unwrap();
-    let house = "house_pricing/other/one_prediction_house_pricing_test.json";
-    fs::create_dir_all(data.join(house).parent().unwrap()).unwrap();
-    for table in ["penguins.csv", "houses.csv", house] {
+    for table in ["penguins.csv", "houses.csv"] {
         fs::copy(root().join("data").join(table), data.join(table)).unwrap();
     }
     let blocks = blocks(page);
