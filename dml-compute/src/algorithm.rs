@@ -3,6 +3,8 @@
 use dml_core::{Params, Task, Value};
 use serde::Serialize;
 
+pub use crate::compat::algorithm::*;
+
 /// An algorithm, as listed by `GET /v1/kinds`.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -222,9 +224,3 @@ impl Algorithm {
         Ok(complete)
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Algorithm`")]
-pub type Kind = Algorithm;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use dml_core::Method;
 use ndarray::{Array1, Array2};
 
+pub use crate::compat::ensemble::*;
 use crate::{learner::Scores, metrics::argmax};
 
 /// Returns equal weights that sum to 1.
@@ -155,20 +156,6 @@ fn minimize_on_simplex(products: &Array2<f64>, mut weights: Vec<f64>) -> Vec<f64
     }
     let sum: f64 = weights.iter().sum();
     weights.iter().map(|weight| weight.max(0.0) / sum).collect()
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `uniform_weights`")]
-pub fn alike(members: usize) -> Vec<f64> {
-    uniform_weights(members)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `stacking_weights`")]
-pub fn stack(members: &[&Scores], truth: &Array1<f64>, chosen: impl Fn(usize) -> bool) -> Vec<f64> {
-    stacking_weights(members, truth, chosen)
 }
 
 #[cfg(test)]

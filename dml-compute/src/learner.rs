@@ -15,6 +15,7 @@ mod limits;
 pub(crate) use accumulate::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD};
 pub use limits::{SizeError, TrainingSize};
 
+pub use crate::compat::learner::*;
 use crate::{
     algorithm::{Algorithm, ParamError},
     error::WorkError,
@@ -502,46 +503,5 @@ pub trait Learner: Send + Sync + 'static {
     }
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CachedValue`")]
-pub type Kept = CachedValue;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Reduced`")]
-pub use Reduced as Folded;
-
 #[doc(hidden)]
 pub use crate::algorithm::Encoding;
-
-impl Fit<'_> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `map_blocks`")]
-    pub fn each_block<T: Send>(
-        &self,
-        chunks: Range<usize>,
-        make: impl Fn(&Block) -> Result<T, WorkError> + Sync,
-        take: impl FnMut(T),
-    ) -> Result<(), WorkError> {
-        self.map_blocks(chunks, make, take)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `accumulate_blocks`")]
-    pub fn each_sum<T: Send>(
-        &self,
-        chunks: Range<usize>,
-        init: impl Fn() -> T + Sync,
-        add: impl Fn(&mut T, &Block) -> Result<(), WorkError> + Sync,
-        take: impl FnMut(T),
-    ) -> Result<(), WorkError> {
-        self.accumulate_blocks(chunks, init, add, take)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `require_two_classes`")]
-    pub fn at_least_two_classes(&self, kind: &str) -> Result<(), WorkError> {
-        self.require_two_classes(kind)
-    }
-}

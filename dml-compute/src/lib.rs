@@ -8,6 +8,7 @@
 
 pub mod algorithm;
 mod as_bytes;
+mod compat;
 pub mod engine;
 pub mod ensemble;
 pub mod error;
@@ -27,27 +28,10 @@ pub mod search;
 pub mod table;
 
 pub use algorithm::{Algorithm, Domain, Encoding, Param, ParamError};
+pub use compat::root::*;
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 pub use error::WorkError;
 pub use learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape, SizeError, TrainingSize};
 pub use memory::{FitMemory, FitSize};
 pub use model::Model;
 pub use registry::Registry;
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use algorithm::Kind;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use learner::Folded;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use engine::Outcome;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `algorithm`")]
-pub use algorithm as kind;

@@ -35,6 +35,7 @@ use multiversion::multiversion;
 use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::pipeline::*;
 use crate::{
     algorithm::Encoding,
     error::WorkError,
@@ -465,16 +466,6 @@ fn transpose(columns: &[f64], rows: usize, cells: &mut Vec<f64>) {
 fn find(categories: &[String], text: &str) -> Option<usize> {
     categories.binary_search_by(|category| category.as_str().cmp(text)).ok()
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `EncodedFeature`")]
-pub type Encoded = EncodedFeature;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FeatureEncoding`")]
-pub use FeatureEncoding as Code;
 
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@ use dml_core::{Params, Plan, Recipe, Task, Value};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
+pub use crate::compat::registry::*;
 use crate::{
     algorithm::{Algorithm, Param, ParamError},
     error::WorkError,
@@ -424,26 +425,6 @@ fn read<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, Work
     match rest.len() {
         0 => Ok(value),
         extra => Err(WorkError::Corrupt { what, why: format!("it has {extra} trailing bytes") }),
-    }
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AlgorithmError`")]
-pub use AlgorithmError as KindError;
-
-impl Registry {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `algorithms`")]
-    pub fn kinds(&self) -> Vec<Algorithm> {
-        self.algorithms()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `incremental_algorithms`")]
-    pub fn gradual(&self) -> Vec<Algorithm> {
-        self.incremental_algorithms()
     }
 }
 

@@ -6,6 +6,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::dataset::*;
 use crate::id::Digest;
 
 /// The data type of a column.
@@ -180,11 +181,3 @@ impl Dataset {
         self.chunks.iter().fold(0, |sum, chunk| sum.saturating_add(chunk.bytes))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NonNumericValues`")]
-pub type Strays = NonNumericValues;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_NON_NUMERIC_CHARS`")]
-pub const MAX_STRAY: usize = MAX_NON_NUMERIC_CHARS;

@@ -5,6 +5,7 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
+pub use crate::compat::digest_summary::*;
 use crate::{
     id::{Digest, Digester},
     record::Record,
@@ -77,32 +78,6 @@ fn xor(digests: impl IntoIterator<Item = Digest>) -> Digest {
         total.iter_mut().zip(digest.as_bytes()).for_each(|(total, byte)| *total ^= byte);
     }
     Digest::from_bytes(total)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DigestSummary`")]
-pub type Summary = DigestSummary;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BucketDigests`")]
-pub type Sums = BucketDigests;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `resource_digest`")]
-pub fn family<'a>(records: impl IntoIterator<Item = (Digest, &'a Record)>) -> Digest {
-    resource_digest(records)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `bucket_of`")]
-pub fn part(root: &Digest) -> u8 {
-    bucket_of(root)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `differing_buckets`")]
-pub fn differing(mine: &DigestSummary, theirs: &DigestSummary) -> Vec<u8> {
-    differing_buckets(mine, theirs)
 }
 
 #[cfg(test)]

@@ -58,14 +58,6 @@ impl Bag {
     }
 }
 
-impl Bag {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `contains`")]
-    pub fn holds(self, row: u64) -> bool {
-        self.contains(row)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -10,6 +10,8 @@ use core::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+pub use crate::compat::id::*;
+
 /// A 256-bit BLAKE3 digest, formatted as 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digest([u8; 32]);
@@ -206,10 +208,6 @@ pub fn distinct(digests: impl IntoIterator<Item = Digest>) -> Vec<Digest> {
     all.dedup();
     all
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParseDigestError`")]
-pub use ParseDigestError as NotADigest;
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,9 @@
 //! Injected bugs that test the simulator ([`crate::sim`]), which must detect each of them. Without the `planted`
 //! feature they are compiled out.
 
+#[cfg(feature = "planted")]
+pub use crate::compat::injected_bugs::*;
+
 /// A bug that can be injected into a db node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -135,11 +138,4 @@ impl AckBug {
         #[cfg(not(feature = "planted"))]
         false
     }
-}
-
-#[cfg(feature = "planted")]
-#[doc(hidden)]
-#[deprecated(note = "renamed to `inject`")]
-pub fn plant(bug: Option<Bug>) {
-    inject(bug)
 }

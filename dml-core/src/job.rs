@@ -9,6 +9,7 @@ use core::cmp::{Ordering, Reverse};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::job::*;
 use crate::{
     ensemble::Bag,
     id::Digest,
@@ -378,40 +379,6 @@ impl Merge for Job {
             changed = true;
         }
         changed
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LearningProblem`")]
-pub type Problem = LearningProblem;
-
-impl Plan {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `contains`")]
-    pub fn has(&self, piece: WorkUnit) -> bool {
-        self.contains(piece)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `unit_range`")]
-    pub fn share(&self, index: u32, count: usize) -> core::ops::Range<usize> {
-        self.unit_range(index, count)
-    }
-}
-
-impl Work {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `can_abandon_units`")]
-    pub fn can_give_up(&self) -> bool {
-        self.can_abandon_units()
-    }
-}
-
-impl Progress {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_ready_to_reduce`")]
-    pub fn is_foldable(&self, plan: &Plan) -> bool {
-        self.is_ready_to_reduce(plan)
     }
 }
 

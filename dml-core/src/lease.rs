@@ -13,6 +13,7 @@ use core::{ops::RangeBounds, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::lease::*;
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
@@ -317,58 +318,6 @@ impl Leases {
     /// Returns the number of leases that `worker` holds.
     pub fn held_by(&self, worker: &str) -> u32 {
         self.held.values().filter(|held| held.worker == worker).count() as u32
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WorkUnit`")]
-pub use WorkUnit as Piece;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_LOST_LEASES`")]
-pub const MAX_LOST: u32 = MAX_LOST_LEASES;
-
-impl Leases {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `record_affinity`")]
-    pub fn remember(&mut self, slot: Slot, worker: &str) {
-        self.record_affinity(slot, worker)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `last_worker`")]
-    pub fn last_hands(&self, job: Digest, unit: u32) -> Option<&str> {
-        self.last_worker(job, unit)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `for_job`")]
-    pub fn of(&self, job: Digest) -> impl Iterator<Item = (Slot, u64, &str, Duration)> {
-        self.for_job(job)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `held_unit`")]
-    pub fn unit_of(&self, lease: &Lease) -> Option<(Slot, &str)> {
-        self.held_unit(lease)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `advance_round`")]
-    pub fn move_on(&mut self, job: Digest, round: u32) {
-        self.advance_round(job, round)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `complete`")]
-    pub fn done(&mut self, slot: &Slot) {
-        self.complete(slot)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `lost_count`")]
-    pub fn lost(&self, slot: &Slot) -> u32 {
-        self.lost_count(slot)
     }
 }
 

@@ -44,6 +44,7 @@
 
 extern crate alloc;
 
+mod compat;
 pub mod dataset;
 pub mod digest_summary;
 pub mod ensemble;
@@ -77,6 +78,7 @@ pub mod token;
 pub mod training;
 pub mod workflow;
 
+pub use compat::root::*;
 pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};
 pub use id::Digest;
@@ -95,19 +97,3 @@ pub use split::Split;
 pub use study::{Dimension, Space, Strategy, Study, StudySpec};
 pub use token::{Scope, Token};
 pub use training::{ModelSpec, Training, TrainingSpec, Validation};
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `digest_summary`")]
-pub use digest_summary as consistency;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `injected_bugs`")]
-pub use injected_bugs as planted;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `KnownMember`")]
-pub use member::KnownMember as Known;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RecordKind`")]
-pub use record::RecordKind as Kind;

@@ -5,6 +5,8 @@ use core::{fmt, net::SocketAddr, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
+pub use crate::compat::member::*;
+
 /// The ID of a db node, generated randomly once and stored on its disk. Formatted as `db-` and 12 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u64);
@@ -93,26 +95,6 @@ impl Member {
 /// A member's position in the ownership order. See [`Member::owner_rank`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OwnerRank([u8; 16], u16, NodeId);
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParseNodeIdError`")]
-pub use ParseNodeIdError as NotANode;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `KnownMember`")]
-pub type Known = KnownMember;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `OwnerRank`")]
-pub type Place = OwnerRank;
-
-impl Member {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `owner_rank`")]
-    pub fn place(&self) -> OwnerRank {
-        self.owner_rank()
-    }
-}
 
 #[cfg(test)]
 mod tests {

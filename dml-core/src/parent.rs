@@ -131,16 +131,3 @@ pub(crate) fn toggle_cancelled(body: &mut Body) {
         Body::Dataset(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_) => {}
     }
 }
-
-impl Parent<'_> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `needed_jobs`")]
-    pub fn wanted<'j>(
-        self,
-        id: Digest,
-        jobs: impl Iterator<Item = Digest>,
-        job: impl Fn(&Digest) -> Option<&'j Job>,
-    ) -> BTreeSet<Digest> {
-        self.needed_jobs(id, jobs, job)
-    }
-}

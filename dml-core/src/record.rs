@@ -8,6 +8,7 @@ use core::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::record::*;
 use crate::{
     dataset::Dataset,
     id::Digest,
@@ -354,22 +355,6 @@ impl Merge for Record {
                 }
             }
         }
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RecordKind`")]
-pub use RecordKind as Kind;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DecodeRecordError`")]
-pub use DecodeRecordError as NotARecord;
-
-impl Body {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_within_limits`")]
-    pub fn is_bounded(&self) -> bool {
-        self.is_within_limits()
     }
 }
 

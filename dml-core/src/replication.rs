@@ -4,6 +4,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+pub use crate::compat::replication::*;
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
@@ -77,18 +78,6 @@ pub fn place_replicas(datum: Digest, holders: usize, factor: u32, candidates: &[
         .collect();
     ranked.sort_unstable();
     ranked.into_iter().take(missing).map(|(.., id)| id).collect()
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `write_quorum`")]
-pub fn wanted_copies(factor: u32, active: usize) -> usize {
-    write_quorum(factor, active)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `place_replicas`")]
-pub fn place(datum: Digest, holders: usize, factor: u32, candidates: &[Candidate]) -> Vec<NodeId> {
-    place_replicas(datum, holders, factor, candidates)
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! A draw does not depend on earlier draws, so work can be partitioned and ordered freely. The mixing function is the
 //! finalizer of SplitMix64 (Steele, Lea, Flood 2014, "Fast splittable pseudorandom number generators").
 
+pub use crate::compat::rng::*;
+
 /// Mixes 64 bits so that each output bit depends on each input bit.
 pub const fn mix(mut z: u64) -> u64 {
     z = z.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -50,18 +52,6 @@ pub const fn permute(seed: u64, index: u64, n: u64) -> u64 {
             return position;
         }
     }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `uniform`")]
-pub const fn unit(seed: u64, index: u64) -> f64 {
-    uniform(seed, index)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `permute`")]
-pub const fn place(seed: u64, index: u64, n: u64) -> u64 {
-    permute(seed, index, n)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use alloc::{
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::routing::*;
 use crate::{
     id::{Digest, DigestMap},
     injected_bugs::{self, Bug},
@@ -283,62 +284,6 @@ impl RoutingTable {
             }
         }
         held
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RowVersion`")]
-pub type Version = RowVersion;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ReplicaState`")]
-pub use ReplicaState as Held;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RowChange`")]
-pub type Change = RowChange;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LocalRow`")]
-pub type OwnRow = LocalRow;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ApplyOutcome`")]
-pub use ApplyOutcome as Applied;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RoutingTable`")]
-pub type Routing = RoutingTable;
-
-impl LocalRow {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `bump_version`")]
-    pub fn advance(&mut self) {
-        self.bump_version()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `changes_since`")]
-    pub fn since(
-        &self,
-        since: Option<RowVersion>,
-        limit: usize,
-    ) -> (Option<RowVersion>, Vec<RowChange>, RowVersion) {
-        self.changes_since(since, limit)
-    }
-}
-
-impl RoutingTable {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `replica_state`")]
-    pub fn held(&self, node: NodeId, datum: &Digest) -> Option<ReplicaState> {
-        self.replica_state(node, datum)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `roots`")]
-    pub fn data(&self) -> impl Iterator<Item = &Digest> {
-        self.roots()
     }
 }
 

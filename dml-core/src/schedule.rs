@@ -7,6 +7,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
 
+pub use crate::compat::schedule::*;
 use crate::{id::Digest, resources::Requirements};
 
 /// The sort key of a job. The job with the smallest key is scheduled first.
@@ -222,32 +223,6 @@ impl Scheduler {
 
 fn scheduling_key(&(priority, grants, created, job): &QueueKey, local: bool) -> SchedulingKey {
     (priority, grants, Reverse(local), created, job)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SchedulingKey`")]
-pub type Turn = SchedulingKey;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SchedulingParams`")]
-pub type Standing = SchedulingParams;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Scheduler`")]
-pub type Shares = Scheduler;
-
-impl Scheduler {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `record_grant`")]
-    pub fn serve(&mut self, job: &Digest) {
-        self.record_grant(job)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `park`")]
-    pub fn rest(&mut self, job: &Digest) {
-        self.park(job)
-    }
 }
 
 #[cfg(test)]

@@ -80,22 +80,6 @@ fn id(secret: Digest) -> Digest {
     secret.child("token")
 }
 
-impl Scope {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `is_join`")]
-    pub fn is_to_join(self) -> bool {
-        self.is_join()
-    }
-}
-
-impl Token {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `accepts`")]
-    pub fn admits(&self, secret: &str, now_ms: u64) -> bool {
-        self.accepts(secret, now_ms)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -395,14 +395,6 @@ pub fn state_of(models: &[ModelStatus]) -> State {
     }
 }
 
-impl TrainingSpec {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `validation_splits`")]
-    pub fn judged_splits(&self) -> Vec<Split> {
-        self.validation_splits()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

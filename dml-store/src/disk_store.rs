@@ -90,12 +90,6 @@ impl DiskStore {
     pub fn path(&self) -> &Path {
         &self.path
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `open_on`")]
-    pub fn on(disk: impl Disk) -> Result<Self, StoreError> {
-        Self::open_on(disk)
-    }
 }
 
 impl Store for DiskStore {

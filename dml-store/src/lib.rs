@@ -9,6 +9,7 @@
 
 mod blobs;
 mod change_set;
+mod compat;
 pub mod conformance;
 mod disk;
 mod disk_store;
@@ -25,6 +26,7 @@ use std::{sync::Arc, time::Duration};
 
 use dml_core::Digest;
 
+pub use compat::root::*;
 pub use disk::{DirEntry, Disk, DiskFile, DiskSpace};
 pub use disk_store::{DiskStore, FORMAT};
 pub use error::StoreError;
@@ -131,15 +133,3 @@ impl<S: Store + ?Sized> Store for Arc<S> {
         (**self).set_setting(name, value)
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WriteBatch`")]
-pub type Batch = WriteBatch;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DirEntry`")]
-pub type Entry = DirEntry;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DiskSpace`")]
-pub type Room = DiskSpace;

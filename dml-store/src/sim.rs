@@ -183,24 +183,6 @@ impl SimDisk {
     fn state(&self) -> MutexGuard<'_, SimState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `mutation_count`")]
-    pub fn changes(&self) -> u64 {
-        self.mutation_count()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `advance_clock`")]
-    pub fn pass(&self, time: Duration) {
-        self.advance_clock(time);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `used_bytes`")]
-    pub fn used(&self) -> u64 {
-        self.used_bytes()
-    }
 }
 
 impl SimState {

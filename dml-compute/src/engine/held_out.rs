@@ -125,17 +125,3 @@ impl HeldOut {
         Some(EnsembleEvaluation { weights, report: Metrics::summarize(&[tally.metrics()], &self.classes) })
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `EnsembleEvaluation`")]
-pub type Judged = EnsembleEvaluation;
-
-impl HeldOut {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `evaluate`")]
-    pub fn judge(&self, method: Method, members: &[&Scores]) -> Option<EnsembleEvaluation> {
-        self.evaluate(method, members)
-    }
-}

@@ -47,6 +47,7 @@ mod time_split;
 mod unit_rows;
 mod weights;
 
+pub use crate::compat::engine::*;
 use crate::{
     error::WorkError,
     learner::Shape,
@@ -386,65 +387,5 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
         PredictError::Explain { .. } => WorkError::Input(error.to_string()),
-    }
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use held_out::Judged;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RoundOutcome`")]
-pub type Outcome = RoundOutcome;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use problem::in_groups;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use problem::parts;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use rounds::Rounds;
-
-impl Engine {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `trim_cache`")]
-    pub fn rest(&self) {
-        self.trim_cache()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `plan_incremental`")]
-    pub fn plan_gradual(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, AlgorithmError> {
-        self.plan_incremental(kind, params, shape)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `reduce`")]
-    pub fn fold(
-        &self,
-        job: &JobSpec,
-        round: u32,
-        state: Option<&[u8]>,
-        partials: &[impl AsRef<[u8]>],
-        inputs: &dyn Inputs,
-    ) -> Result<RoundOutcome, WorkError> {
-        self.reduce(job, round, state, partials, inputs)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `abandon_unit`")]
-    pub fn give_up(
-        job: &JobSpec,
-        round: u32,
-        index: u32,
-        state: Option<&[u8]>,
-    ) -> Result<Vec<u8>, WorkError> {
-        Self::abandon_unit(job, round, index, state)
     }
 }

@@ -354,25 +354,6 @@ fn column_hints(dataset: &Dataset, name: &str) -> (String, Option<String>) {
     (known.join(", "), closest_match(name, names()).map(Into::into))
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `with_group_column`")]
-pub fn in_groups(
-    problem: LearningProblem,
-    dataset: &Dataset,
-    group: &str,
-    is_feature: bool,
-) -> Result<LearningProblem, ProblemError> {
-    with_group_column(problem, dataset, group, is_feature)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `max_folds`")]
-pub fn parts(dataset: &Dataset, problem: &LearningProblem) -> u64 {
-    max_folds(dataset, problem)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

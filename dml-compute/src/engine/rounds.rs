@@ -121,17 +121,3 @@ pub(super) fn reduce_fit(
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FitSession`")]
-pub type Rounds<'a> = FitSession<'a>;
-
-impl<'a> FitSession<'a> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `reduce`")]
-    pub fn fold(&mut self, partials: &[&[u8]]) -> Result<Option<Vec<u8>>, WorkError> {
-        self.reduce(partials)
-    }
-}

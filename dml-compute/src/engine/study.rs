@@ -312,13 +312,3 @@ impl Engine {
         (!training.models.is_empty()).then_some(training)
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-impl Engine {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `best_training`")]
-    pub fn best(&self, study: &StudySpec, dataset: &Dataset, trials: &History) -> Option<TrainingSpec> {
-        self.best_training(study, dataset, trials)
-    }
-}

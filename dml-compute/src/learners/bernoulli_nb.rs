@@ -12,6 +12,7 @@ use super::{
     counts::{self, ClassCounts},
     softmax::Softmax,
 };
+pub use crate::compat::learners_bernoulli_nb::*;
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
@@ -117,9 +118,3 @@ impl Predict for BernoulliNbModel {
         self.softmax.onnx(graph, binarized)
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BernoulliNbModel`")]
-pub type Switches = BernoulliNbModel;

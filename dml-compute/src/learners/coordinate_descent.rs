@@ -3,6 +3,7 @@
 //! in turn with the others fixed. Soft thresholding sets weak coordinates to exactly 0.
 
 use super::symmetric::{SymmetricMatrix, dot};
+pub use crate::compat::learners_coordinate_descent::*;
 use crate::{error::WorkError, learner::Interrupt};
 
 /// A solver that minimizes `gradient' d + d' matrix d / 2 + l1' |point|`, where `d` is the displacement from
@@ -93,26 +94,6 @@ fn soft_threshold(value: f64, by: f64) -> f64 {
         value + by
     } else {
         0.0
-    }
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CoordinateDescent`")]
-pub type Coordinates = CoordinateDescent;
-
-impl CoordinateDescent {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `gradient`")]
-    pub fn slope(&self) -> &[f64] {
-        self.gradient()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `converge`")]
-    pub fn settle(&mut self, max_sweeps: usize) {
-        self.converge(max_sweeps)
     }
 }
 

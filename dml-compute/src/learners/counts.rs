@@ -4,6 +4,7 @@ use dml_core::Plan;
 use serde::{Deserialize, Serialize};
 
 use super::{descent::MAX_SCORE, weights::row_weight};
+pub use crate::compat::learners_counts::*;
 use crate::{
     algorithm::{Domain, Param},
     error::WorkError,
@@ -127,16 +128,4 @@ fn add(sum: &mut [ClassCounts], part: &[ClassCounts]) {
         sum.rows += part.rows;
         sum.sums.iter_mut().zip(&part.sums).for_each(|(a, b)| *a += b);
     }
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ClassCounts`")]
-pub type Counts = ClassCounts;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `log_priors`")]
-pub fn priors(fit: &Fit, counts: &[ClassCounts]) -> Vec<f64> {
-    log_priors(fit, counts)
 }

@@ -15,6 +15,7 @@ use super::{
     counts,
     weights::{TotalWeight, row_weight},
 };
+pub use crate::compat::learners_gaussian_nb::*;
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
@@ -255,20 +256,6 @@ impl ClassGaussian {
         terms.map(|(x, (m, v))| ((x - m) * (x - m) / v).min(MAX_SQUARED_DEVIATION)).sum()
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FeatureMoments`")]
-pub type Spread = FeatureMoments;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ClassGaussian`")]
-pub type Class = ClassGaussian;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `GaussianNbModel`")]
-pub use GaussianNbModel as Classes;
 
 #[cfg(test)]
 mod tests {

@@ -16,6 +16,7 @@ use super::{
     gram::LinearModel,
     panel::Column,
 };
+pub use crate::compat::learners_glm::*;
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
@@ -180,12 +181,6 @@ impl Loss for Deviance {
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `GlmModel`")]
-pub type Exponential = GlmModel;
 
 #[cfg(test)]
 mod tests {

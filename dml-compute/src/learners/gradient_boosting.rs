@@ -39,6 +39,7 @@ use super::trees::{
     shortlist::Shortlist,
     stats::GradientStats,
 };
+pub use crate::compat::learners_gradient_boosting::*;
 use crate::{
     algorithm::{Algorithm, Encoding, ParamError},
     error::WorkError,
@@ -433,20 +434,6 @@ fn reduce_shards(
     }
     Ok(Reduced::Next(state))
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BoostingState`")]
-pub type State = BoostingState;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BoostingPartial`")]
-pub use BoostingPartial as Part;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `BoostedTrees`")]
-pub type Growth = BoostedTrees;
 
 #[cfg(test)]
 mod option_tests;

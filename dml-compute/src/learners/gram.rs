@@ -17,6 +17,7 @@ use super::{
     symmetric::{SymmetricMatrix, dot},
     weights::row_weight,
 };
+pub use crate::compat::learners_gram::*;
 use crate::{
     algorithm::{Algorithm, Encoding, Param},
     error::WorkError,
@@ -521,40 +522,6 @@ impl Predict for LinearModel {
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let sums = graph.affine(x, &[&self.weights], &[self.intercept]);
         Some(graph.clamp_scores(sums, &[self.intercept], f64::MAX))
-    }
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `GramStats`")]
-pub type Moments = GramStats;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TargetEncoding`")]
-pub use TargetEncoding as Targets;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LinearModel`")]
-pub type Affine = LinearModel;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `algorithm`")]
-pub fn kind(name: &'static str, about: &'static str, params: Vec<Param>) -> Algorithm {
-    algorithm(name, about, params)
-}
-
-impl GramStats {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `solve_elastic_net`")]
-    pub fn shrink(&self, l1: f64, l2: f64, tol: f64, max_iter: i64) -> Result<LinearModel, WorkError> {
-        self.solve_elastic_net(l1, l2, tol, max_iter)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `independent_columns`")]
-    pub fn independent(&self) -> Vec<usize> {
-        self.independent_columns()
     }
 }
 

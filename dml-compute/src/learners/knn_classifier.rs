@@ -8,6 +8,7 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use super::neighbors::{self, Neighbors};
+pub use crate::compat::learners_knn_classifier::*;
 use crate::{
     algorithm::{Algorithm, Encoding},
     error::WorkError,
@@ -121,9 +122,3 @@ impl Predict for KnnClassifierModel {
         Some(graph.votes(rows, shares, &labels, self.classes))
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `KnnClassifierModel`")]
-pub type Voters = KnnClassifierModel;

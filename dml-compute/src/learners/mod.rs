@@ -50,12 +50,4 @@ mod oracles;
 #[cfg(test)]
 pub(crate) mod testing;
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `coordinate_descent`")]
-pub use coordinate_descent as coordinate;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `sgd`")]
-pub use sgd as walk;
+pub use crate::compat::learners::*;

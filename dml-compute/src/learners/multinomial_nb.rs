@@ -14,6 +14,7 @@ use super::{
     counts::{self, ClassCounts},
     softmax::Softmax,
 };
+pub use crate::compat::learners_multinomial_nb::*;
 use crate::{
     algorithm::{Algorithm, Encoding},
     error::WorkError,
@@ -111,9 +112,3 @@ impl Predict for MultinomialNbModel {
         self.0.onnx(graph, x)
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MultinomialNbModel`")]
-pub use MultinomialNbModel as Chances;

@@ -9,6 +9,7 @@ use ndarray::Array2;
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::learners_neighbors::*;
 use crate::{
     algorithm::{Domain, Param},
     error::WorkError,
@@ -240,20 +241,4 @@ fn distance(a: &[f64], b: &[f64]) -> f64 {
         }
     }
     ((lanes[0] + lanes[1]) + (lanes[2] + lanes[3]) + tail).min(f64::MAX)
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `reduce`")]
-pub fn fold(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
-    reduce(partials)
-}
-
-impl Neighbors {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `query`")]
-    pub fn ask<T: Send>(&self, x: &Array2<f64>, aggregate: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
-        self.query(x, aggregate)
-    }
 }

@@ -16,6 +16,7 @@ use dml_core::{Params, Plan, Task, rng};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{symmetric::dot, trees::cart::mean, weights::is_weighted};
+pub use crate::compat::learners_sgd::*;
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
@@ -306,16 +307,6 @@ fn shuffled<T>(mut order: Vec<T>, seed: u64) -> Vec<T> {
     }
     order
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SgdState`")]
-pub type Walk = SgdState;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SgdLearner`")]
-pub type Stepwise<M> = SgdLearner<M>;
 
 #[cfg(test)]
 mod tests {

@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::learners_symmetric::*;
 use crate::{error::WorkError, learner::Interrupt};
 
 /// Number of partial sums per dot product.
@@ -266,38 +267,6 @@ pub fn dot(a: &[f64], b: &[f64]) -> f64 {
         lanes.iter_mut().zip(a.iter().zip(b)).for_each(|(lane, (a, b))| *lane += a * b);
     }
     (lanes[0] + lanes[1]) + (lanes[2] + lanes[3]) + tail
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SymmetricMatrix`")]
-pub type Symmetric = SymmetricMatrix;
-
-impl SymmetricMatrix {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `has_same_shape`")]
-    pub fn is_like(&self, other: &Self) -> bool {
-        self.has_same_shape(other)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `add_outer_product`")]
-    pub fn add_square(&mut self, row: &[f64], weight: f64) {
-        self.add_outer_product(row, weight)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `mul_vec`")]
-    pub fn times(&self, v: &[f64]) -> Vec<f64> {
-        self.mul_vec(v)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `independent_columns`")]
-    pub fn independent(&self, limit: usize) -> Vec<usize> {
-        self.independent_columns(limit)
-    }
 }
 
 #[cfg(test)]

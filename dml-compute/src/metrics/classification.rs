@@ -126,12 +126,6 @@ pub(crate) fn argmax(probabilities: ArrayView1<f64>) -> usize {
     best
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ClassificationTally`")]
-pub type ClassTally = ClassificationTally;
-
 #[cfg(test)]
 mod tests {
     use ndarray::Array1;

@@ -59,6 +59,7 @@ pub(crate) use threshold::{decide, positive_class};
 pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use weights::{Weight, WeightScale};
 
+pub use crate::compat::metrics::*;
 use crate::learner::Scores;
 
 /// Sufficient statistics of predictions and their true targets.
@@ -120,35 +121,6 @@ impl Tally {
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use classification::ClassTally;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use regression::NumberTally;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use permutation::PermutedTally;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use permutation::Permutation;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use report::second;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use report::shown;
-
-#[doc(hidden)]
-pub use sample::Sample;
 
 #[cfg(test)]
 mod tests;

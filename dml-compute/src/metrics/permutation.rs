@@ -84,16 +84,6 @@ pub(crate) fn add_loss(sum: f64, scores: &Scores, truth: ArrayView1<f64>) -> f64
     }
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PermutationTally`")]
-pub type PermutedTally = PermutationTally;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PermutationImportance`")]
-pub type Permutation = PermutationImportance;
-
 #[cfg(test)]
 mod tests {
     use ndarray::{array, aview1};

@@ -118,12 +118,6 @@ impl RegressionTally {
     }
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RegressionTally`")]
-pub type NumberTally = RegressionTally;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

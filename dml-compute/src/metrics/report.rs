@@ -239,28 +239,6 @@ fn std_dev(values: &[f64]) -> f64 {
     (values.iter().map(|v| (v - mean) * (v - mean)).sum::<f64>() / values.len() as f64).sqrt()
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `tie_breaker`")]
-pub fn second(metric: &str) -> Option<&'static str> {
-    tie_breaker(metric)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `leaderboard_columns`")]
-pub fn shown(task: Task) -> &'static [(&'static str, &'static str)] {
-    leaderboard_columns(task)
-}
-
-impl Metrics {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `summarize`")]
-    pub fn summarise(folds: &[Self], labels: &[String]) -> Report {
-        Self::summarize(folds, labels)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use ndarray::{Array1, Array2};

@@ -50,12 +50,6 @@ pub(super) fn round_for_plot(value: f64) -> f64 {
     format!("{value:.5e}").parse().unwrap_or(value)
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PredictionSample`")]
-pub use PredictionSample as Sample;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

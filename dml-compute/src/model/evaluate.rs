@@ -162,20 +162,3 @@ impl Model {
         Ok(target.column(0).as_string::<i32>().iter().map(|label| label.map_or(f64::NAN, index)).collect())
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `OTHER_CLASS`")]
-pub const OTHER: &str = OTHER_CLASS;
-
-impl<M: Deref<Target = Model> + Sync> Predictor<M> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `evaluate`")]
-    pub fn judge(
-        &self,
-        batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
-    ) -> Result<Report, PredictError> {
-        self.evaluate(batches)
-    }
-}

@@ -49,6 +49,7 @@ use self::{
     ensemble::{Ensemble, LoadedMember},
     explain::LazyExplainer,
 };
+pub use crate::compat::model::*;
 use crate::{
     error::WorkError,
     explain::ExplainError,
@@ -504,12 +505,6 @@ mod as_json {
         serde_json::from_slice(String::deserialize(deserializer)?.as_bytes()).map_err(D::Error::custom)
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use evaluate::OTHER;
 
 #[cfg(test)]
 mod tests;

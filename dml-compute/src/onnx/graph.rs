@@ -236,24 +236,3 @@ fn value_info(name: &str, r#type: Type, shape: &[Option<usize>]) -> ProtoMessage
     let tensor = ProtoMessage::default().int(1, r#type as i64).message(2, &shape);
     ProtoMessage::default().bytes(1, name).message(2, &ProtoMessage::default().message(1, &tensor))
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-impl Graph {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `strings`")]
-    pub fn texts(&mut self, values: &[String]) -> Value {
-        self.strings(values)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `node_pair`")]
-    pub fn pair(
-        &mut self,
-        operator: &str,
-        inputs: &[Value],
-        attributes: &[(&str, Attribute)],
-    ) -> (Value, Value) {
-        self.node_pair(operator, inputs, attributes)
-    }
-}

@@ -109,19 +109,3 @@ impl Graph {
         Some(rest.iter().fold(*first, |sum, value| self.node("Add", &[sum, *value], &[])))
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-impl Graph {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `neighbor_weights`")]
-    pub fn shares(&mut self, distances: Value, count: usize, by_distance: bool) -> Value {
-        self.neighbor_weights(distances, count, by_distance)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `weighted_mean`")]
-    pub fn mean_of(&mut self, rows: Value, shares: Value, numbers: &[f64]) -> Value {
-        self.weighted_mean(rows, shares, numbers)
-    }
-}

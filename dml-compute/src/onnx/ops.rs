@@ -75,13 +75,3 @@ impl Graph {
         self.node("ReduceSum", &[values, axis], &[("keepdims", Int(0))])
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-impl Graph {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `clamp_scores`")]
-    pub fn tame(&mut self, sums: Value, fallback: &[f64], limit: f64) -> Value {
-        self.clamp_scores(sums, fallback, limit)
-    }
-}

@@ -22,6 +22,8 @@ use crate::{error::WorkError, memory::exact};
 pub(crate) use moments::TargetValue;
 pub use moments::{Moments, TargetStats};
 use sample::RowSample;
+
+pub use crate::compat::prepare::*;
 pub(crate) use sample::sample_capacity;
 pub(crate) use values::{ColumnValues, is_number};
 
@@ -387,16 +389,6 @@ impl FeatureProfile {
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FeatureProfile`")]
-pub type Feature = FeatureProfile;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use moments::Targets;
 
 #[cfg(test)]
 mod tests;

@@ -200,12 +200,6 @@ impl TargetStats {
     }
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TargetStats`")]
-pub use TargetStats as Targets;
-
 #[cfg(test)]
 mod tests {
     use super::*;

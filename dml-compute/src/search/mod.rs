@@ -20,6 +20,7 @@ mod space;
 mod tests;
 mod tpe;
 
+pub use crate::compat::search::*;
 pub use halving::rungs;
 pub(crate) use halving::{fit_budget, rung_trials};
 pub use importance::importance;
@@ -243,13 +244,3 @@ fn suggest_tpe(spec: &StudySpec, done: &[Trial], numbers: Range<u32>) -> Vec<Sug
     }
     suggestions
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `STARTUP_TRIALS`")]
-pub const STARTUP: u32 = STARTUP_TRIALS;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use space::is_endless;

@@ -117,11 +117,3 @@ pub(super) fn encode(dimension: &Dimension, value: Option<&Value>) -> f64 {
     let width = to - from;
     at.filter(|_| width > 0.0).map_or(0.5, |at| ((at - from) / width).clamp(0.0, 1.0))
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `is_continuous`")]
-pub fn is_endless(spaces: &[Space]) -> bool {
-    is_continuous(spaces)
-}

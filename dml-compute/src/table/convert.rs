@@ -91,14 +91,6 @@ pub(super) fn cast_column(name: &str, wanted: ColumnType, array: &ArrayRef) -> R
     Ok(builder.finish())
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `canonical_text`")]
-pub fn rewritten(text: &str, among: ColumnType) -> Option<String> {
-    canonical_text(text, among)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -505,9 +505,3 @@ impl fmt::Display for NameList<'_> {
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Location`")]
-pub type Place = Location;

@@ -334,17 +334,3 @@ pub fn read_rows_as(
 pub(super) fn location(row: usize, column: &str) -> Location {
     Location { row: Some(row as u64 + 1), line: None, column: Some(column.to_owned()) }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CsvTable`")]
-pub type Typed<R = File> = CsvTable<R>;
-
-impl<R: Read> CsvTable<R> {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `reusable_chunks`")]
-    pub fn kept(&self) -> usize {
-        self.reusable_chunks()
-    }
-}

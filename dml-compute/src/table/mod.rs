@@ -99,6 +99,8 @@ use std::sync::Arc;
 use arrow_schema::{Field, Schema, SchemaRef};
 use dml_core::ColumnType;
 
+pub use crate::compat::table::*;
+
 /// Size limits for a table, which bound the memory needed to read it. The number of rows is not limited.
 #[derive(Debug, Clone)]
 pub struct Limits {
@@ -128,25 +130,3 @@ fn schema_of(columns: &[(String, ColumnType)]) -> SchemaRef {
     let field = |(name, column): &(String, ColumnType)| Field::new(name, data_type(*column), true);
     Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use convert::rewritten;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use error::Place;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use import::Typed;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use ndjson::CsvOfLines;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use value::date_text;

@@ -360,14 +360,6 @@ pub(super) fn write_float(value: f64, out: &mut String) {
     }
 }
 
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `format_date`")]
-pub fn date_text(days: i64) -> String {
-    format_date(days)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -90,6 +90,8 @@ use watches::{PendingWatch, Recovery};
 use workers::KnownWorker;
 use write_quorum::PendingWrite;
 
+pub use crate::compat::node::*;
+
 /// The state machine of a db node.
 pub struct Node {
     settings: Settings,
@@ -493,46 +495,6 @@ impl Node {
         self.record_change(id, None);
         self.placement_queue.insert(root);
         if self.owned.contains(&root) { self.refresh_jobs(root) } else { self.update_ownership(root) }
-    }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Envelope`")]
-pub type Letter = Envelope;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ResourceRecords`")]
-pub type Family = ResourceRecords;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NodeStats`")]
-pub type Tally = NodeStats;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NodeCounters`")]
-pub type Done = NodeCounters;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LeaseInfo`")]
-pub type LeaseSeen = LeaseInfo;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WorkerInfo`")]
-pub type WorkerSeen = WorkerInfo;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `WorkOutcome`")]
-pub use WorkOutcome as Outcome;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RecordEntry`")]
-pub type Entry = RecordEntry;
-
-impl Node {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `ingest`")]
-    pub fn take(&mut self, now: Duration, event: Event) {
-        self.ingest(now, event)
     }
 }
 

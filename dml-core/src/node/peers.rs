@@ -546,11 +546,3 @@ impl Node {
         }
     }
 }
-
-impl Node {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `restore_members`")]
-    pub fn remember(&mut self, members: impl IntoIterator<Item = KnownMember>) {
-        self.restore_members(members)
-    }
-}

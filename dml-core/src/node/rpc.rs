@@ -583,11 +583,3 @@ impl Node {
         self.rpc.sent.values().map(|rpc| rpc.deadline.min(rpc.retry_at)).min()
     }
 }
-
-impl Node {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `originating_ticket`")]
-    pub fn asker(&self, sent: Ticket) -> Option<Ticket> {
-        self.originating_ticket(sent)
-    }
-}

@@ -61,11 +61,3 @@ impl Node {
         }
     }
 }
-
-impl Node {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `stats`")]
-    pub fn tally(&self) -> NodeStats {
-        self.stats()
-    }
-}

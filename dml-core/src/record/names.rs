@@ -132,32 +132,6 @@ impl Merge for Names {
     }
 }
 
-impl Names {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `created_ms`")]
-    pub fn since(&self) -> u64 {
-        self.created_ms()
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `assigned_at`")]
-    pub fn given(&self, name: &str) -> Option<u64> {
-        self.assigned_at(name)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `assign`")]
-    pub fn give(&mut self, name: String, at: u64) {
-        self.assign(name, at)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `unassign`")]
-    pub fn take(&mut self, name: &str) -> bool {
-        self.unassign(name)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

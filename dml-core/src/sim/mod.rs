@@ -53,6 +53,8 @@ pub use fault::{FAULTS, Fault};
 use crate::node::Settings;
 use world::World;
 
+pub use crate::compat::sim::*;
+
 /// The configuration of a simulation. An injected [`Bug`](crate::injected_bugs::Bug) affects every run in the process.
 #[derive(Debug, Clone)]
 pub struct Setup {
@@ -226,11 +228,3 @@ fn simulate(seed: u64, setup: &Setup, has_changes: bool) -> Result<(Report, Chan
     let broken = replay.violation.or(world.violation).expect("the first run had a violation");
     Err(Violation { invariant: broken.invariant, what: broken.detail, seed, time: world.now, trail })
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `CoveragePoint`")]
-pub use CoveragePoint as Sometimes;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `COVERAGE_POINTS`")]
-pub const SOMETIMES: [CoveragePoint; 32] = COVERAGE_POINTS;

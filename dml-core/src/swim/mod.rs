@@ -54,6 +54,7 @@ pub use self::{
     settings::Settings,
     table::{Health, MemberStatus},
 };
+pub use crate::compat::swim::*;
 use crate::{
     member::{Member, NodeId},
     seeded_rng::SeededRng,
@@ -495,7 +496,3 @@ impl foca::Runtime<SwimIdentity> for &mut FocaOutput {
         self.timers.push((timer, after));
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MemberStatus`")]
-pub type Seen = MemberStatus;

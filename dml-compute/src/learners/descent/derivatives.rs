@@ -166,9 +166,3 @@ fn weighted_loss(
 pub(crate) fn clamp_score(sum: f64) -> f64 {
     if sum.is_nan() { 0.0 } else { sum.clamp(-MAX_SCORE, MAX_SCORE) }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LossDerivatives`")]
-pub type Sums = LossDerivatives;

@@ -27,6 +27,7 @@ use optimizer::MAX_HALVINGS;
 use pass::Pass;
 
 use super::{panel::Column, weights::is_weighted};
+pub use crate::compat::learners_descent::*;
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
@@ -350,43 +351,3 @@ fn finish_early(
 fn work_per_row(weights: u64) -> u64 {
     if weights <= MAX_NEWTON_WEIGHTS as u64 { weights * weights / 2 + 50 } else { 4 * weights }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DescentLearner`")]
-pub type Descent<M> = DescentLearner<M>;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ConvexObjective`")]
-pub type Goal = ConvexObjective;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DescentPartial`")]
-pub use DescentPartial as Found;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `classification_tol`")]
-pub fn tol_of_classes(fit: &Fit, weights: &[f64]) -> f64 {
-    classification_tol(fit, weights)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `start_from_mean`")]
-pub fn from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, WorkError> {
-    start_from_mean(fit, intercept)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `output_pairs`")]
-pub fn pairs(outputs: usize, coupled: bool) -> impl Iterator<Item = (usize, usize)> {
-    output_pairs(outputs, coupled)
-}
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use optimizer::Search;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use derivatives::Sums;

@@ -315,9 +315,3 @@ fn l1_change(point: &[f64], step: &[f64], penalties: &[f64]) -> f64 {
 fn halved(times: u32) -> f64 {
     (0..times).fold(1.0, |value, _| value * 0.5)
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Optimizer`")]
-pub type Search = Optimizer;

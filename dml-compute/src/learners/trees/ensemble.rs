@@ -14,6 +14,7 @@ use super::{
     tree::{Tree, plain_bytes},
     tree_codec::{COMPACT_TAG, serialize_trees},
 };
+pub use crate::compat::learners_trees_ensemble::*;
 use crate::{
     error::WorkError,
     explain::{ExplainError, Explainer},
@@ -375,20 +376,6 @@ pub(crate) fn softmax(scores: &mut [f64]) {
     scores.iter_mut().for_each(|score| *score = libm::exp(*score - max));
     let total = scores.iter().sum::<f64>();
     scores.iter_mut().for_each(|score| *score /= total);
-}
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TreeEnsemble`")]
-pub type Ensemble = TreeEnsemble;
-
-impl TreeEnsemble {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `raw_scores`")]
-    pub fn sums(&self, x: &Array2<f64>) -> Array2<f64> {
-        self.raw_scores(x)
-    }
 }
 
 #[cfg(test)]

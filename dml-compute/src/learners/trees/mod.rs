@@ -57,17 +57,8 @@ pub mod tree;
 mod tree_codec;
 mod weighted_stats;
 
+pub use crate::compat::learners_trees::*;
 pub use bins::Bins;
 pub use ensemble::TreeEnsemble;
 pub use forest::Forest;
 pub use tree::{Tree, TreeNode};
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use ensemble::Ensemble;
-
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use tree::Node;

@@ -12,6 +12,7 @@ use super::{
     compact::{CompactTree, CompactWriter, MAX_OUTPUTS},
     flat_node::SplitTest,
 };
+pub use crate::compat::learners_trees_tree::*;
 
 /// A node of a [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -302,12 +303,6 @@ impl TreeWriter {
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `TreeNode`")]
-pub use TreeNode as Node;
 
 #[cfg(test)]
 mod tests {

@@ -307,9 +307,3 @@ fn locate(error: RecordError, writer: &RowWriter, record: &[u8], line: u64, is_r
         }
     }
 }
-
-// Names from release 0.1.0, kept for compatibility.
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NdJsonAsCsv`")]
-pub type CsvOfLines = NdJsonAsCsv;
