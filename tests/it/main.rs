@@ -16,6 +16,7 @@ mod corpus;
 mod deployments;
 mod docs;
 mod ensembles;
+mod exhaustive_types;
 mod explanations;
 mod feature_sets;
 mod files;
