@@ -14,8 +14,9 @@ use crate::{
     member::{KnownMember, Member, NodeId, OwnerRank},
     node::{Event, Node, NodeStats, Ticket},
     parent::Parent,
-    record::{Body, Names, Record},
+    record::{Body, Metadata, Names, Record},
     replication::Candidate,
+    resources::JobRequirements,
     routing::{LocalRow, ReplicaState, RoutingTable, RowChange, RowVersion},
     schedule::Scheduler,
     split::Split,
@@ -369,7 +370,51 @@ impl Body {
     }
 }
 
+impl JobRequirements {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Metadata::requirements`")]
+    pub fn from_names(names: &Names) -> Self {
+        names.metadata().requirements()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Metadata::requirements_name`")]
+    pub fn to_name(&self) -> String {
+        Metadata::requirements_name(self)
+    }
+}
+
 impl Names {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Metadata`")]
+    pub fn annotation_name(key: &str, value: &str) -> String {
+        Metadata::name(key, value)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Names::metadata`")]
+    pub fn annotation(&self, key: &str) -> Option<&str> {
+        self.metadata().latest(key)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Metadata::edit_name`")]
+    pub fn edit_name(change: &str) -> String {
+        Metadata::edit_name(change)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Metadata::edits`")]
+    pub fn edits(&self) -> impl Iterator<Item = &str> {
+        self.metadata().edits()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `Metadata::prefixes`")]
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.metadata().prefixes()
+    }
+
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `created_ms`")]
     pub fn since(&self) -> u64 {

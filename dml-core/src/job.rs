@@ -9,7 +9,7 @@ use core::cmp::{Ordering, Reverse};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::job::*;
+pub use crate::{compat::job::*, stored::JobKind};
 use crate::{
     ensemble::Bag,
     id::Digest,
@@ -237,8 +237,7 @@ pub struct Progress {
     pub round: u32,
     /// The result of the latest reduce step, or `None` before the first.
     pub state: Option<Digest>,
-    /// The partial results of this round, by unit index. After the final reduce step, the blobs that hold a result
-    /// too large for one.
+    /// The partial results of this round, by unit index. After the final reduce step, the [`Job::result_parts`].
     pub units: BTreeMap<u32, Digest>,
 }
 

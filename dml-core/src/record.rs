@@ -8,7 +8,7 @@ use core::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::compat::record::*;
+pub use crate::{compat::record::*, stored::Metadata};
 use crate::{
     dataset::Dataset,
     id::Digest,
@@ -21,7 +21,6 @@ use crate::{
     token::Token,
     training::Training,
 };
-pub(crate) use names::ANNOTATION_PREFIX;
 pub use names::Names;
 
 /// The type of a record, as presented to users.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     level::FeatureLevel,
-    record::{Body, Names, Record},
+    record::{Body, Record},
 };
 
 /// The memory up to which a work unit counts as needing none. Each worker sets this much aside per slot.
@@ -100,31 +100,18 @@ pub struct JobRequirements {
     estimates: BTreeMap<String, u64>,
 }
 
-const ANNOTATION_KEY: &str = "requires";
-
 impl JobRequirements {
     /// Creates requirements without estimates.
     pub fn new(declared: Requirements) -> Self {
         Self { declared, estimates: BTreeMap::new() }
     }
 
-    /// Returns the requirements that are stored among a root record's names, or the defaults.
-    pub fn from_names(names: &Names) -> Self {
-        names.annotation(ANNOTATION_KEY).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
-    }
-
     /// Returns the stored requirements of a root record, with at least the feature level of its recipe.
     pub fn of_record(root: &Record) -> Self {
-        let mut requirements = Self::from_names(&root.names);
+        let mut requirements = root.names.metadata().requirements();
         let level = root.body.as_ref().map(Body::feature_level).and_then(FeatureLevel::stated);
         requirements.declared.level = requirements.declared.level.max(level);
         requirements
-    }
-
-    /// Returns the name to assign to a root record in order to store these requirements.
-    pub fn to_name(&self) -> String {
-        let json = serde_json::to_string(self).expect("requirements have string keys");
-        Names::annotation_name(ANNOTATION_KEY, &json)
     }
 
     /// Records the estimated peak memory of the jobs with `role`.
@@ -197,6 +184,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::record::{Metadata, Names};
 
     const MIB: u64 = 1 << 20;
 
@@ -215,7 +203,7 @@ mod tests {
     #[test]
     fn the_latest_annotation_is_current() {
         let mut names = Names::default();
-        assert_eq!(JobRequirements::from_names(&names), JobRequirements::default());
+        assert_eq!(names.metadata().requirements(), JobRequirements::default());
         let labeled = JobRequirements::new(Requirements {
             labels: ["a=b".into()].into(),
             slots: 2,
@@ -223,8 +211,8 @@ mod tests {
             level: None,
         });
         for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {
-            names.assign(requirements.to_name(), at);
-            assert_eq!(JobRequirements::from_names(&names), *requirements);
+            names.assign(Metadata::requirements_name(requirements), at);
+            assert_eq!(names.metadata().requirements(), *requirements);
         }
         assert_eq!(names.latest(), None);
     }

@@ -6,7 +6,7 @@ use axum::{Router, body::Body, http::HeaderValue, middleware::Next};
 use dml::{
     Client, Db, Peer, Registry, Worker,
     compute::Engine,
-    core::{Body as Record, RecordKind, Scope, Token, node::Request as DbRequest, record::Names},
+    core::{Body as Record, RecordKind, Scope, Token, node::Request as DbRequest, record::Metadata},
     net::{
         cluster::{Cluster, Options},
         link::Link,
@@ -244,7 +244,7 @@ async fn an_ensemble_is_registered_from_its_training() {
 /// Stores a token directly in the db node, and returns a peer that presents it.
 async fn user(link: &Link, api: &Peer, owner: &str, scope: Scope) -> Peer {
     let secret = format!("dml_{}", dml::Digest::of_value(&(owner, scope.name())));
-    for name in [Names::annotation_name("owner", owner), owner.into()] {
+    for name in [Metadata::owner_name(owner), owner.into()] {
         let body = Record::Token(Token::new(&secret, scope, None));
         link.ask(&DbRequest::Create { body, name: Some(name) }).await.unwrap();
     }

@@ -12,7 +12,7 @@ use dml::{
     Client, ClientError, Db, Digest, Peer, Registry, Worker,
     compute::Engine,
     core::{
-        JobRequirements, Params, Value, WorkerResources,
+        Params, Value, WorkerResources,
         node::{Request, Response, Settings},
         rng,
         training::State,
@@ -247,7 +247,7 @@ async fn a_study_and_its_training_wait_for_a_worker_with_their_label() {
     assert_eq!((view.priority, view.name.as_deref()), (7, Some("tuned")));
     let watch = Request::Watch { id: best, seen: 0, wait_ms: 0 };
     let Response::Family { entries, .. } = fixture.db.ask(watch).await.unwrap() else { panic!() };
-    assert!(JobRequirements::from_names(&entries[0].record.names).declared.labels.contains("gpu"));
+    assert!(entries[0].record.names.metadata().requirements().declared.labels.contains("gpu"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,6 +12,7 @@ use std::{
 use dml_core::{
     Body, FeatureLevel, JobRequirements,
     node::{Request, Response},
+    record::Metadata,
 };
 use dml_net::view::TrainingView;
 use serde_json::{Value, json};
@@ -233,8 +234,14 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     let later_id = later.spec.id();
     let mut requirements = JobRequirements::default();
     requirements.declared.level = Some(FeatureLevel::new(3));
-    ask(cluster.dbs[0], &Request::Create { body: Body::Training(later), name: Some(requirements.to_name()) })
-        .unwrap();
+    ask(
+        cluster.dbs[0],
+        &Request::Create {
+            body: Body::Training(later),
+            name: Some(Metadata::requirements_name(&requirements)),
+        },
+    )
+    .unwrap();
     // The old worker takes the work of its own level, although it came later, and leaves the other.
     use_cluster(old_api, 1);
     let waiting: Value = http::get(old_api, &format!("/v1/trainings/{later_id}")).unwrap();

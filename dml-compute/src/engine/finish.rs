@@ -26,13 +26,14 @@ pub(super) struct ValidationModels {
 impl Finish {
     /// Decides from the results of validation. `params` are those of the final job.
     pub(super) fn decide(
+        recipe: &Recipe,
         params: &Params,
         candidate: &Candidate,
         selection: Option<Digest>,
         inputs: &dyn Inputs,
     ) -> Result<Self, WorkError> {
         let assessment = Assessment::from_json(&inputs.blob(candidate.report)?)?;
-        let recipe = final_recipe(params, &assessment);
+        let recipe = final_recipe(recipe, &assessment);
         let selection = selection.map(|digest| Selection::from_json(&inputs.blob(digest)?)).transpose()?;
         let is_cross_validated = candidate.models.len() > 1;
         let is_refitted = match &selection {
@@ -79,7 +80,7 @@ impl ValidationModels {
 
 /// Returns the weighted ensemble as a model file. `models` are the final models by their index in the training.
 pub(super) fn assemble(
-    params: &Params,
+    recipe: &Recipe,
     selection: Digest,
     models: &[(u32, Digest)],
     inputs: &dyn Inputs,
@@ -102,13 +103,13 @@ pub(super) fn assemble(
     }
     let members: Vec<_> = members.iter().map(|(model, weight)| (model, *weight)).collect();
     let mut ensemble = Model::ensemble(Method::Stacking, &members)?;
-    ensemble.params = final_recipe(params, &Selection::assessment(&report)?).apply(&ensemble.params);
+    ensemble.params = final_recipe(recipe, &Selection::assessment(&report)?).apply(&ensemble.params);
     Ok(ensemble.to_bytes())
 }
 
-/// Returns the recipe in `params`, with the threshold that validation has found.
-fn final_recipe(params: &Params, assessment: &Assessment) -> Recipe {
-    let mut recipe = Recipe::from_params(params).unwrap_or_default();
+/// Returns `recipe` with the threshold that validation has found.
+fn final_recipe(recipe: &Recipe, assessment: &Assessment) -> Recipe {
+    let mut recipe = recipe.clone();
     recipe.threshold = assessment.threshold.map(Threshold::Fixed);
     recipe
 }

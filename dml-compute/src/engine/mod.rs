@@ -15,7 +15,7 @@
 
 use std::time::Duration;
 
-use dml_core::{Body, Dataset, JobSpec, Params, Plan, Training, Value, Work};
+use dml_core::{Body, Dataset, JobKind, JobSpec, Params, Plan, Training, Value, Work};
 use rayon::prelude::*;
 
 mod assess;
@@ -74,6 +74,7 @@ pub use problem::{
 pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
 pub use select::Selection;
+use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
 pub use unit_rows::UnitRows;
 
@@ -202,24 +203,28 @@ impl Engine {
         state: Option<&[u8]>,
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
-        check_level(job)?;
+        let kind = kind_of(job)?;
         let dataset = inputs.dataset(job.work.dataset())?;
-        match &job.work {
-            Work::Prepare { .. } => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
-            Work::Fit { .. } => self.stage_unit(job, round, index, state, inputs),
-            Work::Evaluate { problem, models } => {
+        match kind {
+            JobKind::Prepare => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
+            JobKind::Fit => self.fit_unit(job, round, index, state, inputs),
+            JobKind::Stage { stage, recipe, .. } => {
+                StageRunner { engine: self, job, stage, recipe, inputs }.unit(round, index, state)
+            }
+            JobKind::Evaluate { problem, models, .. } => {
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(&unit)
             }
-            Work::Search { study, prepared } => {
+            JobKind::Search { study, prepared, .. } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
                 Ok(search.unit(&job.plan, round, index, &decode_history(state)?)?.to_bytes())
             }
-            Work::Predict { model, .. } => {
-                let model = Model::from_bytes(&inputs.blob(*model)?)?;
+            JobKind::Predict { model, .. } => {
+                let model = Model::from_bytes(&inputs.blob(model)?)?;
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
                 self.predict(&model, &dataset, &unit, inputs)
             }
+            _ => Err(unknown_stage()),
         }
     }
 
@@ -279,25 +284,29 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<RoundOutcome, WorkError> {
         let partials = &partials.iter().map(AsRef::as_ref).collect::<Vec<&[u8]>>()[..];
-        check_level(job)?;
+        let kind = kind_of(job)?;
         check_partial_count(job, partials)?;
         let done = |state| RoundOutcome { state, finished: true };
-        match &job.work {
-            Work::Prepare { problem, .. } => {
-                let dataset = inputs.dataset(problem.dataset)?;
+        match kind {
+            JobKind::Prepare => {
+                let dataset = inputs.dataset(job.work.dataset())?;
                 Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
             }
-            Work::Fit { .. } => self.stage_reduce(job, round, state, partials, inputs),
-            Work::Evaluate { problem, models } => {
+            JobKind::Fit => self.fit_reduce(job, round, state, partials, inputs),
+            JobKind::Stage { stage, recipe, .. } => {
+                StageRunner { engine: self, job, stage, recipe, inputs }.reduce(round, state, partials)
+            }
+            JobKind::Evaluate { problem, models, .. } => {
                 let dataset = inputs.dataset(problem.dataset)?;
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
             }
-            Work::Search { study, .. } => {
+            JobKind::Search { study, .. } => {
                 study::reduce(study, &job.plan, round, decode_history(state)?, partials)
             }
-            Work::Predict { .. } => {
+            JobKind::Predict { .. } => {
                 Err(WorkError::Corrupt { what: "a plan", why: "predictions have no reduce step".into() })
             }
+            _ => Err(unknown_stage()),
         }
     }
 
@@ -348,15 +357,10 @@ impl Engine {
     }
 }
 
-/// Fails if a job has a recipe or a stage that this program would mistake for one that it knows.
-fn check_level(job: &JobSpec) -> Result<(), WorkError> {
-    if job.work.feature_level() <= dml_core::FeatureLevel::CURRENT {
-        return Ok(());
-    }
-    Err(WorkError::Unavailable(format!(
-        "the job '{}' has a recipe of a later version: upgrade this worker",
-        job.role
-    )))
+/// Decodes a job. The error is retryable, because another worker may know the recipe.
+fn kind_of(job: &JobSpec) -> Result<JobKind<'_>, WorkError> {
+    let why = || format!("the job '{}' has a recipe of a later version: upgrade this worker", job.role);
+    job.work.kind().map_err(|_| WorkError::Unavailable(why()))
 }
 
 fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use dml_core::{Digest, JobSpec};
+use dml_core::{Digest, JobKind, JobSpec};
 
-use super::{Engine, Inputs, Preprocessing, check_partial_count, fit::finish_model, stage::FitAction};
+use super::{
+    Engine, Inputs, Preprocessing, check_partial_count, fit::finish_model, kind_of, stage::FitAction,
+};
 use crate::{
     error::WorkError,
     learner::{Fit, Reduced},
@@ -41,7 +43,11 @@ impl<'a> FitSession<'a> {
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
         let origin = Digest::of_value(&(REVISION, Digest::of(state.unwrap_or_default())));
-        let action = FitAction::of(job, inputs)?;
+        let action = if let JobKind::Stage { stage, recipe, .. } = kind_of(job)? {
+            FitAction::of(job, &stage, &recipe, inputs)?
+        } else {
+            FitAction::Fit(Box::new(job.clone()))
+        };
         let state = match &action {
             FitAction::Fit(job) => {
                 engine.with_fit(job, inputs, |learner, fit, _| learner.state(fit, state))?

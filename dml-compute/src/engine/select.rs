@@ -108,15 +108,14 @@ impl<'a> Selector<'a> {
         registry: &'a Registry,
         job: &'a JobSpec,
         stage: &'a Stage,
+        recipe: Recipe,
         dataset: &'a Dataset,
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
-        let (Work::Fit { problem, params, .. }, Stage::Select { metric, splits, candidates }) =
-            (&job.work, stage)
+        let (Work::Fit { problem, .. }, Stage::Select { metric, splits, candidates }) = (&job.work, stage)
         else {
             return Err(unknown_stage());
         };
-        let recipe = Recipe::from_params(params).unwrap_or_default();
         let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
         Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, inputs })
     }

@@ -1,6 +1,6 @@
 //! Execution of the [stages](Stage) of a recipe.
 
-use dml_core::{JobSpec, Params, Work, recipe::Stage};
+use dml_core::{JobSpec, Recipe, Work, recipe::Stage};
 
 use super::{
     Engine, Inputs, RoundOutcome,
@@ -20,12 +20,15 @@ pub(super) enum FitAction {
 
 impl FitAction {
     /// Resolves [`Stage::Finish`] to an ordinary fit or to models that exist. Any other job stays as it is.
-    pub(super) fn of(job: &JobSpec, inputs: &dyn Inputs) -> Result<Self, WorkError> {
+    pub(super) fn of(
+        job: &JobSpec,
+        stage: &Stage,
+        recipe: &Recipe,
+        inputs: &dyn Inputs,
+    ) -> Result<Self, WorkError> {
         let mut fit = Box::new(job.clone());
-        if let (Some(Stage::Finish { candidate, selection }), Work::Fit { params, .. }) =
-            (Stage::of(&job.work), &mut fit.work)
-        {
-            match Finish::decide(params, &candidate, selection, inputs)? {
+        if let (Stage::Finish { candidate, selection }, Work::Fit { params, .. }) = (stage, &mut fit.work) {
+            match Finish::decide(recipe, params, candidate, *selection, inputs)? {
                 Finish::Refit(resolved) => *params = resolved,
                 Finish::Reuse(models) => return Ok(Self::Reuse(models)),
             }
@@ -34,68 +37,59 @@ impl FitAction {
     }
 }
 
-impl Engine {
-    /// Runs a work unit of a [`Work::Fit`].
-    pub(super) fn stage_unit(
-        &self,
-        job: &JobSpec,
-        round: u32,
-        index: u32,
-        state: Option<&[u8]>,
-        inputs: &dyn Inputs,
-    ) -> Result<Vec<u8>, WorkError> {
+/// Runs the work units and reduce steps of a stage.
+pub(super) struct StageRunner<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) job: &'a JobSpec,
+    pub(super) stage: Stage,
+    pub(super) recipe: Recipe,
+    pub(super) inputs: &'a dyn Inputs,
+}
+
+impl StageRunner<'_> {
+    pub(super) fn unit(self, round: u32, index: u32, state: Option<&[u8]>) -> Result<Vec<u8>, WorkError> {
+        let Self { engine, job, stage, recipe, inputs } = self;
         let dataset = inputs.dataset(job.work.dataset())?;
-        match Stage::of(&job.work) {
-            None | Some(Stage::Finish { .. }) => match FitAction::of(job, inputs)? {
-                FitAction::Fit(job) => self.fit_unit(&job, round, index, state, inputs),
+        match stage {
+            Stage::Finish { .. } => match FitAction::of(job, &stage, &recipe, inputs)? {
+                FitAction::Fit(job) => engine.fit_unit(&job, round, index, state, inputs),
                 FitAction::Reuse(_) => Ok(Vec::new()),
             },
-            Some(Stage::Survey) => Scan::new(job, &dataset, inputs)?.survey_unit(index),
-            Some(Stage::Profile { survey }) => {
-                Scan::new(job, &dataset, inputs)?.profile_unit(Some(survey), index)
+            Stage::Survey => Scan::new(job, &dataset, inputs)?.survey_unit(index),
+            Stage::Profile { survey } => Scan::new(job, &dataset, inputs)?.profile_unit(Some(survey), index),
+            Stage::Select { .. } => {
+                Selector::new(&engine.registry, job, &stage, recipe, &dataset, inputs)?.unit(index)
             }
-            Some(stage @ Stage::Select { .. }) => {
-                Selector::new(&self.registry, job, &stage, &dataset, inputs)?.unit(index)
-            }
-            Some(Stage::Assemble { .. }) => Ok(Vec::new()),
-            Some(_) => Err(unknown_stage()),
+            Stage::Assemble { .. } => Ok(Vec::new()),
+            _ => Err(unknown_stage()),
         }
     }
 
-    /// Runs a reduce step of a [`Work::Fit`].
-    pub(super) fn stage_reduce(
-        &self,
-        job: &JobSpec,
+    pub(super) fn reduce(
+        self,
         round: u32,
         state: Option<&[u8]>,
         partials: &[&[u8]],
-        inputs: &dyn Inputs,
     ) -> Result<RoundOutcome, WorkError> {
+        let Self { engine, job, stage, recipe, inputs } = self;
         let dataset = || inputs.dataset(job.work.dataset());
-        let result = match Stage::of(&job.work) {
-            None | Some(Stage::Finish { .. }) => match FitAction::of(job, inputs)? {
-                FitAction::Fit(job) => return self.fit_reduce(&job, round, state, partials, inputs),
+        let result = match stage {
+            Stage::Finish { .. } => match FitAction::of(job, &stage, &recipe, inputs)? {
+                FitAction::Fit(job) => return engine.fit_reduce(&job, round, state, partials, inputs),
                 FitAction::Reuse(models) => models.to_model(inputs),
             },
-            Some(Stage::Survey) => Scan::new(job, &*dataset()?, inputs)?.survey_reduce(partials),
-            Some(Stage::Profile { survey }) => {
+            Stage::Survey => Scan::new(job, &*dataset()?, inputs)?.survey_reduce(partials),
+            Stage::Profile { survey } => {
                 Scan::new(job, &*dataset()?, inputs)?.profile_reduce(Some(survey), partials)
             }
-            Some(stage @ Stage::Select { .. }) => {
-                Selector::new(&self.registry, job, &stage, &*dataset()?, inputs)?.reduce(partials)
+            Stage::Select { .. } => {
+                Selector::new(&engine.registry, job, &stage, recipe, &*dataset()?, inputs)?.reduce(partials)
             }
-            Some(Stage::Assemble { selection, models }) => {
-                assemble(params_of(job)?, selection, &models, inputs)
-            }
-            Some(_) => Err(unknown_stage()),
+            Stage::Assemble { selection, models } => assemble(&recipe, selection, &models, inputs),
+            _ => Err(unknown_stage()),
         };
         Ok(RoundOutcome { state: result?, finished: true })
     }
-}
-
-fn params_of(job: &JobSpec) -> Result<&Params, WorkError> {
-    let Work::Fit { params, .. } = &job.work else { return Err(unknown_stage()) };
-    Ok(params)
 }
 
 /// The error is retryable, because another worker may know the stage.

@@ -540,4 +540,6 @@ fn a_recipe_of_a_later_version_is_refused() {
     params.0.insert("dml.recipe".into(), Value::Int(99));
     let error = fixture.engine.run(&job, &fixture.inputs).unwrap_err();
     assert!(error.to_string().contains("upgrade this worker"), "{error}");
+    let session = super::FitSession::new(&fixture.engine, &job, 0, None, &fixture.inputs);
+    assert_eq!(session.err().map(|error| error.to_string()), Some(error.to_string()));
 }

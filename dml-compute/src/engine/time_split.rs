@@ -3,16 +3,13 @@
 //!
 //! The boundaries are quantiles of the time column, so rows with the same time stay on one side.
 
-use dml_core::{Params, Split, Value, recipe::RESERVED_FRACTION, rng};
+use dml_core::{Params, Split, recipe::RESERVED_FRACTION, rng};
 use serde::{Deserialize, Serialize};
 
 use super::row_split::Side;
 
 /// Maximum number of times from which quantiles are estimated. They are exact for a table with fewer rows.
 const SAMPLE_ROWS: usize = 1 << 14;
-
-const FROM_KEY: &str = "dml.test_from";
-const UNTIL_KEY: &str = "dml.test_until";
 
 /// The period of the test rows. The training rows are those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -25,14 +22,12 @@ pub(super) struct TimeWindow {
 impl TimeWindow {
     /// Returns the window that [`Self::store`] added to `params`.
     pub(super) fn from_params(params: &Params) -> Option<Self> {
-        let bound = |key| Some(params.float(key)).filter(|time| !time.is_nan());
-        Some(Self { from: bound(FROM_KEY)?, until: bound(UNTIL_KEY) })
+        params.test_period().map(|(from, until)| Self { from, until })
     }
 
     /// Adds the window to the hyperparameters of a fit, so that its model records which rows it can be evaluated on.
     pub(super) fn store(&self, params: &mut Params) {
-        params.0.insert(FROM_KEY.into(), Value::Float(self.from));
-        params.0.extend(self.until.map(|until| (UNTIL_KEY.into(), Value::Float(until))));
+        params.add_test_period(self.from, self.until);
     }
 
     /// Returns the use of a row. One without a time might be from the test period or later, so it is unused.

@@ -1,4 +1,4 @@
-//! Resources whose data is in an object store, under the prefixes that their [names](Names::prefixes) list.
+//! Resources whose data is in an object store, under the prefixes that their [metadata](Metadata::prefixes) lists.
 //!
 //! A worker writes the objects under a new random prefix, and then sends a request with a [`PrefixRef`]. A prefix
 //! therefore belongs to one generation of one resource, and is garbage once no replica lists it.
@@ -11,7 +11,10 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 
 use super::{Envelope, Extended, Message, Node, Refusal, Request, Ticket};
-use crate::{id::Digest, record::Names};
+use crate::{
+    id::Digest,
+    record::{Metadata, Names},
+};
 
 /// The prefix in the object store that holds the data of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +53,7 @@ impl Extended<Envelope> {
 fn request_blobs(request: &Request, prefix: Option<&PrefixRef>) -> Vec<Digest> {
     let Request::Create { body, name } = request else { return request.blobs() };
     // An edit cannot create a record, so it adds no references.
-    let is_edit = name.as_deref().is_some_and(Names::is_edit);
+    let is_edit = name.as_deref().is_some_and(Metadata::is_edit);
     if is_edit || prefix.is_some() && body.as_dataset().is_some() { Vec::new() } else { body.blobs() }
 }
 
@@ -58,7 +61,10 @@ impl Node {
     /// Returns the prefixes that local records list. A prefix may be missing because of a deletion that is not durable
     /// yet; see [`Node::latest_write`].
     pub fn prefixes(&self) -> impl Iterator<Item = &str> {
-        self.catalog.roots().filter_map(|id| self.catalog.get(&id)).flat_map(|record| record.names.prefixes())
+        self.catalog
+            .roots()
+            .filter_map(|id| self.catalog.get(&id))
+            .flat_map(|record| record.names.metadata().prefixes())
     }
 
     /// Returns the number of the write that includes all changes so far.
@@ -75,7 +81,9 @@ impl Node {
     pub(super) fn check_prefix(&self, ticket: Ticket, request: &Request) -> Option<Refusal> {
         let PrefixRef::Existing(prefix) = self.request_extension(ticket).prefix? else { return None };
         let is_listed = |id: Digest| {
-            self.catalog.get(&id).is_some_and(|record| record.names.prefixes().any(|listed| listed == prefix))
+            self.catalog
+                .get(&id)
+                .is_some_and(|record| record.names.metadata().prefixes().any(|listed| listed == prefix))
         };
         if let Request::Create { body, .. } = request {
             let id = body.id();
@@ -91,9 +99,9 @@ impl Node {
     /// Adds a creation's new prefix to the names of its resource, unless they already list one.
     pub(super) fn adopt_prefix(&self, ticket: Ticket, names: &mut Names, time_ms: u64) {
         if let Some(PrefixRef::New(prefix)) = self.request_extension(ticket).prefix
-            && names.prefixes().next().is_none()
+            && names.metadata().prefixes().next().is_none()
         {
-            names.add_prefix(&prefix, time_ms);
+            names.assign(Metadata::prefix_name(&prefix), time_ms);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     ledger::Stamp,
     merge::Merge,
     parent::{self, Parent},
-    record::{ANNOTATION_PREFIX, Body, Names, Record, RecordKind},
+    record::{Body, Metadata, Names, Record, RecordKind},
     routing::ReplicaState,
     schedule::SchedulingParams,
     study::Study,
@@ -327,15 +327,14 @@ fn dependencies(body: &Body) -> Vec<Digest> {
 
 /// Returns the names to index for a record, including removed ones.
 fn names(record: &Record) -> impl Iterator<Item = &str> {
-    let is_name =
-        |name: &&str| !name.is_empty() && !name.starts_with("!-") && !name.starts_with(ANNOTATION_PREFIX);
+    let is_name = |name: &&str| !name.is_empty() && !name.starts_with("!-") && !Metadata::is_annotation(name);
     record.names.0.keys().map(String::as_str).filter(is_name)
 }
 
 fn has_too_many_names(names: &Names) -> bool {
     names.all().count() > MAX_NAMES
         || names.0.len() > MAX_NAME_ENTRIES
-        || names.annotation_bytes() > MAX_ANNOTATION_BYTES
+        || names.metadata().bytes() > MAX_ANNOTATION_BYTES
 }
 
 /// Clears the progress and the cancellation count of a submitted body, which a creation must not set.
@@ -351,7 +350,7 @@ fn reset_state(body: Body) -> Body {
 /// Handlers for the requests that modify records.
 impl Node {
     pub(super) fn create(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
-        if let Some(edit) = name.as_deref().filter(|name| Names::is_edit(name)) {
+        if let Some(edit) = name.as_deref().filter(|name| Metadata::is_edit(name)) {
             return self.add_edit(ticket, &body, edit, time_ms);
         }
         if !body.is_within_limits() {

@@ -43,6 +43,12 @@ impl Node {
         self.disk.is_excused
     }
 
+    /// Returns `true` if peers are told that the disk is full. A draining node says so too, because any version of a
+    /// peer then gives it no new replicas and no ownership.
+    pub(super) fn advertises_full_disk(&self) -> bool {
+        self.disk.is_full || self.is_draining()
+    }
+
     /// Handles the local disk becoming full or having free space again.
     pub(super) fn on_disk_full(&mut self, is_full: bool) {
         self.set_disk(DiskState { is_full, ..self.disk });

@@ -11,7 +11,7 @@ use crate::{
     job::{JobSpec, Progress},
     lease::{Lease, Slot},
     member::{KnownMember, Member, NodeId},
-    record::{Body, Names, Record, RecordKind},
+    record::{Body, Metadata, Record, RecordKind},
     replication::write_transfer_time,
     routing::ReplicaState,
     swim::Health,
@@ -202,7 +202,7 @@ impl Request {
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             // An edit needs the body only to identify the record.
-            Self::Create { name: Some(name), .. } if Names::is_edit(name) => Vec::new(),
+            Self::Create { name: Some(name), .. } if Metadata::is_edit(name) => Vec::new(),
             Self::Create { body, .. } => body.blobs(),
             Self::Report {
                 outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },

@@ -511,7 +511,7 @@ impl Node {
             is_slow: self.disk.is_slow,
             ..Extension::default()
         };
-        let full = self.disk.is_full || self.is_draining();
+        let full = self.advertises_full_disk();
         self.send_extended(to, Message::Row { version, since, changes, full }, extension);
     }
 

@@ -102,7 +102,7 @@ pub enum Message {
         since: Option<RowVersion>,
         /// The changes.
         changes: Vec<RowChange>,
-        /// Set if the sender's disk is full.
+        /// Set if the sender's disk is full, or the sender is draining.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         full: bool,
     },

@@ -87,8 +87,7 @@ impl Node {
         self.removal.removed.contains(&self.me.id)
     }
 
-    /// Returns `true` if this node wants no new replicas and no ownership. Peers, including older ones, are told that
-    /// its disk is full, which has exactly this effect.
+    /// Returns `true` if this node wants no new replicas and no ownership.
     pub(super) fn declines_writes(&self) -> bool {
         self.disk.is_excused || self.is_draining()
     }

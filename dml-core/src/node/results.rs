@@ -100,10 +100,10 @@ impl Node {
             (WorkOutcome::State { state, finished }, WorkUnit::Fold)
                 if plan.fold && slot.round < plan.rounds =>
             {
-                let round = if finished { plan.rounds } else { slot.round + 1 };
-                // A finished job has no partial results, so `units` can hold the references to its parts.
-                let units = if finished { (0..).zip(parts).collect() } else { BTreeMap::new() };
-                Progress { round, state: Some(state), units }
+                match finished {
+                    true => Progress::finished(&plan, state, parts),
+                    false => Progress { round: slot.round + 1, state: Some(state), units: BTreeMap::new() },
+                }
             }
             // A unit that one worker has finished cannot have invalid input, so a failure reported for it is
             // stale.

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     id::Digest,
     member::NodeId,
-    record::{Names, RecordKind},
+    record::{Metadata, RecordKind},
     routing::ReplicaState,
 };
 use scatter_gather::{Continuation, ScatterGather};
@@ -141,7 +141,7 @@ enum Destination {
 
 fn destination(request: &Request) -> Destination {
     match request {
-        Request::Create { body, name: Some(name) } if Names::is_edit(name) => {
+        Request::Create { body, name: Some(name) } if Metadata::is_edit(name) => {
             Destination::OwnerOfRoot(body.parent_id().unwrap_or_else(|| body.id()))
         }
         Request::Create { body, .. } => Destination::OwnerOfRoot(body.id()),
@@ -244,8 +244,7 @@ impl Node {
                 _ => self.respond(ticket, self.route(id, root)),
             };
         }
-        let creates =
-            matches!(&request, Request::Create { name, .. } if !name.as_deref().is_some_and(Names::is_edit));
+        let creates = matches!(&request, Request::Create { name, .. } if !name.as_deref().is_some_and(Metadata::is_edit));
         let mut holders = self.active_holders(&root);
         if !search.located.is_empty() {
             holders.retain(|id| search.located.contains(id));

@@ -15,14 +15,12 @@ use crate::{
     job::{Job, Plan, Work},
     param::Params,
     split::Split,
+    stored::STAGE_KIND,
     training::{MissingJobs, TrainingSpec},
 };
 
 const SURVEY: &str = "survey";
 const SELECT: &str = "select";
-
-/// The algorithm name of the stages that fit no model.
-const STAGE_KIND: &str = "dml.stage";
 
 impl TrainingSpec {
     /// Returns the training's recipe, or `None` for version 1.

@@ -10,16 +10,13 @@ pub(crate) mod graph;
 mod revision;
 mod stage;
 
-use alloc::string::{String, ToString};
+use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
 pub use stage::{Candidate, Stage};
 
-use crate::{
-    level::{Feature, FeatureLevel},
-    param::{Params, Value},
-};
+pub use crate::stored::{PREFIX, UnknownRecipe};
 
 /// The recipe version of new trainings.
 pub const VERSION: u32 = 2;
@@ -29,17 +26,6 @@ pub const ENSEMBLE: &str = "ensemble";
 
 /// The fraction of the rows that a study reserves for testing its best trials. See [`Recipe::is_nested`].
 pub const RESERVED_FRACTION: f64 = 0.2;
-
-/// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
-pub const PREFIX: &str = "dml.";
-
-const VERSION_KEY: &str = "dml.recipe";
-const EFFORT_KEY: &str = "dml.effort";
-const WEIGHT_KEY: &str = "dml.weight";
-const TIME_KEY: &str = "dml.time";
-const POSITIVE_KEY: &str = "dml.positive";
-const THRESHOLD_KEY: &str = "dml.threshold";
-const NESTED_KEY: &str = "dml.nested";
 
 /// The amount of model selection in a training.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,65 +98,9 @@ impl Recipe {
         Self { effort, ..Self::default() }
     }
 
-    /// Returns the recipe that is stored in `params`, or `None` for version 1.
-    pub fn from_params(params: &Params) -> Option<Self> {
-        params.0.get(VERSION_KEY)?;
-        let text = |key| params.0.get(key).map(ToString::to_string);
-        let threshold = params.0.get(THRESHOLD_KEY).map(|value| match value {
-            Value::Text(metric) => Threshold::Tuned(metric.clone()),
-            Value::Bool(_) | Value::Int(_) | Value::Float(_) => Threshold::Fixed(params.float(THRESHOLD_KEY)),
-        });
-        Some(Self {
-            effort: Effort::from_name(params.text(EFFORT_KEY)).unwrap_or_default(),
-            weight: text(WEIGHT_KEY),
-            time: text(TIME_KEY),
-            positive: text(POSITIVE_KEY),
-            threshold,
-            is_nested: params.bool(NESTED_KEY),
-        })
-    }
-
-    /// Returns the hyperparameters in `params` together with this recipe, which replaces any earlier one.
-    pub fn apply(&self, params: &Params) -> Params {
-        let threshold = self.threshold.clone().map(|threshold| match threshold {
-            Threshold::Fixed(probability) => Value::Float(probability),
-            Threshold::Tuned(metric) => Value::Text(metric),
-        });
-        let options = [
-            (VERSION_KEY, Some(Value::Int(VERSION.into()))),
-            (EFFORT_KEY, (self.effort != Effort::Fast).then(|| Value::Text(self.effort.name().into()))),
-            (WEIGHT_KEY, self.weight.clone().map(Value::Text)),
-            (TIME_KEY, self.time.clone().map(Value::Text)),
-            (POSITIVE_KEY, self.positive.clone().map(Value::Text)),
-            (THRESHOLD_KEY, threshold),
-            (NESTED_KEY, self.is_nested.then_some(Value::Bool(true))),
-        ];
-        let mut params = params.hyperparameters();
-        params.0.extend(options.into_iter().filter_map(|(key, value)| Some((key.into(), value?))));
-        params
-    }
-
     /// Returns `true` if the final models depend on the results of validation.
     pub fn has_final_stage(&self) -> bool {
         self.effort != Effort::Fast || matches!(self.threshold, Some(Threshold::Tuned(_)))
-    }
-}
-
-impl Params {
-    /// Returns the feature level that is needed to run the recipe and the stage in these hyperparameters. It exceeds
-    /// [`FeatureLevel::CURRENT`] if this program does not know one of them.
-    pub fn feature_level(&self) -> FeatureLevel {
-        match self.0.get(VERSION_KEY) {
-            None => FeatureLevel::FIRST,
-            Some(Value::Int(2)) if !Stage::is_unknown(self) => Feature::Recipe2.level(),
-            Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
-        }
-    }
-
-    /// Returns the algorithm's own hyperparameters, without the [`Recipe`].
-    pub fn hyperparameters(&self) -> Self {
-        let own = self.0.iter().filter(|(name, _)| !name.starts_with(PREFIX));
-        Self(own.map(|(name, value)| (name.clone(), value.clone())).collect())
     }
 }
 

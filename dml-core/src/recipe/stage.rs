@@ -1,20 +1,10 @@
-//! The jobs that a [`Recipe`] adds to a training.
-//!
-//! [`Work`] is exhaustive, so a stage is stored as a [`Work::Fit`] whose hyperparameters hold the recipe and the stage.
+//! The jobs that a [`Recipe`](super::Recipe) adds to a training.
 
 use alloc::{string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::Recipe;
-use crate::{
-    id::Digest,
-    job::Work,
-    param::{Params, Value},
-    split::Split,
-};
-
-const STAGE_KEY: &str = "dml.stage";
+use crate::{id::Digest, split::Split};
 
 /// A job of a recipe, with the blobs that it reads.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -23,7 +13,7 @@ const STAGE_KEY: &str = "dml.stage";
 pub enum Stage {
     /// Decides, once for all splits, which columns are used and how. It reads no targets.
     Survey,
-    /// Computes statistics of the training rows of a split, like [`Work::Prepare`].
+    /// Computes statistics of the training rows of a split, like [`Work::Prepare`](crate::Work::Prepare).
     Profile {
         /// The result of the survey.
         survey: Digest,
@@ -66,36 +56,12 @@ pub struct Candidate {
 }
 
 impl Stage {
-    /// Returns the stage that `work` performs, or `None` if it is an ordinary job.
-    pub fn of(work: &Work) -> Option<Self> {
-        let Work::Fit { params, .. } = work else { return None };
-        Self::from_params(params)
-    }
-
-    fn from_params(params: &Params) -> Option<Self> {
-        let Value::Text(json) = params.0.get(STAGE_KEY)? else { return None };
-        serde_json::from_str(json).ok()
-    }
-
-    /// Returns `true` if `params` has a stage that this program cannot read.
-    pub(super) fn is_unknown(params: &Params) -> bool {
-        params.0.contains_key(STAGE_KEY) && Self::from_params(params).is_none()
-    }
-
-    /// Returns the hyperparameters in `params` together with `recipe` and this stage.
-    pub(super) fn to_params(&self, recipe: &Recipe, params: &Params) -> Params {
-        let json = serde_json::to_string(self).expect("a stage is plain data");
-        let mut params = recipe.apply(params);
-        params.0.insert(STAGE_KEY.into(), Value::Text(json));
-        params
-    }
-
     /// Returns `true` if the result is a model.
     pub fn produces_model(&self) -> bool {
         matches!(self, Self::Finish { .. } | Self::Assemble { .. })
     }
 
-    /// Returns the blobs that the stage reads. `prepared` is the field of its [`Work::Fit`], which only a refit uses.
+    /// Returns the blobs that the stage reads. `prepared` is the field of its `Work::Fit`, which only a refit uses.
     pub(crate) fn blobs(&self, prepared: Digest) -> Vec<Digest> {
         match self {
             Self::Survey => Vec::new(),

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    Digest, Job, ModelSpec, Parent, Plan, Task, Training, TrainingSpec, Validation,
+    Digest, Job, ModelSpec, Params, Parent, Plan, Task, Training, TrainingSpec, Validation, Value,
     job::LearningProblem,
     training::{State, reconcile},
 };

@@ -15,10 +15,7 @@ use crate::merge::{self, Merge};
 /// - A name that starts with `!` can be looked up, but is hidden.
 /// - `!-NAME` marks `NAME` as removed, and holds the time of the assignment that was removed. `NAME` itself stays in
 ///   the map, because a merge with a stale replica would restore it.
-/// - `!@KEY=VALUE` is an annotation: metadata that is not part of the resource's ID. The latest value of a key is
-///   current. Nodes that predate annotations replicate them as hidden names.
-/// - `!@edit=CHANGE` is an *edit* of the description and tags that users give a resource. All edits apply, not only the
-///   latest. Unlike other names, an edit never creates or restarts a resource.
+/// - Other hidden names hold the [metadata](Self::metadata). Nodes that predate it replicate them like any name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Names(pub BTreeMap<String, u64>);
@@ -64,38 +61,6 @@ impl Names {
         *assigned = at.max(*assigned);
     }
 
-    /// Returns the name to assign in order to set an annotation. `key` must not contain `=`.
-    pub fn annotation_name(key: &str, value: &str) -> String {
-        format!("{ANNOTATION_PREFIX}{key}={value}")
-    }
-
-    /// Returns the current value of an annotation.
-    pub fn annotation(&self, key: &str) -> Option<&str> {
-        let values = self.0.iter().filter_map(|(name, at)| {
-            Some((at, name.strip_prefix(ANNOTATION_PREFIX)?.strip_prefix(key)?.strip_prefix('=')?))
-        });
-        values.max().map(|(_, value)| value)
-    }
-
-    /// Returns the name to assign in order to record an edit.
-    pub fn edit_name(change: &str) -> String {
-        format!("{EDIT_PREFIX}{change}")
-    }
-
-    /// Returns the changes of all edits, in no particular order.
-    pub fn edits(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().filter_map(|name| name.strip_prefix(EDIT_PREFIX))
-    }
-
-    pub(crate) fn is_edit(name: &str) -> bool {
-        name.starts_with(EDIT_PREFIX)
-    }
-
-    /// Returns the total size of all annotations in bytes, including replaced values.
-    pub(crate) fn annotation_bytes(&self) -> usize {
-        self.0.keys().filter(|name| name.starts_with(ANNOTATION_PREFIX)).map(String::len).sum()
-    }
-
     /// Removes `name` and returns `true`, or returns `false` if the resource has no other visible name.
     pub fn unassign(&mut self, name: &str) -> bool {
         let has_other = self.all().any(|other| other != name);
@@ -105,12 +70,6 @@ impl Names {
         has_other
     }
 }
-
-/// The start of the keys of [`Names`] that are annotations.
-pub(crate) const ANNOTATION_PREFIX: &str = "!@";
-
-/// The start of the annotations that are edits.
-const EDIT_PREFIX: &str = "!@edit=";
 
 /// Returns the key that marks `name` as removed.
 fn removal_key(name: &str) -> String {
@@ -137,6 +96,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::record::Metadata;
 
     fn names() -> impl Strategy<Value = Names> {
         proptest::collection::btree_map("[ab]?", 0u64..4, 0..4).prop_map(Names)
@@ -180,14 +140,17 @@ mod tests {
     fn the_latest_annotation_wins_in_any_merge_order() {
         let annotated = |value: &str, at| {
             let mut names = Names::default();
-            names.assign(Names::annotation_name("notes", value), at);
+            names.assign(Metadata::name("notes", value), at);
             names
         };
         for (mut names, other) in
             [(annotated("z", 1), annotated("a=b", 2)), (annotated("a=b", 2), annotated("z", 1))]
         {
             names.merge(other);
-            assert_eq!((names.annotation("notes"), names.annotation("note")), (Some("a=b"), None));
+            assert_eq!(
+                (names.metadata().latest("notes"), names.metadata().latest("note")),
+                (Some("a=b"), None)
+            );
             assert_eq!(names.latest(), None, "an annotation is not a name");
         }
     }

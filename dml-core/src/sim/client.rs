@@ -21,7 +21,7 @@ use crate::{
     param::Params,
     parent::Parent,
     recipe::{ENSEMBLE, Effort, Recipe},
-    record::{Body, Names, RecordKind},
+    record::{Body, Metadata, RecordKind},
     seeded_rng::SeededRng,
     study::{Strategy, Study, StudySpec},
     training::{ModelSpec, Training, TrainingSpec, Validation},
@@ -271,7 +271,7 @@ impl World<'_> {
         let jobs = self.jobs_of(&self.resources[index].id);
         let job = self.rng.choose(&jobs).filter(|_| self.rng.one_in(2));
         let job = job.and_then(|id| self.hosts.iter().find_map(|host| host.disk.latest(&id)?.body.clone()));
-        let name = Names::edit_name(&format!("{}", self.next_id()));
+        let name = Metadata::edit_name(&format!("{}", self.next_id()));
         Request::Create { body: job.unwrap_or_else(|| self.resources[index].body.clone()), name: Some(name) }
     }
 

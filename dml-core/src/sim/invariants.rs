@@ -23,7 +23,7 @@ use crate::{
     lease::Slot,
     member::NodeId,
     node::{Event, Message, Request, Response, Ticket, WorkOutcome},
-    record::{Body, Names, Record},
+    record::{Body, Metadata, Record},
 };
 
 /// A violated invariant and the evidence for it.
@@ -162,7 +162,7 @@ impl World<'_> {
         self.history.reporting = matches!(request, Request::Report { .. });
         let history = &mut self.history;
         match request {
-            Request::Create { name: Some(name), .. } if Names::is_edit(name) => {}
+            Request::Create { name: Some(name), .. } if Metadata::is_edit(name) => {}
             Request::Create { body, .. } => {
                 let id = body.id();
                 if history.acked.get(&id).is_some_and(|acked| !acked.alive) {

@@ -34,9 +34,6 @@ const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/readyz", "/v2/health/live", "/v2/
 /// The author of changes in a cluster without authentication.
 const ANONYMOUS: &str = "anonymous";
 
-/// The annotation that holds a token's owner.
-pub(super) const OWNER_KEY: &str = "owner";
-
 /// The age that the record of a credential may have.
 #[derive(Clone, Copy)]
 enum Freshness {
@@ -193,7 +190,7 @@ async fn token_user(api: &ApiState, headers: &HeaderMap, freshness: Freshness) -
         let token = record.body.as_ref()?.as_token()?;
         let label = record.names.latest().unwrap_or("token");
         let is_valid = token.accepts(secret.reveal(), now().as_millis() as u64);
-        is_valid.then(|| Requester::new(record.names.annotation(OWNER_KEY), label, token.scope))
+        is_valid.then(|| Requester::new(record.names.metadata().owner(), label, token.scope))
     });
     user.ok_or_else(|| {
         unauthorized(

@@ -4,7 +4,7 @@ use dml_compute::table::Note;
 use dml_core::{
     Body, Dataset, Digest,
     node::{RecordEntry, Request, Response},
-    record::Names,
+    record::Metadata,
 };
 
 use super::{
@@ -19,10 +19,6 @@ use crate::{
     },
 };
 
-/// The annotation that holds a dataset's notes as JSON. They describe its latest upload, and are not part of its ID,
-/// because every spelling of a table yields the same dataset.
-const NOTES_KEY: &str = "notes";
-
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
 pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
 
@@ -32,8 +28,8 @@ pub(super) async fn fetch(api: &ApiState, id: Digest) -> Result<WithNotes<Datase
         return Err(unexpected_response());
     };
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
-    let notes = entry.record.names.annotation(NOTES_KEY).and_then(|json| serde_json::from_str(json).ok());
-    Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes.unwrap_or_default()))
+    let notes = entry.record.names.metadata().notes();
+    Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes))
 }
 
 pub(super) fn view(entry: RecordEntry) -> Option<DatasetView> {
@@ -50,7 +46,7 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
 }
 
 pub(super) async fn record_notes(api: &ApiState, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
-    let annotation = Names::annotation_name(NOTES_KEY, &notes_json(notes));
+    let annotation = Metadata::notes_name(notes);
     after_write(api, api.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use axum::extract::{Path, State};
 use dml_core::{
-    Digest, Job, JobRequirements, Parent, RecordKind, Requirements,
+    Digest, Job, Parent, RecordKind, Requirements,
     node::{RecordEntry, Request, Response},
     swim::Health,
 };
@@ -80,7 +80,7 @@ async fn waiting_classes(api: &ApiState, root: Digest) -> Option<Vec<Requirement
     let watch = Request::Watch { id: root, seen: 0, wait_ms: 0 };
     let Ok(Response::Family { entries, .. }) = db_request(api, watch).await else { return None };
     let record = &entries.first()?.record;
-    let requirements = JobRequirements::from_names(&record.names);
+    let requirements = record.names.metadata().requirements();
     let jobs: BTreeMap<Digest, &Job> =
         entries.iter().filter_map(|entry| Some((entry.id, entry.record.job()?))).collect();
     let parent = Parent::of(record.body.as_ref()?);

@@ -10,7 +10,7 @@ use axum::{
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
     Body, Job, JobSpec, Work,
-    record::{Names, RecordKind},
+    record::{Metadata, RecordKind},
     training::State,
 };
 
@@ -43,9 +43,6 @@ use crate::{
     worker::ChunkOwner,
 };
 
-/// The annotation that holds a prediction's [`PredictionInputs`] as JSON. Its job knows only digests.
-const INPUTS_KEY: &str = "inputs";
-
 pub(super) async fn create(
     AxumState(api): AxumState<ApiState>,
     key: IdempotencyKey,
@@ -72,10 +69,9 @@ pub(super) async fn create(
         model_id: resolved.version().is_none().then_some(resolved.id),
         dataset_name: dataset_record::fetch(&api, dataset_id).await?.view.name,
     };
-    let inputs = serde_json::to_string(&inputs).expect("names are plain data");
     let created = long_running::create(&api, body.clone(), name, &requirements).await?;
     // The prediction is running already, and is useful without the names of its inputs.
-    let annotated = api.worker.link.annotate(body, Names::annotation_name(INPUTS_KEY, &inputs)).await;
+    let annotated = api.worker.link.annotate(body, Metadata::inputs_name(&inputs)).await;
     if let Err(error) = dataset_record::after_write(&api, annotated) {
         tracing::warn!(%error, "failed to record the names of a prediction's inputs");
     }
@@ -126,8 +122,8 @@ impl LongRunning for PredictionSnapshot {
             error: job.error().map(String::from),
             created_ms: snapshot.created_ms,
         };
-        let inputs = snapshot.names.annotation(INPUTS_KEY).and_then(|json| serde_json::from_str(json).ok());
-        let view = PredictionDetails { prediction, inputs: inputs.unwrap_or_default() };
+        let inputs = snapshot.names.metadata().inputs();
+        let view = PredictionDetails { prediction, inputs };
         Some(Self { version: snapshot.version, job, view })
     }
 

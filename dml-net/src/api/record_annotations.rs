@@ -1,11 +1,15 @@
 //! The description and tags of datasets, trainings, studies, models and predictions.
 //!
-//! A record holds them as a grow-only set of [edits](Names::edits). Each has a Lamport timestamp, so an edit overrides
+//! A record holds them as a grow-only set of [edits](Metadata::edits). Each has a Lamport timestamp, so an edit overrides
 //! those that its author had seen, whatever the clocks say. Concurrent edits of different tags both take effect.
 
 use std::collections::BTreeMap;
 
-use dml_core::{Digest, node::RecordEntry, record::Names};
+use dml_core::{
+    Digest,
+    node::RecordEntry,
+    record::{Metadata, Names},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::{
@@ -30,7 +34,8 @@ struct Edit {
 /// Returns a record's edits in the order in which they apply. Concurrent ones stay in the order of their text, which
 /// is the same on every node.
 fn edits(names: &Names) -> Vec<Edit> {
-    let mut edits: Vec<Edit> = names.edits().filter_map(|json| serde_json::from_str(json).ok()).collect();
+    let mut edits: Vec<Edit> =
+        names.metadata().edits().filter_map(|json| serde_json::from_str(json).ok()).collect();
     edits.sort_by_key(|edit| edit.sequence);
     edits
 }
@@ -57,8 +62,8 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
 
     let sequence = edits(names).last().map_or(0, |last| last.sequence.saturating_add(1));
     let edit = serde_json::to_string(&Edit { sequence, change }).expect("tags have string keys");
-    let stored_bytes: usize = names.edits().map(str::len).sum();
-    if names.edits().count() >= MAX_EDITS || stored_bytes + edit.len() > MAX_EDIT_BYTES {
+    let stored_bytes: usize = names.metadata().edits().map(str::len).sum();
+    if names.metadata().edits().count() >= MAX_EDITS || stored_bytes + edit.len() > MAX_EDIT_BYTES {
         let detail = format!(
             "all changes to a resource's description and tags are limited to {MAX_EDITS} requests and {}, and this one \
              was not saved: shorten it, or keep the text in a file",
@@ -66,7 +71,7 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
         );
         return Err(Problem::unprocessable("bad-field", detail));
     }
-    Ok(Some(Names::edit_name(&edit)))
+    Ok(Some(Metadata::edit_name(&edit)))
 }
 
 /// The annotations of the records on a page.

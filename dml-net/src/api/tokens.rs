@@ -13,11 +13,10 @@ use dml_core::{
     Body, Digest, RecordKind, Token,
     ledger::{DEFAULT_OWNER, check_owner},
     node::{RecordEntry, Request, Response},
-    record::Names,
+    record::Metadata,
 };
 
 use super::{
-    access::OWNER_KEY,
     extract::{QueryParams, check_name},
     idempotency::IdempotencyKey,
     lookup::{db_request, db_request_as, resolve_id, unexpected_response},
@@ -69,7 +68,7 @@ pub(super) async fn create(
     };
     // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
     // latest name is the one that is displayed.
-    let annotation = owner.as_deref().map(|owner| Names::annotation_name(OWNER_KEY, owner));
+    let annotation = owner.as_deref().map(Metadata::owner_name);
     for name in annotation.iter().chain(&key).chain([&label]) {
         let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
         db_request_as(&api, create, admin_proof::credential(&headers)).await?;
@@ -143,7 +142,7 @@ fn view(entry: RecordEntry) -> Option<WithOwner<TokenView>> {
     let Token { scope, expires_ms, .. } = token;
     let view =
         TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
-    Some(with_owner(view, entry.record.names.annotation(OWNER_KEY)))
+    Some(with_owner(view, entry.record.names.metadata().owner()))
 }
 
 fn with_owner(view: TokenView, owner: Option<&str>) -> WithOwner<TokenView> {

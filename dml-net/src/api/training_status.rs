@@ -92,7 +92,7 @@ impl TrainingSnapshot {
         model: Digest,
         blob: Digest,
     ) -> Result<Digest, Problem> {
-        match self.job(&model).is_some_and(|fit| !fit.progress.units.is_empty()) {
+        match self.job(&model).is_some_and(|fit| fit.result_parts().next().is_some()) {
             true => Ok(api.worker.link.content_digest(blob).await?),
             false => Ok(blob),
         }

@@ -244,7 +244,7 @@ fn outdated(node: &str) -> Problem {
 }
 
 fn prefixes_of(record: &Record) -> Vec<String> {
-    record.names.prefixes().map(String::from).collect()
+    record.names.metadata().prefixes().map(String::from).collect()
 }
 
 pub(super) fn pointer(digest: Digest) -> String {

@@ -42,7 +42,7 @@ pub(super) async fn read_records(store: &Store, digest: Digest) -> Result<SavedR
 pub(super) fn blob_files(resource: &SavedResource) -> Vec<BlobFile> {
     let chunks = BTreeSet::from_iter(resource.chunks());
     let is_content = resource.root.dataset().and_then(Stamp::of).is_some();
-    let whole_models = resource.models().filter(|job| job.progress.units.is_empty());
+    let whole_models = resource.models().filter(|job| job.result_parts().next().is_none());
     let models: BTreeSet<Digest> = whole_models.filter_map(|job| job.result()).collect();
     let mut records = BTreeMap::new();
     for body in resource.jobs.iter().chain([&resource.root]).filter_map(|record| record.body.as_ref()) {

@@ -2,7 +2,7 @@
 
 use dml_core::{
     Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
-    resources::NEGLIGIBLE_MEMORY,
+    record::Metadata, resources::NEGLIGIBLE_MEMORY,
 };
 
 use super::{WorkerState, compute::UnitError};
@@ -77,7 +77,7 @@ impl WorkerState {
         // The only job without a parent is a prediction, whose results may need a prefix in the bucket.
         let upload =
             if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
-        let annotate = || upload.create(body.clone(), Some(requirements.to_name()));
+        let annotate = || upload.create(body.clone(), Some(Metadata::requirements_name(requirements)));
         let is_default = *requirements == JobRequirements::default();
         // The requirements go first, because the jobs start as soon as the resource exists.
         if !is_default && let refused @ Response::Refused(_) = annotate().await? {
@@ -87,7 +87,7 @@ impl WorkerState {
         if is_default
             && let Response::Created { id, new: false, .. } = created
             && let Some(record) = self.link.record(id).await?
-            && JobRequirements::from_names(&record.names) != *requirements
+            && record.names.metadata().requirements() != *requirements
         {
             return annotate().await;
         }
@@ -105,7 +105,7 @@ impl WorkerState {
         let Some(parent_id) = job.parent.filter(|_| !children.is_empty()) else { return Ok(()) };
         let record = self.link.record(parent_id).await?.ok_or(UnitError::Cancelled)?;
         let parent = record.body.as_ref().and_then(Parent::of).ok_or(UnitError::Cancelled)?;
-        let declared = JobRequirements::from_names(&record.names).declared;
+        let declared = record.names.metadata().requirements().declared;
         for child in children {
             let child = parent.spawn(child).ok_or(UnitError::Cancelled)?;
             let requirements =

@@ -3,7 +3,10 @@
 //! Each test runs twice: the worker claims from the node that owns the jobs, and from one that must forward.
 
 use super::{net::TestCluster, *};
-use crate::resources::{JobRequirements, Requirements, WorkerResources};
+use crate::{
+    record::Metadata,
+    resources::{JobRequirements, Requirements, WorkerResources},
+};
 
 const GIB: u64 = 1 << 30;
 
@@ -24,7 +27,7 @@ fn needs(labels: &[&str], slots: u32, memory: u64) -> Requirements {
 fn submit(net: &mut TestCluster, units: u32, priority: i32, declared: Requirements) -> Digest {
     let mut training = Training { priority, ..training(&[SINGLE_UNIT], net.tickets) };
     training.spec.prepare.units = units;
-    let name = Some(JobRequirements::new(declared).to_name());
+    let name = Some(Metadata::requirements_name(&JobRequirements::new(declared)));
     let response = net.request(1, Request::Create { body: Body::Training(training), name });
     let Response::Created { id, .. } = response else { panic!("{response:?}") };
     id

@@ -1,7 +1,7 @@
 //! Tests of acknowledgements and names under lost messages, slow disks and nodes of earlier versions.
 
 use super::{net::*, *};
-use crate::{FeatureLevel, JobRequirements, Requirements, Value, WorkerResources, record::Names};
+use crate::{FeatureLevel, JobRequirements, Requirements, Value, WorkerResources, record::Metadata};
 
 fn table(n: u8) -> Body {
     Body::Dataset(sample_dataset(n))
@@ -16,7 +16,7 @@ fn find(kind: RecordKind, text: &str) -> Request {
 }
 
 fn edit(body: Body) -> Request {
-    Request::Create { body, name: Some(Names::edit_name("approved")) }
+    Request::Create { body, name: Some(Metadata::edit_name("approved")) }
 }
 
 fn is_unreachable(response: &Response, expected: Digest) -> bool {
@@ -175,7 +175,10 @@ fn a_job_and_its_replicas_go_only_to_nodes_with_its_level() {
     let requirements =
         JobRequirements::new(Requirements { level: Some(FeatureLevel::CURRENT), ..Requirements::default() });
     let body = Body::Training(training(&[SINGLE_UNIT], 0));
-    net.request(1, Request::Create { body: body.clone(), name: Some(requirements.to_name()) });
+    net.request(
+        1,
+        Request::Create { body: body.clone(), name: Some(Metadata::requirements_name(&requirements)) },
+    );
     assert_eq!(net.holders(body.id()), [1, 2]);
     for (level, units) in [(None, 0), (Some(FeatureLevel::CURRENT), 1)] {
         let resources = Some(WorkerResources { slots: 1, level, ..WorkerResources::default() });

@@ -69,7 +69,8 @@ pub(super) async fn records(
 ) -> Result<Json<SavedResource>, Problem> {
     let id = parse_digest(&id)?;
     let (mut root, mut jobs) = fetch(&api, &user, id, &query).await?;
-    if let (Some(Body::Job(prediction)), Some(_)) = (&mut root.body, root.names.prefixes().next()) {
+    if let (Some(Body::Job(prediction)), Some(_)) = (&mut root.body, root.names.metadata().prefixes().next())
+    {
         for result in prediction.progress.units.values_mut() {
             *result = pointer_target(&api.worker.link.blob(*result).await?).unwrap_or(*result);
         }
@@ -101,7 +102,7 @@ pub(super) async fn blob(
     if !user.actor.is_admin {
         // Knowing a digest grants nothing. What is under a record's own prefix belongs to it.
         let (record, _) = fetch(&api, &user, id, &query).await?;
-        let is_in_prefix = query.chunk && record.names.prefixes().next().is_some();
+        let is_in_prefix = query.chunk && record.names.metadata().prefixes().next().is_some();
         // Everyone sees a batch prediction, but its model may be private.
         let is_model = record
             .job()

@@ -1,0 +1,90 @@
+//! The typed views of a job's work and result.
+
+use alloc::vec::Vec;
+
+use super::UnknownRecipe;
+use crate::{
+    id::Digest,
+    job::{Job, LearningProblem, Plan, Progress, Work},
+    level::FeatureLevel,
+    recipe::{Recipe, Stage},
+    split::Split,
+    study::StudySpec,
+};
+
+/// The computation that a job performs, as decoded by [`Work::kind`].
+///
+/// [`Work`] is exhaustive, so it stores a stage as a [`Work::Fit`] whose hyperparameters hold the recipe and the stage.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum JobKind<'a> {
+    /// Computes statistics of the training rows for recipe version 1.
+    Prepare,
+    /// Fits a model.
+    Fit,
+    /// Runs a stage of a recipe.
+    #[non_exhaustive]
+    Stage {
+        /// The stage.
+        stage: Stage,
+        /// The recipe.
+        recipe: Recipe,
+    },
+    /// Evaluates models on their held-out rows.
+    #[non_exhaustive]
+    Evaluate {
+        /// The learning problem.
+        problem: &'a LearningProblem,
+        /// Each model with the split that it was trained on.
+        models: &'a [(Digest, Split)],
+    },
+    /// Runs the trials of a study.
+    #[non_exhaustive]
+    Search {
+        /// The study's specification.
+        study: &'a StudySpec,
+        /// The statistics of the validation splits.
+        prepared: &'a [Digest],
+    },
+    /// Predicts every row of a dataset.
+    #[non_exhaustive]
+    Predict {
+        /// The model.
+        model: Digest,
+    },
+}
+
+impl Work {
+    /// Decodes the work. Fails if it has a recipe or a stage that this program would mistake for one that it knows.
+    pub fn kind(&self) -> Result<JobKind<'_>, UnknownRecipe> {
+        Ok(match self {
+            Self::Prepare { .. } => JobKind::Prepare,
+            Self::Fit { params, .. } => match Stage::decode(params)? {
+                Some(stage) => {
+                    JobKind::Stage { stage, recipe: Recipe::from_params(params).unwrap_or_default() }
+                }
+                None => JobKind::Fit,
+            },
+            Self::Evaluate { problem, models } => JobKind::Evaluate { problem, models },
+            Self::Search { study, .. } if study.feature_level() > FeatureLevel::CURRENT => {
+                return Err(UnknownRecipe);
+            }
+            Self::Search { study, prepared } => JobKind::Search { study, prepared },
+            Self::Predict { model, .. } => JobKind::Predict { model: *model },
+        })
+    }
+}
+
+impl Progress {
+    /// Returns the progress after the final reduce step. No partial results remain, so `units` holds the result's parts.
+    pub(crate) fn finished(plan: &Plan, result: Digest, parts: Vec<Digest>) -> Self {
+        Self { round: plan.rounds, state: Some(result), units: (0..).zip(parts).collect() }
+    }
+}
+
+impl Job {
+    /// Returns the blobs that hold a [result](Self::result) too large for one, in order. Other jobs have none.
+    pub fn result_parts(&self) -> impl Iterator<Item = Digest> {
+        self.progress.units.values().copied().filter(|_| self.result().is_some())
+    }
+}

@@ -1,0 +1,14 @@
+//! Codecs for data that is stored in a field with another meaning, because the field's type is exhaustive.
+//!
+//! Several of these encodings are hashed into IDs, so none may change. Other modules use only the typed views.
+
+mod job;
+mod metadata;
+mod params;
+#[cfg(test)]
+mod tests;
+
+pub use job::JobKind;
+pub use metadata::Metadata;
+pub(crate) use params::STAGE_KIND;
+pub use params::{PREFIX, UnknownRecipe};

@@ -1,0 +1,138 @@
+//! The recipe, the stage and the test period, which are stored among hyperparameters.
+
+use alloc::string::ToString;
+
+use crate::{
+    job::Work,
+    level::{Feature, FeatureLevel},
+    param::{Params, Value},
+    recipe::{Effort, Recipe, Stage, Threshold, VERSION},
+};
+
+/// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
+pub const PREFIX: &str = "dml.";
+
+const VERSION_KEY: &str = "dml.recipe";
+const EFFORT_KEY: &str = "dml.effort";
+const WEIGHT_KEY: &str = "dml.weight";
+const TIME_KEY: &str = "dml.time";
+const POSITIVE_KEY: &str = "dml.positive";
+const THRESHOLD_KEY: &str = "dml.threshold";
+const NESTED_KEY: &str = "dml.nested";
+const STAGE_KEY: &str = "dml.stage";
+const TEST_FROM_KEY: &str = "dml.test_from";
+const TEST_UNTIL_KEY: &str = "dml.test_until";
+
+/// The algorithm name of the stages that fit no model.
+pub(crate) const STAGE_KIND: &str = "dml.stage";
+
+/// The error for a recipe version or a stage that this program does not know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the recipe is of a later version: upgrade this program")]
+#[non_exhaustive]
+pub struct UnknownRecipe;
+
+impl Recipe {
+    /// Returns the recipe that is stored in `params`, or `None` for version 1.
+    pub fn from_params(params: &Params) -> Option<Self> {
+        params.0.get(VERSION_KEY)?;
+        let text = |key| params.0.get(key).map(ToString::to_string);
+        let threshold = params.0.get(THRESHOLD_KEY).map(|value| match value {
+            Value::Text(metric) => Threshold::Tuned(metric.clone()),
+            Value::Bool(_) | Value::Int(_) | Value::Float(_) => Threshold::Fixed(params.float(THRESHOLD_KEY)),
+        });
+        Some(Self {
+            effort: Effort::from_name(params.text(EFFORT_KEY)).unwrap_or_default(),
+            weight: text(WEIGHT_KEY),
+            time: text(TIME_KEY),
+            positive: text(POSITIVE_KEY),
+            threshold,
+            is_nested: params.bool(NESTED_KEY),
+        })
+    }
+
+    /// Returns the hyperparameters in `params` together with this recipe, which replaces any earlier one.
+    pub fn apply(&self, params: &Params) -> Params {
+        let threshold = self.threshold.clone().map(|threshold| match threshold {
+            Threshold::Fixed(probability) => Value::Float(probability),
+            Threshold::Tuned(metric) => Value::Text(metric),
+        });
+        let options = [
+            (VERSION_KEY, Some(Value::Int(VERSION.into()))),
+            (EFFORT_KEY, (self.effort != Effort::Fast).then(|| Value::Text(self.effort.name().into()))),
+            (WEIGHT_KEY, self.weight.clone().map(Value::Text)),
+            (TIME_KEY, self.time.clone().map(Value::Text)),
+            (POSITIVE_KEY, self.positive.clone().map(Value::Text)),
+            (THRESHOLD_KEY, threshold),
+            (NESTED_KEY, self.is_nested.then_some(Value::Bool(true))),
+        ];
+        let mut params = params.hyperparameters();
+        params.0.extend(options.into_iter().filter_map(|(key, value)| Some((key.into(), value?))));
+        params
+    }
+}
+
+impl Stage {
+    /// Returns the stage that `work` performs, or `None` if it is an ordinary job.
+    ///
+    /// It ignores the recipe's version, because a db node must keep the inputs of any job. To run one, use [`Work::kind`].
+    pub fn of(work: &Work) -> Option<Self> {
+        let Work::Fit { params, .. } = work else { return None };
+        Self::from_params(params)
+    }
+
+    fn from_params(params: &Params) -> Option<Self> {
+        let Value::Text(json) = params.0.get(STAGE_KEY)? else { return None };
+        serde_json::from_str(json).ok()
+    }
+
+    /// Returns the stage in `params`, if there is one. Fails unless this program knows it and the recipe.
+    pub(super) fn decode(params: &Params) -> Result<Option<Self>, UnknownRecipe> {
+        let stage = Self::from_params(params);
+        match params.0.get(VERSION_KEY) {
+            None => Ok(stage),
+            Some(Value::Int(2)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
+            Some(_) => Err(UnknownRecipe),
+        }
+    }
+
+    /// Returns the hyperparameters in `params` together with `recipe` and this stage.
+    pub(crate) fn to_params(&self, recipe: &Recipe, params: &Params) -> Params {
+        let json = serde_json::to_string(self).expect("a stage is plain data");
+        let mut params = recipe.apply(params);
+        params.0.insert(STAGE_KEY.into(), Value::Text(json));
+        params
+    }
+}
+
+impl Params {
+    /// Returns the feature level that is needed to run the recipe and the stage in these hyperparameters. It exceeds
+    /// [`FeatureLevel::CURRENT`] if this program does not know one of them.
+    pub fn feature_level(&self) -> FeatureLevel {
+        match self.0.get(VERSION_KEY) {
+            None => FeatureLevel::FIRST,
+            Some(Value::Int(2)) if Stage::decode(self).is_ok() => Feature::Recipe2.level(),
+            Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
+        }
+    }
+
+    /// Returns the algorithm's own hyperparameters, without the [`Recipe`].
+    pub fn hyperparameters(&self) -> Self {
+        let own = self.0.iter().filter(|(name, _)| !name.starts_with(PREFIX));
+        Self(own.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// Returns the start and the exclusive end of the test period of a model that is validated on later rows.
+    #[doc(hidden)]
+    pub fn test_period(&self) -> Option<(f64, Option<f64>)> {
+        let bound = |key| Some(self.float(key)).filter(|time| !time.is_nan());
+        Some((bound(TEST_FROM_KEY)?, bound(TEST_UNTIL_KEY)))
+    }
+
+    /// Adds a [test period](Self::test_period).
+    #[doc(hidden)]
+    pub fn add_test_period(&mut self, from: f64, until: Option<f64>) {
+        self.0.insert(TEST_FROM_KEY.into(), Value::Float(from));
+        self.0.extend(until.map(|until| (TEST_UNTIL_KEY.into(), Value::Float(until))));
+    }
+}

@@ -1,0 +1,147 @@
+//! Tests of the codecs against literal stored strings.
+
+use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
+
+use super::*;
+use crate::{
+    Digest, Effort, FeatureLevel, Job, JobRequirements, JobSpec, Params, Plan, Progress, Recipe, Split, Task,
+    Threshold, Work, job::LearningProblem, recipe::Stage, record::Names,
+};
+
+fn params(json: &str) -> Params {
+    serde_json::from_str(json).unwrap()
+}
+
+fn fit(json: &str) -> Work {
+    let dataset = Digest::of(b"dataset");
+    let problem = LearningProblem {
+        task: Task::Regression,
+        dataset,
+        target: "y".into(),
+        features: vec![],
+        group: None,
+    };
+    Work::Fit {
+        problem,
+        split: Split::All,
+        prepared: dataset,
+        kind: "ridge".into(),
+        params: params(json),
+        seed: 0,
+        bag: None,
+    }
+}
+
+fn names(stored: &[&str]) -> Names {
+    Names(stored.iter().map(|name| String::from(*name)).zip(1..).collect())
+}
+
+#[test]
+fn a_recipe_and_a_stage_keep_their_encoding() {
+    let stored = concat!(
+        r#"{"alpha":0.5,"dml.effort":"best","dml.nested":true,"dml.positive":"yes","dml.recipe":2,"#,
+        r#""dml.stage":"{\"select\":{\"metric\":\"auc\",\"splits\":[],\"candidates\":[]}}","#,
+        r#""dml.threshold":"f1","dml.time":"day","dml.weight":"amount"}"#
+    );
+    let recipe = Recipe {
+        effort: Effort::Best,
+        weight: Some("amount".into()),
+        time: Some("day".into()),
+        positive: Some("yes".into()),
+        threshold: Some(Threshold::Tuned("f1".into())),
+        is_nested: true,
+    };
+    let stage = Stage::Select { metric: Some("auc".into()), splits: vec![], candidates: vec![] };
+    let own = params(r#"{"alpha":0.5}"#);
+    assert_eq!(serde_json::to_string(&stage.to_params(&recipe, &own)).unwrap(), stored);
+    assert_eq!(fit(stored).kind(), Ok(JobKind::Stage { stage, recipe }));
+    assert_eq!(params(stored).hyperparameters(), own);
+}
+
+#[test]
+fn only_known_recipes_and_stages_are_decoded() {
+    let later_survey = r#"{"dml.recipe":3,"dml.stage":"\"survey\""}"#;
+    for (stored, expected) in [
+        ("{}", Ok(JobKind::Fit)),
+        (r#"{"dml.recipe":2}"#, Ok(JobKind::Fit)),
+        (r#"{"dml.recipe":3}"#, Err(UnknownRecipe)),
+        (r#"{"dml.recipe":2,"dml.stage":"\"distill\""}"#, Err(UnknownRecipe)),
+        (r#"{"dml.recipe":2,"dml.stage":1}"#, Err(UnknownRecipe)),
+        (later_survey, Err(UnknownRecipe)),
+    ] {
+        assert_eq!(fit(stored).kind(), expected, "{stored}");
+        assert_eq!(fit(stored).feature_level() <= FeatureLevel::CURRENT, expected.is_ok(), "{stored}");
+    }
+    assert_eq!(Stage::of(&fit(later_survey)), Some(Stage::Survey));
+}
+
+#[test]
+fn a_test_period_keeps_its_encoding() {
+    for (until, stored) in
+        [(None, r#"{"dml.test_from":1.5}"#), (Some(2.0), r#"{"dml.test_from":1.5,"dml.test_until":2.0}"#)]
+    {
+        let mut written = Params::default();
+        assert_eq!(written.test_period(), None);
+        written.add_test_period(1.5, until);
+        assert_eq!(serde_json::to_string(&written).unwrap(), stored);
+        assert_eq!(params(stored).test_period(), Some((1.5, until)));
+    }
+}
+
+#[test]
+fn metadata_keeps_its_encoding() {
+    let stored = [
+        r#"!@notes=["a=b"]"#,
+        r#"!@inputs={"model_name":"m"}"#,
+        r#"!@requires={"declared":{"labels":["gpu"],"slots":1,"memory":0},"estimates":{}}"#,
+        "!@owner=ada",
+        "!@edit={}",
+        "!@prefix=data/1",
+    ];
+    let inputs = BTreeMap::from([(String::from("model_name"), String::from("m"))]);
+    let mut requirements = JobRequirements::default();
+    requirements.declared.labels.insert("gpu".into());
+    let written = [
+        Metadata::notes_name(&["a=b"]),
+        Metadata::inputs_name(&inputs),
+        Metadata::requirements_name(&requirements),
+        Metadata::owner_name("ada"),
+        Metadata::edit_name("{}"),
+        Metadata::prefix_name("data/1"),
+    ];
+    assert_eq!(written, stored);
+
+    let names = names(&stored);
+    let metadata = names.metadata();
+    assert_eq!(metadata.notes::<Vec<String>>(), ["a=b"]);
+    assert_eq!(metadata.inputs::<BTreeMap<String, String>>(), inputs);
+    assert_eq!(metadata.requirements(), requirements);
+    assert_eq!(metadata.owner(), Some("ada"));
+    assert_eq!(metadata.bytes(), stored.concat().len());
+}
+
+#[test]
+fn edits_and_prefixes_accumulate() {
+    let mut stored = names(&["!@edit=b", "!@edit=a", "!@editor=c", "prefix=x", "!@prefix=p", "!@prefix=q"]);
+    assert_eq!(Vec::from_iter(stored.metadata().edits()), ["a", "b"]);
+    assert_eq!(Vec::from_iter(stored.metadata().prefixes()), ["p", "q"]);
+    stored.clear_prefixes();
+    assert_eq!(stored, names(&["!@edit=b", "!@edit=a", "!@editor=c", "prefix=x"]));
+}
+
+#[test]
+fn unreadable_metadata_is_the_default() {
+    assert_eq!(names(&["!@requires={"]).metadata().requirements(), JobRequirements::default());
+}
+
+#[test]
+fn only_a_finished_job_has_result_parts() {
+    let plan = Plan { rounds: 2, units: 3, fold: true };
+    let mut job = Job::new(JobSpec { parent: None, role: "fit".into(), work: fit("{}"), plan });
+    let [result, first, second] = [b"r", b"1", b"2"].map(|bytes| Digest::of(bytes));
+    job.progress = Progress { round: 1, state: Some(result), units: [(0, first), (1, second)].into() };
+    assert_eq!(job.result_parts().next(), None);
+    job.progress.round = 2;
+    assert_eq!(job.progress, Progress::finished(&plan, result, vec![first, second]));
+    assert_eq!(Vec::from_iter(job.result_parts()), [first, second]);
+}
