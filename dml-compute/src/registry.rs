@@ -4,7 +4,7 @@
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
-use dml_core::{Params, Plan, Recipe, Task, Value};
+use dml_core::{ErrorCode, Params, Plan, Recipe, Task, Value};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
@@ -133,12 +133,17 @@ pub enum AlgorithmError {
 impl AlgorithmError {
     /// Returns the stable error code used in API responses.
     pub fn code(&self) -> &'static str {
+        if let Self::Taken(_) = self { "kind-taken" } else { self.error_code().name() }
+    }
+
+    #[doc(hidden)]
+    pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Unknown { .. } => "kind-unknown",
-            Self::Task { .. } => "kind-task",
-            Self::Param(ParamError::Unknown { .. }) => "param-unknown",
-            Self::Param(ParamError::Value { .. } | ParamError::Conflict { .. }) => "param-value",
-            Self::Taken(_) => "kind-taken",
+            Self::Unknown { .. } => ErrorCode::KindUnknown,
+            Self::Task { .. } => ErrorCode::KindTask,
+            Self::Param(ParamError::Unknown { .. }) => ErrorCode::ParamUnknown,
+            Self::Param(ParamError::Value { .. } | ParamError::Conflict { .. }) => ErrorCode::ParamValue,
+            Self::Taken(_) => ErrorCode::Internal,
         }
     }
 }

@@ -48,6 +48,8 @@ mod compat;
 pub mod dataset;
 pub mod digest_summary;
 pub mod ensemble;
+#[doc(hidden)]
+pub mod error_code;
 pub mod id;
 #[doc(hidden)]
 pub mod injected_bugs;
@@ -82,6 +84,8 @@ pub mod workflow;
 pub use compat::root::*;
 pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};
+#[doc(hidden)]
+pub use error_code::ErrorCode;
 pub use id::Digest;
 pub use job::{Job, JobKind, JobSpec, Plan, Progress, Task, Work};
 pub use level::{Feature, FeatureLevel};

@@ -3,7 +3,7 @@
 //! Checks that need the rows, such as for a split that leaves a class without training rows, are in
 //! [`crate::prepare`].
 
-use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::LearningProblem};
+use dml_core::{Column, ColumnType, Dataset, ErrorCode, Summary, Task, job::LearningProblem};
 
 use crate::{
     learner::Shape,
@@ -129,19 +129,24 @@ pub enum ProblemError {
 impl ProblemError {
     /// Returns the stable error code used in API responses.
     pub fn code(&self) -> &'static str {
+        self.error_code().name()
+    }
+
+    #[doc(hidden)]
+    pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::TargetMissing { .. } => "target-missing",
-            Self::TargetBlank { .. } => "target-blank",
-            Self::TargetConstant { .. } => "target-constant",
-            Self::TargetNotNumeric { .. } => "target-not-numeric",
-            Self::TargetNotClasses { .. } => "target-not-classes",
-            Self::TooManyClasses { .. } => "too-many-classes",
-            Self::ClassWithOneRow { .. } => "class-with-one-row",
-            Self::NoFeatures { .. } => "no-features",
-            Self::FeatureMissing { .. } => "feature-missing",
-            Self::GroupMissing { .. } => "group-missing",
-            Self::TargetAmongFeatures { .. } => "target-among-features",
-            Self::TooFewRows { .. } => "too-few-rows",
+            Self::TargetMissing { .. } => ErrorCode::TargetMissing,
+            Self::TargetBlank { .. } => ErrorCode::TargetBlank,
+            Self::TargetConstant { .. } => ErrorCode::TargetConstant,
+            Self::TargetNotNumeric { .. } => ErrorCode::TargetNotNumeric,
+            Self::TargetNotClasses { .. } => ErrorCode::TargetNotClasses,
+            Self::TooManyClasses { .. } => ErrorCode::TooManyClasses,
+            Self::ClassWithOneRow { .. } => ErrorCode::ClassWithOneRow,
+            Self::NoFeatures { .. } => ErrorCode::NoFeatures,
+            Self::FeatureMissing { .. } => ErrorCode::FeatureMissing,
+            Self::GroupMissing { .. } => ErrorCode::GroupMissing,
+            Self::TargetAmongFeatures { .. } => ErrorCode::TargetAmongFeatures,
+            Self::TooFewRows { .. } => ErrorCode::TooFewRows,
         }
     }
 

@@ -1,5 +1,7 @@
 //! Limits of algorithms on the size of the training set.
 
+use dml_core::ErrorCode;
+
 use super::Fit;
 use crate::error::WorkError;
 
@@ -94,9 +96,14 @@ pub enum SizeError {
 impl SizeError {
     /// Returns the stable error code used in API responses.
     pub fn code(&self) -> &'static str {
+        self.error_code().name()
+    }
+
+    #[doc(hidden)]
+    pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Width { .. } | Self::L1Weights { .. } => "too-many-features",
-            Self::Rows { .. } => "too-many-training-rows",
+            Self::Width { .. } | Self::L1Weights { .. } => ErrorCode::TooManyFeatures,
+            Self::Rows { .. } => ErrorCode::TooManyTrainingRows,
         }
     }
 

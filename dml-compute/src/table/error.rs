@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dml_core::ColumnType;
+use dml_core::{ColumnType, ErrorCode};
 
 use super::Limits;
 
@@ -333,40 +333,46 @@ pub enum TableError {
 impl TableError {
     /// Returns the stable error code.
     pub fn code(&self) -> &'static str {
+        let code = self.error_code();
+        if code == ErrorCode::Internal { "io" } else { code.name() }
+    }
+
+    #[doc(hidden)]
+    pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::EmptyFile => "empty-file",
-            Self::HeaderOnly { .. } => "header-only",
-            Self::BlankName { .. } => "blank-column-name",
-            Self::DuplicateName { .. } => "duplicate-column",
-            Self::NameTooLong { .. } => "column-name-too-long",
-            Self::TooManyColumns { .. } => "too-many-columns",
-            Self::RaggedRow { .. } => "ragged-row",
-            Self::UnclosedQuote { .. } => "unclosed-quote",
-            Self::NotUtf8 { .. } | Self::Utf16 | Self::BadEncoding { .. } => "not-utf-8",
-            Self::Compressed { .. } => "compressed",
-            Self::CarriageReturn => "carriage-return",
-            Self::FieldTooLong { .. } => "field-too-long",
-            Self::RecordTooLong { .. } => "record-too-long",
-            Self::NotFinite { .. } => "not-finite",
-            Self::OutOfRange { .. } => "out-of-range",
-            Self::WrongType { .. } | Self::Ambiguous { .. } => "wrong-type",
-            Self::MissingColumns { .. } => "missing-column",
-            Self::UnknownColumn { .. } => "unknown-column",
-            Self::EmptyRow { .. } => "empty-row",
-            Self::BadLine { .. } => "bad-line",
-            Self::Nested { .. } => "nested-value",
-            Self::Sparse { .. } => "too-sparse",
-            Self::UnknownType { .. } => "unknown-type",
-            Self::BadArrow { .. } => "bad-arrow",
-            Self::BadParquet { .. } => "bad-parquet",
-            Self::BadSpreadsheet { .. } => "bad-spreadsheet",
-            Self::BadArchive { .. } => "bad-archive",
-            Self::BadCompression { .. } => "bad-compression",
-            Self::TooLarge { .. } => "body-too-large",
-            Self::BadOption { .. } => "bad-option",
-            Self::AmbiguousDate { .. } => "ambiguous-date",
-            Self::InFile { error, .. } => error.code(),
-            Self::Io(_) => "io",
+            Self::EmptyFile => ErrorCode::EmptyFile,
+            Self::HeaderOnly { .. } => ErrorCode::HeaderOnly,
+            Self::BlankName { .. } => ErrorCode::BlankColumnName,
+            Self::DuplicateName { .. } => ErrorCode::DuplicateColumn,
+            Self::NameTooLong { .. } => ErrorCode::ColumnNameTooLong,
+            Self::TooManyColumns { .. } => ErrorCode::TooManyColumns,
+            Self::RaggedRow { .. } => ErrorCode::RaggedRow,
+            Self::UnclosedQuote { .. } => ErrorCode::UnclosedQuote,
+            Self::NotUtf8 { .. } | Self::Utf16 | Self::BadEncoding { .. } => ErrorCode::NotUtf8,
+            Self::Compressed { .. } => ErrorCode::Compressed,
+            Self::CarriageReturn => ErrorCode::CarriageReturn,
+            Self::FieldTooLong { .. } => ErrorCode::FieldTooLong,
+            Self::RecordTooLong { .. } => ErrorCode::RecordTooLong,
+            Self::NotFinite { .. } => ErrorCode::NotFinite,
+            Self::OutOfRange { .. } => ErrorCode::OutOfRange,
+            Self::WrongType { .. } | Self::Ambiguous { .. } => ErrorCode::WrongType,
+            Self::MissingColumns { .. } => ErrorCode::MissingColumn,
+            Self::UnknownColumn { .. } => ErrorCode::UnknownColumn,
+            Self::EmptyRow { .. } => ErrorCode::EmptyRow,
+            Self::BadLine { .. } => ErrorCode::BadLine,
+            Self::Nested { .. } => ErrorCode::NestedValue,
+            Self::Sparse { .. } => ErrorCode::TooSparse,
+            Self::UnknownType { .. } => ErrorCode::UnknownType,
+            Self::BadArrow { .. } => ErrorCode::BadArrow,
+            Self::BadParquet { .. } => ErrorCode::BadParquet,
+            Self::BadSpreadsheet { .. } => ErrorCode::BadSpreadsheet,
+            Self::BadArchive { .. } => ErrorCode::BadArchive,
+            Self::BadCompression { .. } => ErrorCode::BadCompression,
+            Self::TooLarge { .. } => ErrorCode::BodyTooLarge,
+            Self::BadOption { .. } => ErrorCode::BadOption,
+            Self::AmbiguousDate { .. } => ErrorCode::AmbiguousDate,
+            Self::InFile { error, .. } => error.error_code(),
+            Self::Io(_) => ErrorCode::Internal,
         }
     }
 

@@ -9,7 +9,7 @@ use axum::{
     http::{HeaderMap, HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_core::{Body, Digest, Record, Revocation, Scope, Token, node};
+use dml_core::{Body, Digest, ErrorCode, Record, Revocation, Scope, Token, node};
 use futures_util::StreamExt;
 
 use super::{
@@ -99,14 +99,14 @@ pub(super) fn require_scope(user: &Requester, needed: Scope) -> Result<(), Probl
         "this token has scope {granted}, but the request requires {needed}: ask an administrator for another \
          token (`dml token add --scope {needed}`)"
     );
-    Err(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail))
+    Err(Problem::of(ErrorCode::OutOfScope, detail))
 }
 
 /// Returns an error response unless the caller has a db node's certificate that is not revoked.
 async fn reject_unless_db_node(api: &ApiState, caller: Option<Extension<Caller>>) -> Option<Response> {
     let Some(Extension(Caller(Some(principal @ Principal::Db(_))))) = caller else {
         let detail = format!("only db nodes may access {NODE_LOG_SEARCH}: administrators use {LOG_SEARCH}");
-        return Some(Problem::new(StatusCode::FORBIDDEN, "not-a-node", detail).into_response());
+        return Some(Problem::of(ErrorCode::NotANode, detail).into_response());
     };
     match is_revoked(api, principal, Freshness::Recent).await {
         Ok(false) => None,
@@ -175,11 +175,10 @@ fn is_online_path(path: &str) -> bool {
 
 /// Authenticates the request's token and returns its user.
 async fn token_user(api: &ApiState, headers: &HeaderMap, freshness: Freshness) -> Result<Requester, Problem> {
-    let unauthorized = |code, detail: &str| Problem::new(StatusCode::UNAUTHORIZED, code, detail);
     let credential = headers.get(header::AUTHORIZATION).ok_or_else(|| {
         let detail = "authentication required: provide a token (--token or DML_TOKEN; `Authorization: \
                       Bearer dml_…`) or an administrator's certificate (--identity admin.pem)";
-        unauthorized("no-token", detail)
+        Problem::of(ErrorCode::NoToken, detail)
     })?;
     let secret = credential.to_str().ok().and_then(Secret::from_authorization);
     let record = match &secret {
@@ -193,8 +192,8 @@ async fn token_user(api: &ApiState, headers: &HeaderMap, freshness: Freshness) -
         is_valid.then(|| Requester::new(record.names.metadata().owner(), label, token.scope))
     });
     user.ok_or_else(|| {
-        unauthorized(
-            "unknown-token",
+        Problem::of(
+            ErrorCode::UnknownToken,
             "this token is unknown, revoked or expired: ask an administrator for another one",
         )
     })

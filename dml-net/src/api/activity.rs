@@ -5,7 +5,10 @@ use axum::{
     extract::{Path, State},
     routing::get,
 };
-use dml_core::node::{Request, Response};
+use dml_core::{
+    ErrorCode,
+    node::{Request, Response},
+};
 use serde::Deserialize;
 
 use super::{
@@ -42,7 +45,7 @@ async fn usage(State(api): State<ApiState>, query: TableQuery) -> Result<Json<Pa
     if nodes.len() > MAX_NODES {
         let detail =
             format!("a request may name at most {MAX_NODES} nodes, not {}: send several", nodes.len());
-        return Err(Problem::bad_request("bad-query", detail));
+        return Err(Problem::of(ErrorCode::BadQuery, detail));
     }
     let query =
         if nodes.is_empty() { ActivityQuery::LatestUsage } else { ActivityQuery::UsageHistory(nodes) };

@@ -1,7 +1,7 @@
 //! Admission control: determines what the jobs of a new resource need, and refuses what no worker can hold.
 
 use dml_core::{
-    Body, JobRequirements, Requirements, TrainingSpec, WorkerResources,
+    Body, ErrorCode, JobRequirements, Requirements, TrainingSpec, WorkerResources,
     node::Request,
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label, round_memory},
 };
@@ -63,11 +63,11 @@ pub(super) async fn admit(
         size(requirements.peak_memory()),
         size(largest.memory)
     );
-    Err(Problem::unprocessable("not-enough-memory", detail))
+    Err(Problem::of(ErrorCode::NotEnoughMemory, detail))
 }
 
 fn check_requirements(requested: &NewRequirements) -> Result<Requirements, Problem> {
-    let invalid = |detail: String| Err(Problem::unprocessable("bad-requirements", detail));
+    let invalid = |detail: String| Err(Problem::of(ErrorCode::BadRequirements, detail));
     let slots = requested.slots.unwrap_or(1);
     if !(1..=MAX_SLOTS).contains(&slots) {
         return invalid(format!("requires.slots must be from 1 to {MAX_SLOTS}, not {slots}"));

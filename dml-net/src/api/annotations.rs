@@ -2,7 +2,7 @@
 
 use axum::{Router, http::StatusCode, routing::get};
 use dml_core::{
-    Body, Digest, RecordKind,
+    Body, Digest, ErrorCode, RecordKind,
     ledger::{Key, Namespace, Operation},
     node::Request,
     record::Names,
@@ -47,7 +47,7 @@ async fn locate(ledger: &UserLedger, collection: Collection, id: &str) -> Result
             if let Some(version) = model.version() {
                 let detail =
                     format!("'{version}' is a registered version: use /v1/registry/NAME/versions/NUMBER");
-                return Err(Problem::unprocessable("bad-field", detail));
+                return Err(Problem::of(ErrorCode::BadField, detail));
             }
             Location::Record(model.id)
         }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use axum::extract::State;
-use dml_core::resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label};
+use dml_core::{
+    ErrorCode,
+    resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
+};
 use serde::Deserialize;
 
 use super::{extract::QueryParams, state::ApiState};
@@ -31,7 +34,7 @@ pub(super) async fn show(
             "labels must be a comma-separated list of at most {MAX_LABELS} labels, each of 1 to {MAX_LABEL_BYTES} \
              ASCII letters, digits or the characters - _ . / ="
         );
-        return Err(Problem::bad_request("bad-query", detail));
+        return Err(Problem::of(ErrorCode::BadQuery, detail));
     }
     let pool = BacklogQuery { labels, only_labeled: params.only_labeled };
     Ok(Json(api.worker.link.backlog(&pool).await?))

@@ -6,7 +6,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::table::OutputFormat;
-use dml_core::{Dataset, record::RecordKind};
+use dml_core::{Dataset, ErrorCode, record::RecordKind};
 
 use super::{
     cache::CachedJson,
@@ -64,7 +64,7 @@ pub(super) async fn replace_notes(
 ) -> Result<Json<NoteList>, Problem> {
     if notes_json(&list.notes).len() > MAX_NOTES_BYTES {
         let detail = format!("the notes are larger than {} KiB: shorten them", MAX_NOTES_BYTES >> 10);
-        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail));
+        return Err(Problem::of(ErrorCode::BodyTooLarge, detail));
     }
     let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let stored = fetch(&api, id).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::{FromRequest, FromRequestParts, Query, rejection::QueryRejection};
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
@@ -133,7 +133,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
 
     async fn from_request_parts(parts: &mut axum::http::request::Parts, state: &S) -> Result<Self, Problem> {
         let path = axum::extract::Path::<T>::from_request_parts(parts, state).await;
-        path.map(|path| Self(path.0)).map_err(|error| Problem::bad_request("bad-name", error.body_text()))
+        path.map(|path| Self(path.0)).map_err(|error| Problem::of(ErrorCode::BadName, error.body_text()))
     }
 }
 
@@ -147,7 +147,7 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for QueryPa
         let query: Result<Query<T>, QueryRejection> = Query::from_request_parts(parts, state).await;
         query
             .map(|Query(value)| Self(value))
-            .map_err(|error| Problem::bad_request("bad-query", error.body_text()))
+            .map_err(|error| Problem::of(ErrorCode::BadQuery, error.body_text()))
     }
 }
 
@@ -164,10 +164,7 @@ pub(super) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
         (None, None) => (text, 1000),
     };
     let invalid = || {
-        Problem::bad_request(
-            "bad-wait",
-            format!("wait must be a duration such as 30s or 500ms, not '{text}'"),
-        )
+        Problem::of(ErrorCode::BadWait, format!("wait must be a duration such as 30s or 500ms, not '{text}'"))
     };
     let ms: u64 = number.parse::<u32>().map(|n| u64::from(n) * unit_ms).map_err(|_| invalid())?;
     Ok(std::time::Duration::from_millis(ms.min(300_000)))
@@ -177,16 +174,16 @@ pub(super) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
 pub(super) fn check_name(name: &str) -> Result<String, Problem> {
     let name = name.trim();
     match name {
-        "" => Err(Problem::bad_request("bad-name", "the name is empty: give one, such as ?name=penguins")),
+        "" => Err(Problem::of(ErrorCode::BadName, "the name is empty: give one, such as ?name=penguins")),
         _ if name.len() > MAX_NAME_LEN => {
-            Err(Problem::bad_request("bad-name", "the name is longer than 200 bytes: shorten it"))
+            Err(Problem::of(ErrorCode::BadName, "the name is longer than 200 bytes: shorten it"))
         }
         _ if !name.chars().all(is_name_char) || name.starts_with('.') => {
             let detail = "a name may contain only letters, digits, spaces and - _ . , + ( ) = # @, and must not start with a dot";
-            Err(Problem::bad_request("bad-name", detail))
+            Err(Problem::of(ErrorCode::BadName, detail))
         }
         _ if name.parse::<Digest>().is_ok() => {
-            Err(Problem::bad_request("bad-name", "this name looks like an ID: choose another"))
+            Err(Problem::of(ErrorCode::BadName, "this name looks like an ID: choose another"))
         }
         _ => Ok(name.into()),
     }

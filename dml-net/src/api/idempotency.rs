@@ -15,7 +15,7 @@ use axum::{
     extract::FromRequestParts,
     http::{header, request::Parts},
 };
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use serde::Serialize;
 
 use crate::protocol::{problem::Problem, random::random};
@@ -35,7 +35,7 @@ impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
         let text = value.to_str().ok().map(|text| text.trim().trim_matches('"')).filter(has_valid_length);
         let text = text.ok_or_else(|| {
             let detail = "an Idempotency-Key must have 1 to 255 printable ASCII characters, such as a UUID";
-            Problem::bad_request("bad-idempotency-key", detail)
+            Problem::of(ErrorCode::BadIdempotencyKey, detail)
         })?;
         // Hash the credential with the key, so that the keys of different users do not collide.
         let user = parts.headers.get(header::AUTHORIZATION).map(|credential| credential.as_bytes());
@@ -82,7 +82,7 @@ impl IdempotencyCache {
             Some(_) => {
                 let detail = "this Idempotency-Key was already used with a different request: use a new \
                               key for each resource";
-                Err(Problem::unprocessable("idempotency-key-reused", detail))
+                Err(Problem::of(ErrorCode::IdempotencyKeyReused, detail))
             }
             None => {
                 recent.requests.insert(key, request);

@@ -13,7 +13,9 @@ use axum::{
     http::{HeaderValue, header},
 };
 use dml_compute::table::{self, ChunkSink, Note, OutputFormat, ReadOptions, TableReader};
-use dml_core::{Body, Chunk, Dataset, Digest, RecordKind, Scope, ledger::Namespace, node::Response};
+use dml_core::{
+    Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope, ledger::Namespace, node::Response,
+};
 use futures_util::future::join_all;
 use tokio::{runtime::Handle, task::JoinHandle};
 
@@ -127,7 +129,7 @@ impl TableImport {
         let (dataset, mut notes) = import.await.map_err(internal_error)??;
         api.idempotency.register(key, &("dataset", dataset.id(), &name))?;
         let mut created = create(api, &destination, &dataset, name.clone()).await;
-        if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
+        if created.as_ref().is_err_and(|problem| problem.is(ErrorCode::BlobMissing)) {
             resend_chunks(api, &dataset.chunks).await?;
             created = create(api, &destination, &dataset, name).await;
         }
@@ -139,7 +141,7 @@ impl TableImport {
         // Predicting a model's training file must not replace the notes of the training data.
         if stored.notes != notes && (new || self.model.is_none()) {
             match record_notes(api, dataset, &notes).await {
-                Err(problem) if problem.code == "too-many-names" => {
+                Err(problem) if problem.is(ErrorCode::TooManyNames) => {
                     let message = "these notes were not stored, because this dataset has been uploaded with too many others";
                     notes.push(Note::info("notes-not-stored", message));
                 }

@@ -1,6 +1,7 @@
 //! `/v1/logs`: this worker's recent log entries, for administrators.
 
 use axum::extract::State;
+use dml_core::ErrorCode;
 use serde::Deserialize;
 
 use super::{extract::QueryParams, state::ApiState};
@@ -23,7 +24,7 @@ pub(super) async fn list(
 ) -> Result<Json<Page<LogLine>>, Problem> {
     let limit = query.limit.unwrap_or(200);
     if !(1..=2000).contains(&limit) {
-        return Err(Problem::bad_request("bad-limit", format!("limit must be from 1 to 2000, not {limit}")));
+        return Err(Problem::of(ErrorCode::BadLimit, format!("limit must be from 1 to 2000, not {limit}")));
     }
     let logs = api.worker.options.logs.as_ref();
     let items = logs.map(|logs| logs.last(query.level.unwrap_or(Level::Info), limit)).unwrap_or_default();

@@ -71,7 +71,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{delete, get, post, put},
 };
-use dml_core::record::RecordKind;
+use dml_core::{ErrorCode, record::RecordKind};
 
 use self::{
     deletion::remove, deployments::online, extract::MAX_BODY_BYTES, names::ledger::UserLedger,
@@ -157,8 +157,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/readyz", get(nodes::ready))
         .fallback(async || Problem::not_found("there is no such route"))
         .method_not_allowed_fallback(async || {
-            let status = axum::http::StatusCode::METHOD_NOT_ALLOWED;
-            Problem::new(status, "method-not-allowed", "this route does not support this method")
+            Problem::of(ErrorCode::MethodNotAllowed, "this route does not support this method")
         })
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         // Added after the body limit, because uploads are streamed and may be of any size.
@@ -198,8 +197,7 @@ pub(crate) async fn middleware(
         {
             let detail =
                 "this route cannot evaluate If-Match, so the request was not performed: omit the header";
-            return Problem::new(axum::http::StatusCode::PRECONDITION_FAILED, "changed", detail)
-                .into_response();
+            return Problem::of(ErrorCode::Changed, detail).into_response();
         }
         // Range is only defined for GET (RFC 9110, section 14.2).
         request.headers_mut().remove(header::RANGE);

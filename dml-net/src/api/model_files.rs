@@ -8,6 +8,7 @@ use axum::{
     routing::{MethodRouter, post},
 };
 use dml_compute::{Model, WorkError};
+use dml_core::ErrorCode;
 
 use super::{
     cache::LoadedModel,
@@ -43,7 +44,7 @@ async fn predict(
     };
     let predictor = run_blocking(decode).await?.map_err(|error| {
         let detail = format!("cannot load the model: {error}; send a file that `dml model download` wrote");
-        Problem::unprocessable("bad-model", detail)
+        Problem::of(ErrorCode::BadModel, detail)
     })?;
     let rows = RowsBody::receive(input_format, &query, Request::new(Body::from(form.rows))).await?;
     let rows = rows.with_output_options(&query, predictor.model()).await?;
@@ -90,7 +91,7 @@ impl PredictionForm {
 
 fn bad_form(why: &str) -> Problem {
     let detail = format!("expected a multipart form with the fields 'model' and 'rows': {why}");
-    Problem::bad_request("bad-form", detail)
+    Problem::of(ErrorCode::BadForm, detail)
 }
 
 fn unreadable(error: MultipartError) -> Problem {
@@ -101,5 +102,5 @@ fn unreadable(error: MultipartError) -> Problem {
         "the model and the rows exceed {} MiB: send fewer rows, or predict with `dml predict MODEL.dml`",
         MAX_FORM_BYTES >> 20
     );
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
+    Problem::of(ErrorCode::BodyTooLarge, detail)
 }

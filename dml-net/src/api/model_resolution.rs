@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     node::{Request, Response},
     record::RecordKind,
     training::State,
@@ -18,10 +18,7 @@ use super::{
     state::ApiState,
     training_status::TrainingSnapshot,
 };
-use crate::protocol::{
-    ledger::{Consistency, UPGRADE_INCOMPLETE},
-    problem::Problem,
-};
+use crate::protocol::{ledger::Consistency, problem::Problem};
 
 /// Returns `true` if the text has the form of a registered version, whose meaning depends on the user.
 pub(super) fn may_be_registered(text: &str) -> bool {
@@ -56,7 +53,7 @@ pub(super) async fn resolve_native(api: &ApiState, text: &str) -> Result<Arc<Res
         let detail = format!(
             "'{text}' is an imported ONNX model, which only a deployment can run: use `dml deploy MODEL --name NAME`, then `dml task submit` or /v1/deployments/NAME/predict"
         );
-        return Err(Problem::unprocessable("imported-model", detail));
+        return Err(Problem::of(ErrorCode::ImportedModel, detail));
     }
     Ok(resolved)
 }
@@ -82,7 +79,7 @@ pub(super) async fn resolve_uncached(
             Err(problem)
         }
         // A training's name may contain `@` too.
-        Err(problem) if matches!(problem.status, 400 | 404) || problem.code == UPGRADE_INCOMPLETE => {
+        Err(problem) if matches!(problem.status, 400 | 404) || problem.is(ErrorCode::UpgradeIncomplete) => {
             resolve_trained(api, text)
                 .await
                 .map_err(|other| if other.status == 404 && problem.status != 503 { problem } else { other })
@@ -145,7 +142,7 @@ async fn best_of_training(
     let detail =
         format!("the training '{id_or_name}' has no finished model yet: wait for it, or check its errors");
     let best =
-        snapshot.leaderboard(api).await?.best().ok_or_else(|| Problem::conflict("no-model-yet", detail))?;
+        snapshot.leaderboard(api).await?.best().ok_or_else(|| Problem::of(ErrorCode::NoModelYet, detail))?;
     let best = snapshot.training.spec.model_id(snapshot.id, best);
     let resolved = ResolvedModel::trained(best, snapshot.into(), true).ok_or_else(unexpected_response)?;
     Ok(ResolvedModel { is_final, ..resolved })
@@ -218,7 +215,7 @@ async fn trainings_named(api: &ApiState, name: &str) -> Result<Vec<Digest>, Prob
 async fn unfinished_model_problem(api: &ApiState, id_or_name: &str) -> Option<Problem> {
     let id: Digest = id_or_name.parse().ok()?;
     db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await.ok()?;
-    Some(Problem::conflict("no-model-yet", "this model is not finished: wait for its training"))
+    Some(Problem::of(ErrorCode::NoModelYet, "this model is not finished: wait for its training"))
 }
 
 async fn fetch_model(api: &ApiState, id: Digest) -> Result<ResolvedModel, Problem> {

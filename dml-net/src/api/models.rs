@@ -13,7 +13,7 @@ use axum::{
 use dml_compute::{
     Algorithm, Model, metrics::Report, model::PredictError, onnx::OnnxError, table::InputColumn,
 };
-use dml_core::{ColumnType, Digest, record::RecordKind};
+use dml_core::{ColumnType, Digest, ErrorCode, record::RecordKind};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 
@@ -237,7 +237,7 @@ fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView
 impl From<PredictError> for Problem {
     fn from(error: PredictError) -> Self {
         if let PredictError::Explain { .. } = error {
-            return Self::unprocessable("not-explainable", error.to_string());
+            return Self::of(ErrorCode::NotExplainable, error.to_string());
         }
         if let PredictError::Table(error) = error { error.into() } else { Self::internal(error.to_string()) }
     }
@@ -262,14 +262,14 @@ pub(super) async fn download(
         "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
         "json" if resolved.is_onnx() => {
             let detail = "an imported model is available only as its ONNX file: download that, or serve it with `dml deploy`";
-            return Err(Problem::unprocessable("not-exportable", detail));
+            return Err(Problem::of(ErrorCode::NotExportable, detail));
         }
         "native" => ("application/octet-stream", "dml"),
         "json" => ("application/json", "json"),
         "onnx" => ("application/octet-stream", "onnx"),
         other => {
             let detail = format!("unknown model format '{other}': use native, onnx or json");
-            return Err(Problem::bad_request("unknown-format", detail));
+            return Err(Problem::of(ErrorCode::UnknownFormat, detail).with_status(400_u16));
         }
     };
     let name = match &resolved.source {
@@ -315,7 +315,7 @@ impl From<OnnxError> for Problem {
         if let OnnxError::Model(_) = error {
             return Self::internal(detail);
         }
-        Self::unprocessable("not-exportable", detail)
+        Self::of(ErrorCode::NotExportable, detail)
     }
 }
 
@@ -368,7 +368,7 @@ pub(super) async fn evaluate(
     let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
         let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
-        return Err(Problem::unprocessable("missing-column", detail).at(None, Some(target)));
+        return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
     }
     scan::run(&api, dataset, move |batches| predictor.evaluate(batches)).await.map(Json)
 }

@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use dml_core::ErrorCode;
+
 use crate::protocol::problem::Problem;
 
 /// Returns the offered media type that the client prefers (RFC 9110, section 12.5.1).
@@ -26,10 +28,8 @@ pub(super) fn negotiate<'a>(headers: &axum::http::HeaderMap, offers: &[&'a str])
     };
     let acceptable = offers.iter().rev().filter_map(|offer| Some((preference(offer)?, *offer)));
     acceptable.max_by_key(|(preference, _)| *preference).map(|(_, offer)| offer).ok_or_else(|| {
-        let status = axum::http::StatusCode::NOT_ACCEPTABLE;
-        Problem::new(
-            status,
-            "not-acceptable",
+        Problem::of(
+            ErrorCode::NotAcceptable,
             format!("this resource is available as {}", offers.join(" or ")),
         )
     })

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use dml_compute::{Model, model::OutputOptions};
+use dml_core::ErrorCode;
 
 use super::{cache::LoadedModel, table_query::TableQuery};
 use crate::protocol::problem::Problem;
@@ -14,7 +15,7 @@ const MAX_COST: u64 = 1 << 32;
 
 /// Parses the parameters, and checks them against the model.
 pub(super) fn parse(query: &TableQuery, model: &Model) -> Result<OutputOptions, Problem> {
-    let bad_query = |detail: &str| Problem::bad_request("bad-query", detail);
+    let bad_query = |detail: &str| Problem::of(ErrorCode::BadQuery, detail);
     let mut options = OutputOptions::default();
     options.explain = match query.get("explain")? {
         None | Some("false") => false,
@@ -29,7 +30,7 @@ pub(super) fn parse(query: &TableQuery, model: &Model) -> Result<OutputOptions, 
                 .ok_or_else(|| bad_query("the parameter 'threshold' must be a number from 0 to 1"))?;
             let threshold = model.decision_threshold(probability, positive);
             options.threshold =
-                Some(threshold.map_err(|error| Problem::unprocessable("bad-threshold", error.to_string()))?);
+                Some(threshold.map_err(|error| Problem::of(ErrorCode::BadThreshold, error.to_string()))?);
         }
         None if positive.is_some() => {
             return Err(bad_query(
@@ -51,7 +52,7 @@ pub(super) fn check_explanation(predictor: &LoadedModel, rows: usize) -> Result<
         "the request has {rows} rows, but this model explains at most {max_rows} per request: send fewer rows, or use \
          `dml predict --explain`"
     );
-    Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "explanation-too-large", detail))
+    Err(Problem::of(ErrorCode::ExplanationTooLarge, detail))
 }
 
 fn max_rows(row_cost: u64, features: usize) -> u64 {

@@ -5,6 +5,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_core::{
+    ErrorCode,
     node::{Cursor, RecordEntry, Request, Response},
     record::RecordKind,
 };
@@ -36,13 +37,13 @@ pub(super) async fn fetch_page(
 
 pub(super) fn check_limit(limit: usize) -> Result<usize, Problem> {
     if !(1..=1000).contains(&limit) {
-        return Err(Problem::bad_request("bad-limit", format!("limit must be from 1 to 1000, not {limit}")));
+        return Err(Problem::of(ErrorCode::BadLimit, format!("limit must be from 1 to 1000, not {limit}")));
     }
     Ok(limit)
 }
 
 pub(super) fn bad_cursor() -> Problem {
-    Problem::bad_request("bad-cursor", "invalid cursor: use next_cursor from the previous page")
+    Problem::of(ErrorCode::BadCursor, "invalid cursor: use next_cursor from the previous page")
 }
 
 impl Paging {

@@ -9,7 +9,7 @@ use axum::{
 };
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
-    Body, Job, JobSpec, Work,
+    Body, ErrorCode, Job, JobSpec, Work,
     record::{Metadata, RecordKind},
     training::State,
 };
@@ -89,7 +89,7 @@ impl PredictionSnapshot {
     /// Returns the job that holds the results, unless it has failed.
     pub(super) fn into_job(self) -> Result<Job, Problem> {
         match self.view.prediction.error {
-            Some(why) => Err(Problem::conflict("prediction-failed", why)),
+            Some(why) => Err(Problem::of(ErrorCode::PredictionFailed, why)),
             None => Ok(self.job),
         }
     }

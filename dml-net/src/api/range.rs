@@ -15,7 +15,7 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
 use super::{
@@ -217,13 +217,13 @@ fn not_modified(etag: String) -> Response {
 fn range_not_satisfiable(total: u64) -> Response {
     let detail =
         format!("the range starts past the end of the content ({total} bytes): request an earlier range");
-    let problem = Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, "bad-range", detail);
+    let problem = Problem::of(ErrorCode::BadRange, detail);
     ([(header::CONTENT_RANGE, format!("bytes */{total}"))], problem).into_response()
 }
 
 fn precondition_failed() -> Problem {
     let detail = "If-Match does not match the current ETag: the resource was changed, or replaced by another with the same name";
-    Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail)
+    Problem::of(ErrorCode::Changed, detail)
 }
 
 /// Decodes the elements of a comma-separated list one by one, so that an invalid element does not affect the others.

@@ -2,7 +2,7 @@
 
 use dml_compute::{Engine, engine::missing_column_hint, metrics::THRESHOLD_METRICS, model::class_index};
 use dml_core::{
-    Column, ColumnType, Dataset, Effort, Params, Recipe, Summary, Task, Threshold,
+    Column, ColumnType, Dataset, Effort, ErrorCode, Params, Recipe, Summary, Task, Threshold,
     dataset::Count,
     job::LearningProblem,
     recipe::{PREFIX, VERSION},
@@ -96,7 +96,7 @@ impl RecipeRequest<'_> {
 }
 
 fn bad_recipe(detail: String) -> Problem {
-    Problem::unprocessable("bad-recipe", detail)
+    Problem::of(ErrorCode::BadRecipe, detail)
 }
 
 /// Returns the name of an option that is set and that recipe 1 does not have.
@@ -137,13 +137,13 @@ pub(super) fn check_recipe(
     problem: &LearningProblem,
 ) -> Result<Recipe, Problem> {
     if let Some(name) = &recipe.weight {
-        check_column(dataset, problem, name, "weight", "bad-weight", weight_defect)?;
+        check_column(dataset, problem, name, "weight", ErrorCode::BadWeight, weight_defect)?;
     }
     if let Some(name) = &recipe.time {
-        check_column(dataset, problem, name, "time", "bad-time", time_defect)?;
+        check_column(dataset, problem, name, "time", ErrorCode::BadTime, time_defect)?;
         if problem.group.is_some() {
             let detail = "time and group are two ways to split the rows: use one of them";
-            return Err(Problem::unprocessable("bad-time", detail).at(None, Some(name)));
+            return Err(Problem::of(ErrorCode::BadTime, detail).at(None, Some(name)));
         }
     }
     let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Classification);
@@ -153,15 +153,15 @@ pub(super) fn check_recipe(
             "{option} applies only to a classification with two classes, which '{}' is not: remove it",
             problem.target
         );
-        Problem::unprocessable(code, detail).at(None, Some(&problem.target))
+        Problem::of(code, detail).at(None, Some(&problem.target))
     };
     if let Some(threshold) = &recipe.threshold {
-        classes.ok_or_else(|| not_binary("bad-threshold", "threshold"))?;
+        classes.ok_or_else(|| not_binary(ErrorCode::BadThreshold, "threshold"))?;
         check_threshold(threshold)?;
     }
     let positive = match (classes, &recipe.positive) {
         (None, None) => None,
-        (None, Some(_)) => return Err(not_binary("bad-positive", "positive")),
+        (None, Some(_)) => return Err(not_binary(ErrorCode::BadPositive, "positive")),
         (Some(classes), None) => Some(default_positive(classes)),
         (Some(classes), Some(name)) => Some(find_class(classes, name).ok_or_else(|| {
             let [a, b] = classes.each_ref().map(|class| &class.value);
@@ -169,7 +169,7 @@ pub(super) fn check_recipe(
                 "the positive class '{name}' is not a class of '{}': use '{a}' or '{b}'",
                 problem.target
             );
-            Problem::unprocessable("bad-positive", detail).at(None, Some(&problem.target))
+            Problem::of(ErrorCode::BadPositive, detail).at(None, Some(&problem.target))
         })?),
     };
     let mut recipe = recipe.clone();
@@ -183,7 +183,7 @@ fn check_column(
     problem: &LearningProblem,
     name: &str,
     option: &str,
-    code: &'static str,
+    code: ErrorCode,
     defect: fn(&Column) -> Option<String>,
 ) -> Result<(), Problem> {
     let defect = match dataset.column(name) {
@@ -192,7 +192,7 @@ fn check_column(
         Some(column) => defect(column),
     };
     let Some(defect) = defect else { return Ok(()) };
-    Err(Problem::unprocessable(code, format!("the {option} column '{name}' {defect}")).at(None, Some(name)))
+    Err(Problem::of(code, format!("the {option} column '{name}' {defect}")).at(None, Some(name)))
 }
 
 fn weight_defect(column: &Column) -> Option<String> {
@@ -243,7 +243,7 @@ fn check_threshold(threshold: &Threshold) -> Result<(), Problem> {
         "threshold must be a number greater than 0 and less than 1, or one of {}, not {given}",
         THRESHOLD_METRICS.join(", ")
     );
-    Err(Problem::unprocessable("bad-threshold", detail))
+    Err(Problem::of(ErrorCode::BadThreshold, detail))
 }
 
 /// Returns the values of a column that has exactly two.
@@ -288,5 +288,5 @@ pub(super) fn check_supports_weights(engine: &Engine, kind: &str, task: Task) ->
         "{kind} does not support sample weights: remove weight, or use one of {}",
         supported.join(", ")
     );
-    Err(Problem::unprocessable("bad-weight", detail))
+    Err(Problem::of(ErrorCode::BadWeight, detail))
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     node::RecordEntry,
     record::{Metadata, Names},
 };
@@ -58,7 +58,7 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
         return Ok(None);
     }
     annotations.apply(change.description.as_deref(), &change.tags);
-    annotations.check().map_err(|error| Problem::unprocessable("bad-field", error.to_string()))?;
+    annotations.check().map_err(|error| Problem::of(ErrorCode::BadField, error.to_string()))?;
 
     let sequence = edits(names).last().map_or(0, |last| last.sequence.saturating_add(1));
     let edit = serde_json::to_string(&Edit { sequence, change }).expect("tags have string keys");
@@ -69,7 +69,7 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
              was not saved: shorten it, or keep the text in a file",
             size(MAX_EDIT_BYTES as u64)
         );
-        return Err(Problem::unprocessable("bad-field", detail));
+        return Err(Problem::of(ErrorCode::BadField, detail));
     }
     Ok(Some(Metadata::edit_name(&edit)))
 }

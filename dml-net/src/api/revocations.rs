@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use dml_core::{
-    Body, RecordKind, Revocation,
+    Body, ErrorCode, RecordKind, Revocation,
     node::{RecordEntry, Request},
 };
 
@@ -39,7 +39,7 @@ pub(super) async fn create(
              hexadecimal digits, as shown by `dml cluster`",
             new.node
         );
-        Problem::bad_request("bad-name", detail)
+        Problem::of(ErrorCode::BadName, detail)
     })?;
     if let Principal::Db(_) = principal {
         let nodes = api.worker.link.cluster().await?;
@@ -47,7 +47,7 @@ pub(super) async fn create(
         if !others.any(|node| node.active) {
             let detail = "no other db node responds, so revoking this one would take down the cluster: \
                           start another db node first";
-            return Err(Problem::conflict("last-db-node", detail));
+            return Err(Problem::of(ErrorCode::LastDbNode, detail));
         }
     }
     let name = Some(principal.name());

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use axum::extract::{Path, State};
 use dml_compute::{engine::UnitRows, table};
-use dml_core::{Digest, record::RecordKind};
+use dml_core::{Digest, ErrorCode, record::RecordKind};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -45,7 +45,7 @@ impl RowsQuery {
         let limit = self.limit.unwrap_or(20);
         if limit > MAX_ROWS {
             let detail = format!("limit must be at most {MAX_ROWS}: download the table to get all rows");
-            return Err(Problem::bad_request("bad-limit", detail));
+            return Err(Problem::of(ErrorCode::BadLimit, detail));
         }
         let offset = self.offset.unwrap_or(0);
         Ok(offset..offset.saturating_add(limit))
@@ -57,7 +57,7 @@ impl RowsQuery {
         let position = |text: &str| {
             text.parse().ok().filter(|_| !text.starts_with('+')).ok_or_else(|| {
                 let detail = format!("columns must list positions, such as 0,2; '{text}' is not one");
-                Problem::bad_request("bad-query", detail)
+                Problem::of(ErrorCode::BadQuery, detail)
             })
         };
         let mut positions = list.split(',').map(position).collect::<Result<Vec<usize>, _>>()?;
@@ -71,7 +71,7 @@ impl RowsQuery {
         let positions = self.positions()?.unwrap_or_else(|| (0..width).collect());
         if let Some(last) = positions.last().filter(|last| **last >= width) {
             let detail = format!("columns must list positions below {width}, but includes {last}");
-            return Err(Problem::bad_request("bad-query", detail));
+            return Err(Problem::of(ErrorCode::BadQuery, detail));
         }
         Ok(positions)
     }

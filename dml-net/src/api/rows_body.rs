@@ -12,6 +12,7 @@ use dml_compute::{
     model::{CategoryReport, OutputOptions, reader_for, rows_from_json},
     table::{self, Note, OutputFormat, ReadOptions, TableReader},
 };
+use dml_core::ErrorCode;
 use http_body_util::BodyExt;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -199,9 +200,9 @@ pub(super) fn decompress(body: &[u8]) -> Result<Bytes, Problem> {
 pub(super) fn json_problem(error: &serde_json::Error, shape: &str) -> Problem {
     let detail = format!("{error}; expected {shape}");
     if error.is_data() {
-        Problem::unprocessable("bad-field", detail)
+        Problem::of(ErrorCode::BadField, detail)
     } else {
-        Problem::bad_request("bad-json", detail)
+        Problem::of(ErrorCode::BadJson, detail)
     }
 }
 
@@ -293,9 +294,9 @@ pub(super) async fn read_limited_body(request: HttpRequest, remedy: &str) -> Res
         if error.is::<http_body_util::LengthLimitError>() {
             let detail =
                 format!("the body exceeds this route's limit of {} MiB: {remedy}", MAX_BODY_BYTES >> 20);
-            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
+            Problem::of(ErrorCode::BodyTooLarge, detail)
         } else {
-            Problem::bad_request("upload-truncated", "the body ended prematurely: send it again")
+            Problem::of(ErrorCode::UploadTruncated, "the body ended prematurely: send it again")
         }
     })
 }

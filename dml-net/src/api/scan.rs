@@ -8,7 +8,7 @@ use dml_compute::{
     model::{CategoryReport, PredictError},
     table::{TableError, canonical_text},
 };
-use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, Summary};
+use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, ErrorCode, Summary};
 
 use super::{model_loader, rows_body::LARGE_REQUEST_PERMITS, state::ApiState};
 use crate::{
@@ -27,7 +27,7 @@ pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Prob
             let detail = format!(
                 "column '{name}' contains text, but the model was trained on numeric values: {remedy}"
             );
-            return Err(Problem::unprocessable("wrong-type", detail).at(None, Some(name)));
+            return Err(Problem::of(ErrorCode::WrongType, detail).at(None, Some(name)));
         }
     }
     Ok(())

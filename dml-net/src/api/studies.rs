@@ -9,8 +9,8 @@ use dml_compute::{
     metrics, search,
 };
 use dml_core::{
-    Body, Dataset, Dimension, Effort, Params, Plan, Recipe, RecordKind, Space, Strategy, Study, StudySpec,
-    Task, TrainingSpec, Validation, Value, recipe::PREFIX, training::MAX_MODELS,
+    Body, Dataset, Dimension, Effort, ErrorCode, Params, Plan, Recipe, RecordKind, Space, Strategy, Study,
+    StudySpec, Task, TrainingSpec, Validation, Value, recipe::PREFIX, training::MAX_MODELS,
 };
 
 use super::{
@@ -73,7 +73,7 @@ pub(super) async fn create(
     let new = &request.request;
     if request.options.effort.is_some() {
         let detail = "a study has no effort: remove it, and set the number of trials instead";
-        return Err(Problem::unprocessable("bad-recipe", detail));
+        return Err(Problem::of(ErrorCode::BadRecipe, detail));
     }
     let options = TrainingOptions::for_study(&api, new).await?;
     let recipe_request = RecipeRequest {
@@ -149,7 +149,7 @@ fn build_spec(
                 "a study can search at most {MAX_SPACES} algorithms, not {}: split it into several studies",
                 models.len()
             );
-            return Err(Problem::unprocessable("bad-study", detail));
+            return Err(Problem::of(ErrorCode::BadStudy, detail));
         }
         models => models.to_vec(),
     };
@@ -168,7 +168,7 @@ fn build_spec(
     {
         let detail =
             format!("{} is listed twice with the same search space: remove the duplicate", duplicate.kind);
-        return Err(Problem::unprocessable("model-twice", detail));
+        return Err(Problem::of(ErrorCode::ModelTwice, detail));
     }
     let mut variants = Vec::new();
     for space in &requested_spaces {
@@ -182,7 +182,7 @@ fn build_spec(
     if strategy == Strategy::Grid && size.is_none() {
         let detail = "grid search requires a list of values for each hyperparameter, not a range: list the \
                       values, or use the strategy random, latin_hypercube or tpe";
-        return Err(Problem::unprocessable("grid-of-ranges", detail));
+        return Err(Problem::of(ErrorCode::GridOfRanges, detail));
     }
     let trials = match (new.trials, strategy, size) {
         (None, Strategy::Grid, Some(size)) => u32::try_from(size).unwrap_or(u32::MAX),
@@ -196,7 +196,7 @@ fn build_spec(
         true => Ok(value),
         false => {
             let detail = format!("{field} must be from {low} to {high}, not {value}");
-            Err(Problem::unprocessable("bad-study", detail))
+            Err(Problem::of(ErrorCode::BadStudy, detail))
         }
     };
     let trials = check_bounds("trials", trials, (1, MAX_TRIALS))?;
@@ -269,7 +269,7 @@ fn check_space(
             new.kind,
             supported.join(", ")
         );
-        return Err(Problem::unprocessable("kind-not-gradual", detail));
+        return Err(Problem::of(ErrorCode::KindNotGradual, detail));
     }
     let algorithm = learner.kind();
     let search_space = match new.space.is_empty() {
@@ -287,7 +287,7 @@ fn check_space(
             names.first().unwrap_or(&"alpha"),
             names.join(", ")
         );
-        return Err(Problem::unprocessable("space-empty", detail));
+        return Err(Problem::of(ErrorCode::SpaceEmpty, detail));
     }
     let mut dimensions = BTreeMap::new();
     for (name, search_domain) in search_space {
@@ -299,7 +299,7 @@ fn check_space(
                 "{name} of {} is both fixed and in the search space: remove it from one of them",
                 new.kind
             );
-            return Err(Problem::unprocessable("param-twice", detail));
+            return Err(Problem::of(ErrorCode::ParamTwice, detail));
         }
         // The registry rejects unknown hyperparameters and invalid values, and lists the valid ones.
         let check_value = |value: Value| {
@@ -314,7 +314,7 @@ fn check_space(
                     new.kind,
                     values.len()
                 );
-                return Err(Problem::unprocessable("bad-study", detail));
+                return Err(Problem::of(ErrorCode::BadStudy, detail));
             }
             SearchDomain::Values(values) => {
                 let mut checked: Vec<Value> = Vec::new();
@@ -326,7 +326,7 @@ fn check_space(
                 }
                 if checked.is_empty() {
                     let detail = format!("{name} of {} has no values to try", new.kind);
-                    return Err(Problem::unprocessable("space-empty", detail));
+                    return Err(Problem::of(ErrorCode::SpaceEmpty, detail));
                 }
                 Dimension::Values(checked)
             }
@@ -364,7 +364,7 @@ fn check_range(name: &str, Range { low, high, log }: Range, is_integer: bool) ->
         () => return Ok(()),
     };
     let detail = format!("the range of {name}, from {low} to {high}, {reason}");
-    Err(Problem::unprocessable("bad-space", detail))
+    Err(Problem::of(ErrorCode::BadSpace, detail))
 }
 
 /// Returns an algorithm's default search space, which is empty if it has none.

@@ -2,6 +2,7 @@
 
 use axum::extract::FromRequestParts;
 use dml_compute::table::ReadOptions;
+use dml_core::ErrorCode;
 
 use super::extract::QueryParams;
 use crate::protocol::{problem::Problem, view::DownloadOptions};
@@ -24,7 +25,7 @@ impl TableQuery {
         let first = values.next();
         match values.next() {
             Some(_) => {
-                Err(Problem::bad_request("bad-query", format!("the parameter '{name}' is given twice")))
+                Err(Problem::of(ErrorCode::BadQuery, format!("the parameter '{name}' is given twice")))
             }
             None => Ok(first),
         }
@@ -46,12 +47,12 @@ impl TableQuery {
     pub(super) fn allow_only(&self, known: &[&str]) -> Result<(), Problem> {
         match self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) {
             Some(_) if known.is_empty() => {
-                Err(Problem::bad_request("bad-query", "this request takes no parameters"))
+                Err(Problem::of(ErrorCode::BadQuery, "this request takes no parameters"))
             }
             Some((name, _)) => {
                 let detail =
                     format!("unknown parameter '{}': use one of {}", name.escape_debug(), known.join(", "));
-                Err(Problem::bad_request("bad-query", detail))
+                Err(Problem::of(ErrorCode::BadQuery, detail))
             }
             None => Ok(()),
         }
@@ -68,8 +69,8 @@ impl TableQuery {
             None | Some("none") => false,
             Some("formulas") => true,
             Some(_) => {
-                return Err(Problem::bad_request(
-                    "bad-query",
+                return Err(Problem::of(
+                    ErrorCode::BadQuery,
                     "the parameter 'escape' must be formulas or none",
                 ));
             }

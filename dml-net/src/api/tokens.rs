@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use dml_core::{
-    Body, Digest, RecordKind, Token,
+    Body, Digest, ErrorCode, RecordKind, Token,
     ledger::{DEFAULT_OWNER, check_owner},
     node::{RecordEntry, Request, Response},
     record::Metadata,
@@ -43,7 +43,7 @@ pub(super) async fn create(
 ) -> Result<(StatusCode, Json<WithOwner<TokenView>>), Problem> {
     require_authentication(&api)?;
     let is_valid = owner.as_deref().map_or(Ok(()), check_owner);
-    is_valid.map_err(|error| Problem::bad_request("bad-name", error.to_string()))?;
+    is_valid.map_err(|error| Problem::of(ErrorCode::BadName, error.to_string()))?;
     let label = check_name(&new.label)?;
     let created = now();
     let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
@@ -107,7 +107,7 @@ fn already_created(id: Digest) -> Problem {
          response was lost, run `dml token rm {}` and retry",
         id.short()
     );
-    Problem::conflict("token-made", detail)
+    Problem::of(ErrorCode::TokenMade, detail)
 }
 
 pub(super) async fn list(
@@ -133,7 +133,7 @@ pub(super) async fn delete(
 pub(super) fn require_authentication(api: &ApiState) -> Result<(), Problem> {
     let detail = "this cluster runs without authentication: tokens and revocations require certificates, \
                   see `dml cluster init`";
-    api.worker.options.guarded.then_some(()).ok_or_else(|| Problem::conflict("no-certificates", detail))
+    api.worker.options.guarded.then_some(()).ok_or_else(|| Problem::of(ErrorCode::NoCertificates, detail))
 }
 
 fn view(entry: RecordEntry) -> Option<WithOwner<TokenView>> {
@@ -152,7 +152,7 @@ fn with_owner(view: TokenView, owner: Option<&str>) -> WithOwner<TokenView> {
 /// Parses a duration such as `30d`, `12h`, `90m` or `60s`.
 fn parse_lifetime(text: &str) -> Result<Duration, Problem> {
     let detail = || format!("expires_in must be a duration such as 30d, 12h, 90m or 60s, not '{text}'");
-    parse_duration(text).ok_or_else(|| Problem::unprocessable("bad-lifetime", detail()))
+    parse_duration(text).ok_or_else(|| Problem::of(ErrorCode::BadLifetime, detail()))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use dml_compute::{
     registry::AlgorithmError,
 };
 use dml_core::{
-    Dataset, Digest, Params, Recipe, Summary, Task, TrainingSpec, Validation, Value,
+    Dataset, Digest, ErrorCode, Params, Recipe, Summary, Task, TrainingSpec, Validation, Value,
     job::LearningProblem,
     node::{Request, Response},
     training::MAX_FOLDS,
@@ -192,11 +192,11 @@ const MAX_OBJECTIVES: usize = 32;
 
 /// Converts the error for an unknown algorithm or invalid hyperparameters.
 pub(super) fn algorithm_problem(error: AlgorithmError) -> Problem {
-    Problem::unprocessable(error.code(), error.to_string())
+    Problem::of(error.error_code(), error.to_string())
 }
 
 fn column_problem(error: ProblemError) -> Problem {
-    Problem::unprocessable(error.code(), error.to_string()).at(None, Some(error.column()))
+    Problem::of(error.error_code(), error.to_string()).at(None, Some(error.column()))
 }
 
 async fn fetch_dataset(api: &ApiState, id_or_name: &str) -> Result<(Digest, Arc<Dataset>), Problem> {
@@ -219,19 +219,19 @@ pub(super) fn check_size(spec: &TrainingSpec, models: usize) -> Result<(), Probl
          features",
         spec.problem.features.len()
     );
-    Err(Problem::unprocessable("too-many-models", detail))
+    Err(Problem::of(ErrorCode::TooManyModels, detail))
 }
 
 /// Converts the error for a table that exceeds a limit of an algorithm.
 pub(super) fn size_problem(error: SizeError) -> Problem {
-    Problem::unprocessable(error.code(), error.to_string())
+    Problem::of(error.error_code(), error.to_string())
 }
 
 fn check_metric<'a>(supported: &[&str], requested: Option<&'a str>) -> Result<Option<&'a str>, Problem> {
     if let Some(unknown) = requested.filter(|requested| !supported.contains(requested)) {
         let supported = supported.join(", ");
         let detail = format!("the metric '{unknown}' does not apply to this target: use one of {supported}");
-        return Err(Problem::unprocessable("metric-unknown", detail));
+        return Err(Problem::of(ErrorCode::MetricUnknown, detail));
     }
     Ok(requested)
 }
@@ -282,7 +282,7 @@ fn check_learning_problem(
             "rows cannot be grouped by the target '{target}': no class in the test set would appear in the \
              training set"
         );
-        return Err(Problem::unprocessable("group-is-target", detail).at(None, Some(target)));
+        return Err(Problem::of(ErrorCode::GroupIsTarget, detail).at(None, Some(target)));
     }
     // The marker of a feature set must reach the model, whichever columns are selected.
     let marker = FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str()));
@@ -325,7 +325,7 @@ fn check_validation(validation: NewValidation, rows: u64) -> Result<Validation, 
         }
         NewValidation::Holdout(fraction) => {
             let detail = format!("holdout must be a fraction greater than 0 and at most 0.9, not {fraction}");
-            Err(Problem::unprocessable("bad-holdout", detail))
+            Err(Problem::of(ErrorCode::BadHoldout, detail))
         }
         NewValidation::Folds(folds) if (2..=MAX_FOLDS).contains(&folds) && u64::from(folds) <= rows => {
             Ok(Validation::Folds(folds))
@@ -334,7 +334,7 @@ fn check_validation(validation: NewValidation, rows: u64) -> Result<Validation, 
             let detail = format!(
                 "folds must be from 2 to {MAX_FOLDS} and at most the number of rows or groups, not {folds}"
             );
-            Err(Problem::unprocessable("bad-folds", detail))
+            Err(Problem::of(ErrorCode::BadFolds, detail))
         }
     }
 }

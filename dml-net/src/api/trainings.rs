@@ -6,8 +6,9 @@ use dml_compute::{
     engine::{default_folds, shape},
 };
 use dml_core::{
-    Body, Dataset, Digest, Effort, EnsembleSpec, Method, ModelSpec, Params, Plan, Recipe, RecordKind,
-    Training, TrainingSpec, Validation, job::LearningProblem, recipe::ENSEMBLE, training::MAX_MODELS,
+    Body, Dataset, Digest, Effort, EnsembleSpec, ErrorCode, Method, ModelSpec, Params, Plan, Recipe,
+    RecordKind, Training, TrainingSpec, Validation, job::LearningProblem, recipe::ENSEMBLE,
+    training::MAX_MODELS,
 };
 
 use super::{
@@ -141,7 +142,7 @@ fn build_spec(
         } else if !is_portfolio {
             let detail =
                 format!("{} is listed twice with the same hyperparameters: remove the duplicate", model.kind);
-            return Err(Problem::unprocessable("model-twice", detail));
+            return Err(Problem::of(ErrorCode::ModelTwice, detail));
         }
     }
     let ensemble = check_ensemble(new.ensemble, base.validation, models.len())?;
@@ -172,7 +173,7 @@ fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, Problem> {
             "a training can have at most {MAX_MODELS} models, not {}: split it into several trainings",
             models.len()
         );
-        return Err(Problem::unprocessable("too-many-models", detail));
+        return Err(Problem::of(ErrorCode::TooManyModels, detail));
     }
     let is_ensemble = |model: &NewModel| {
         model.kind == ENSEMBLE
@@ -200,12 +201,12 @@ fn check_bagging(validation: Validation, candidates: usize) -> Result<(), Proble
     if candidates > MAX_CANDIDATES {
         let detail =
             format!("effort best combines at most {MAX_CANDIDATES} models, not {candidates}: list fewer");
-        return Err(Problem::unprocessable("too-many-models", detail));
+        return Err(Problem::of(ErrorCode::TooManyModels, detail));
     }
     match validation {
         Validation::Folds(folds) if folds > MAX_BAGGED_FOLDS => {
             let detail = format!("effort best bags at most {MAX_BAGGED_FOLDS} folds, not {folds}: use fewer");
-            Err(Problem::unprocessable("bad-folds", detail))
+            Err(Problem::of(ErrorCode::BadFolds, detail))
         }
         Validation::Folds(_) | Validation::Holdout(_) => Ok(()),
     }
@@ -223,7 +224,7 @@ fn check_ensemble_recipe(recipe: &Recipe) -> Result<(), Problem> {
     let detail = format!(
         "ensemble cannot be combined with {option}: remove ensemble and use effort best, which also builds an ensemble"
     );
-    Err(Problem::unprocessable("bad-ensemble", detail))
+    Err(Problem::of(ErrorCode::BadEnsemble, detail))
 }
 
 /// Validates the ensemble options. An ensemble needs a holdout, because it is evaluated on rows that no
@@ -234,7 +235,7 @@ fn check_ensemble(
     members: usize,
 ) -> Result<Option<EnsembleSpec>, Problem> {
     let Some(NewEnsemble { method, min_members }) = requested else { return Ok(None) };
-    let invalid = |detail: String| Err(Problem::unprocessable("bad-ensemble", detail));
+    let invalid = |detail: String| Err(Problem::of(ErrorCode::BadEnsemble, detail));
     let min_members = min_members.unwrap_or(1);
     match validation {
         Validation::Folds(_) => invalid(

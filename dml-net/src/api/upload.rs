@@ -11,6 +11,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
 };
 use dml_compute::table::{OutputFormat, ReadOptions, TableError};
+use dml_core::ErrorCode;
 use futures_util::StreamExt;
 use tokio::sync::{mpsc, oneshot};
 
@@ -126,7 +127,7 @@ pub(super) fn check_media_type(headers: &HeaderMap) -> Result<(), Problem> {
         "unsupported media type {media_type}: send the table as text/csv, application/json or, for any other \
          format, application/octet-stream"
     );
-    Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail))
+    Err(Problem::of(ErrorCode::UnknownFormat, detail))
 }
 
 /// Rejects an unsupported `Content-Encoding`.
@@ -147,7 +148,7 @@ fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
                  with gzip or zstd",
                 names.join(", ")
             );
-            Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-encoding", detail))
+            Err(Problem::of(ErrorCode::UnknownEncoding, detail))
         }
     }
 }
@@ -184,7 +185,7 @@ pub(super) async fn receive(request: Request, options: &mut ReadOptions) -> Resu
 }
 
 fn bad_form(why: &str) -> Problem {
-    Problem::bad_request("bad-form", format!("the multipart form is malformed: {why}"))
+    Problem::of(ErrorCode::BadForm, format!("the multipart form is malformed: {why}"))
 }
 
 /// Returns the [`Problem`] in the error's source chain, or `upload-truncated` if it has none.
@@ -194,8 +195,8 @@ fn body_error(error: &(dyn std::error::Error + 'static)) -> Problem {
 }
 
 fn truncated() -> Problem {
-    Problem::bad_request(
-        "upload-truncated",
+    Problem::of(
+        ErrorCode::UploadTruncated,
         "the upload ended prematurely and nothing was stored: send it again",
     )
 }
@@ -237,7 +238,7 @@ async fn forward_form(
             Ok(Some(field)) => field,
             Ok(None) => {
                 let detail = "the form has no field 'file': send the table in a field with that name";
-                return drop(head.send(Err(Problem::bad_request("no-file", detail))));
+                return drop(head.send(Err(Problem::of(ErrorCode::NoFile, detail))));
             }
             Err(error) => return drop(head.send(Err(body_error(&error)))),
         };
@@ -303,18 +304,11 @@ impl From<TableError> for Problem {
         if let TableError::Io(io) = error {
             return match io.downcast::<Self>() {
                 Ok(problem) => problem,
-                Err(io) if io.kind() == io::ErrorKind::StorageFull => {
-                    Self::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
-                }
+                Err(io) if io.kind() == io::ErrorKind::StorageFull => Self::of(ErrorCode::DiskFull, detail),
                 Err(_) => Self::internal(detail),
             };
         }
-        let status = match error.code() {
-            "body-too-large" => StatusCode::PAYLOAD_TOO_LARGE,
-            "bad-compression" | "bad-option" => StatusCode::BAD_REQUEST,
-            _ => StatusCode::UNPROCESSABLE_ENTITY,
-        };
-        Self::new(status, error.code(), detail).at(error.row(), error.column())
+        Self::of(error.error_code(), detail).at(error.row(), error.column())
     }
 }
 

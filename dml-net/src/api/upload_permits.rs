@@ -15,6 +15,7 @@ use axum::{
     extract::Request,
     http::StatusCode,
 };
+use dml_core::ErrorCode;
 use futures_util::{StreamExt, stream};
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
@@ -153,13 +154,13 @@ fn too_many_uploads() -> Problem {
     let detail = format!(
         "this worker is at its limit of {MAX_UPLOADS} concurrent uploads: retry, or use another worker"
     );
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too-many-uploads", detail)
+    Problem::of(ErrorCode::TooManyUploads, detail)
 }
 
 fn preempted() -> Problem {
     let detail = "this upload was the slowest and was aborted because others were waiting; nothing was \
                   stored: send it again";
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "upload-gave-way", detail)
+    Problem::of(ErrorCode::UploadGaveWay, detail)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use dml_compute::table::OutputFormat;
 use dml_core::{
-    ColumnType,
+    ColumnType, ErrorCode,
     ledger::{Key, Namespace, Reference, Selector},
 };
 use http_body_util::BodyExt;
@@ -33,7 +33,7 @@ fn file_name(name: &str) -> String {
 }
 
 fn bad_feature_set(detail: String) -> ClientError {
-    Problem::unprocessable("bad-feature-set", detail).into()
+    Problem::of(ErrorCode::BadFeatureSet, detail).into()
 }
 
 async fn blocking<T: Send + 'static>(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dml_core::ErrorCode;
 use hyper::header::{self, HeaderValue};
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ impl Client {
         for _ in 0..self.workers.len().max(1) {
             match client.post(LOG_SEARCH, query).await {
                 // This worker is of an older version, which lacks the route.
-                Err(ClientError::Problem(problem)) if problem.code == "not-found" => {
+                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotFound) => {
                     client.workers.rotate_left(1)
                 }
                 outcome => return outcome,

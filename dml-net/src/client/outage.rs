@@ -6,12 +6,12 @@ use std::{
 };
 
 use axum::body::Body;
+use dml_core::ErrorCode;
 use http_body_util::BodyExt;
 use hyper::{Response, StatusCode};
 use tokio::time::{Instant, sleep};
 
 use super::{Client, ClientError, request::error_for_status};
-use crate::protocol::ledger::{NO_QUORUM, SLOW_NODE};
 
 /// The shortest delay before a request is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -40,7 +40,9 @@ impl ClientError {
     /// Returns `true` if the request failed because nodes are down, cut off or slow.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
-            Self::Problem(problem) => ["unavailable", NO_QUORUM, SLOW_NODE].contains(&&*problem.code),
+            Self::Problem(problem) => [ErrorCode::Unavailable, ErrorCode::NoQuorum, ErrorCode::SlowNode]
+                .into_iter()
+                .any(|code| problem.is(code)),
             Self::NoAnswer(_) => true,
             Self::Garbled(_) => false,
         }
@@ -101,7 +103,7 @@ impl Outages {
                 result => result,
             };
             let may_be_permanent =
-                matches!(&result, Err(ClientError::Problem(problem)) if problem.code == "unavailable");
+                matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::Unavailable));
             if may_be_permanent && start.elapsed() > UNAVAILABLE_TIMEOUT {
                 self.interrupt(Interruption::Unexplained);
                 return result;

@@ -6,6 +6,7 @@ use axum::{
     Form,
     extract::{Path, State as Extract},
 };
+use dml_core::ErrorCode;
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -53,7 +54,7 @@ impl AnnotationForm {
             let Some((key, value)) = line.split_once('=') else {
                 let start: String = line.chars().take(80).collect();
                 let detail = format!("the tag '{start}' has no value: write one KEY=VALUE per line");
-                return Err(Problem::unprocessable("bad-field", detail).into());
+                return Err(Problem::of(ErrorCode::BadField, detail).into());
             };
             tags.insert(key.trim().into(), Some(value.trim().into()));
         }

@@ -6,7 +6,7 @@ use axum::{
     http::StatusCode,
     response::IntoResponse,
 };
-use dml_core::RecordKind;
+use dml_core::{ErrorCode, RecordKind};
 use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
 
@@ -82,7 +82,7 @@ pub(super) async fn submit(
 ) -> PageResult {
     let field =
         |name: &str| fields.iter().find(|(other, _)| other == name).map_or("", |(_, value)| value.as_str());
-    let reject = |detail: &str| layout.error_page()(Problem::unprocessable("bad-field", detail).into());
+    let reject = |detail: &str| layout.error_page()(Problem::of(ErrorCode::BadField, detail).into());
     let ids: Vec<String> = fields.iter().filter(|(name, _)| name == "id").map(|(_, id)| id.clone()).collect();
     if !(1..=MAX_SELECTED).contains(&ids.len()) {
         return Err(reject(&format!("go back and select from 1 to {MAX_SELECTED} rows")));
@@ -154,7 +154,9 @@ async fn delete(client: &Client, collection: Collection, id: &str) -> Result<(),
         Collection::Deployments => client.remove_deployment(id).await,
         Collection::Tasks => client.remove_task(id).await,
         Collection::Workflows => client.remove_workflow(id).await,
-        Collection::Models => Err(Problem::conflict("in-use", "a model is deleted with its training").into()),
+        Collection::Models => {
+            Err(Problem::of(ErrorCode::InUse, "a model is deleted with its training").into())
+        }
     }
 }
 

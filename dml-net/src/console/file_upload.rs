@@ -6,6 +6,7 @@ use axum::extract::{
     Multipart, State as Extract,
     multipart::{Field, MultipartRejection},
 };
+use dml_core::ErrorCode;
 use futures_util::stream;
 use maud::{Markup, html};
 use tokio::sync::mpsc;
@@ -112,5 +113,5 @@ async fn upload(client: &Client, name: &str, mut file: Field<'_>) -> Result<Stor
 }
 
 fn bad_form(why: impl std::fmt::Display) -> ClientError {
-    Problem::bad_request("bad-form", format!("the form is not valid, and nothing was stored: {why}")).into()
+    Problem::of(ErrorCode::BadForm, format!("the form is not valid, and nothing was stored: {why}")).into()
 }

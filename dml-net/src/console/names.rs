@@ -1,6 +1,6 @@
 //! The parts that the pages of files, registered models and deployments share: paths, stale reads and sharing.
 
-use dml_core::ledger::EVERYONE;
+use dml_core::{ErrorCode, ledger::EVERYONE};
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -8,7 +8,6 @@ use super::format;
 use crate::{
     client::ClientError,
     protocol::{
-        ledger::NO_QUORUM,
         routes::escape,
         view::{Collection, NameQuery},
     },
@@ -57,7 +56,9 @@ pub(super) async fn read_or_stale<T, F: Future<Output = Result<T, ClientError>>>
     read: impl Fn(bool) -> F,
 ) -> Result<(T, bool), ClientError> {
     match read(false).await {
-        Err(ClientError::Problem(problem)) if problem.code == NO_QUORUM => Ok((read(true).await?, true)),
+        Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NoQuorum) => {
+            Ok((read(true).await?, true))
+        }
         result => Ok((result?, false)),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{ColumnType, Digest};
+use dml_core::{ColumnType, Digest, ErrorCode};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
@@ -90,7 +90,7 @@ impl<'a> TryIt<'a> {
         let rows = RowsToPredict { rows: vec![parse_row(&self.features, &self.values)?] };
         let options = PredictOptions { explain: true, ..PredictOptions::default() };
         let (result, unexplained) = match client.predict_rows_with(self.reference, &rows, &options).await {
-            Err(ClientError::Problem(problem)) if problem.code == "not-explainable" => {
+            Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => {
                 (client.predict_rows(self.reference, &rows).await?, Some(problem.detail))
             }
             explained => (explained?, None),
@@ -213,7 +213,7 @@ fn parse_row(features: &[&FeatureView], values: &Values) -> Result<Map<String, J
                 feature.r#type.name(),
                 feature.name
             );
-            Problem::unprocessable("bad-field", detail).at(None, Some(&feature.name))
+            Problem::of(ErrorCode::BadField, detail).at(None, Some(&feature.name))
         };
         let value = match feature.r#type {
             _ if text.is_empty() => Json::Null,

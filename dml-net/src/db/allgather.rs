@@ -19,7 +19,7 @@ use axum::{
     http::header::CONTENT_LENGTH,
     response::IntoResponse,
 };
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use futures_util::stream;
 use tokio::{sync::Notify, time::Instant};
 
@@ -95,7 +95,7 @@ pub(super) async fn gather(
     body: Bytes,
 ) -> Result<impl IntoResponse, Problem> {
     let job = parse_digest(&job)?;
-    let invalid = || Problem::bad_request("bad-partials", "the body is not a valid all-gather frame");
+    let invalid = || Problem::of(ErrorCode::BadPartials, "the body is not a valid all-gather frame");
     let GatherFrame { about: request, partials } =
         GatherFrame::<GatherRequest>::decode(body).ok_or_else(invalid)?;
     let exceeds_limits = request.units > MAX_UNITS || request.member.len() > MAX_MEMBER_NAME_LEN;

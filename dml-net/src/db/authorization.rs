@@ -6,7 +6,7 @@
 
 use axum::http::{HeaderMap, StatusCode, header};
 use dml_core::{
-    RecordKind, Scope, Token,
+    ErrorCode, RecordKind, Scope, Token,
     node::{Claim, Extended, Request, Response},
 };
 
@@ -59,7 +59,7 @@ async fn authorize_access_change(
     }
     let detail = "only administrators may change access rights, and a worker cannot present a certificate on their \
      behalf: use `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin";
-    Err(Problem::new(StatusCode::FORBIDDEN, "no-administrator", detail))
+    Err(Problem::of(ErrorCode::NoAdministrator, detail))
 }
 
 /// Rejects a log search that a worker forwards without an administrator's credential.
@@ -85,7 +85,7 @@ async fn require_administrator(
         "only administrators may {action}, and a worker cannot present a certificate on their behalf: use \
          `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin"
     );
-    Err(Problem::new(StatusCode::FORBIDDEN, "no-administrator", detail))
+    Err(Problem::of(ErrorCode::NoAdministrator, detail))
 }
 
 /// Returns the name of the administrator whose credential authorizes a request to the public route `path`, if any.
@@ -118,7 +118,7 @@ pub(super) async fn authorize_metrics(
         return Ok(());
     }
     let detail = "provide a valid token (`Authorization: Bearer dml_…`) or an administrator's certificate";
-    Err(Problem::new(StatusCode::UNAUTHORIZED, "no-token", detail))
+    Err(Problem::of(ErrorCode::NoToken, detail))
 }
 
 fn authorization_header(headers: &HeaderMap) -> &str {

@@ -1,7 +1,10 @@
 //! Passes a request from an HTTP handler to the state machine, and converts its failures to problems.
 
 use axum::http::StatusCode;
-use dml_core::node::{Extended, Refusal, Request, Response};
+use dml_core::{
+    ErrorCode,
+    node::{Extended, Refusal, Request, Response},
+};
 use dml_store::StoreError;
 
 use super::{Db, DbError};
@@ -25,7 +28,7 @@ pub(super) async fn dispatch_extended(
     let blobs = db.state.blobs.ensure(blobs, 0, None).await.map_err(store_problem)?;
     if let Some(blob) = blobs {
         let detail = format!("blob {blob} is missing: upload it before the request that references it");
-        return Err(Problem::conflict("blob-missing", detail));
+        return Err(Problem::of(ErrorCode::BlobMissing, detail));
     }
     let mut left = db.state.leaving.subscribe();
     // The replicas on a node that has left do not count, so abort replicated writes and let the caller retry
@@ -66,9 +69,9 @@ pub(super) fn leaving() -> Problem {
 pub(super) fn store_problem(error: StoreError) -> Problem {
     let detail = error.to_string();
     if let StoreError::Full { .. } = error {
-        Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
+        Problem::of(ErrorCode::DiskFull, detail)
     } else if let StoreError::Mismatch { .. } = error {
-        Problem::bad_request("digest-mismatch", detail)
+        Problem::of(ErrorCode::DigestMismatch, detail)
     } else {
         Problem::internal(detail)
     }

@@ -9,7 +9,7 @@ use axum::{
     http::StatusCode,
 };
 use dml_core::{
-    Scope, Token,
+    ErrorCode, Scope, Token,
     node::{Request, Response},
 };
 
@@ -32,10 +32,10 @@ pub(super) async fn join(
     let mut options = CertificateOptions::long_lived(&request.addresses);
     options.names.extend(request.names.iter().cloned());
     options.lifetime = query.lifetime.map(Duration::from_secs).or(options.lifetime);
-    options.check().map_err(|error| Problem::unprocessable("bad-certificate", error.to_string()))?;
+    options.check().map_err(|error| Problem::of(ErrorCode::BadCertificate, error.to_string()))?;
     let public_key = parse_public_key(&request.key).ok_or_else(|| {
         let detail = "the key must be an uncompressed P-256 point in hexadecimal";
-        Problem::unprocessable("bad-key", detail)
+        Problem::of(ErrorCode::BadKey, detail)
     })?;
     let id = Token::id_of(request.secret.reveal());
     // Check the scope and the names first, so that a request that is refused does not consume the token.
@@ -50,7 +50,7 @@ pub(super) async fn join(
     let redeemed = is_valid && dispatch(&db, Request::Redeem { id }).await? == Response::Done;
     if !redeemed {
         let detail = "this token is unknown, used or expired: ask an administrator for another one";
-        return Err(Problem::new(StatusCode::FORBIDDEN, "unknown-token", detail));
+        return Err(Problem::of(ErrorCode::UnknownToken, detail).with_status(StatusCode::FORBIDDEN));
     }
     let principal = match request.role {
         Role::Db => Principal::db(),
@@ -70,22 +70,18 @@ pub(super) async fn renew(
     let key = cluster_key(&db)?;
     // The TLS handshake has verified the caller's certificate, and the middleware that it is not revoked.
     let Some(Extension(Caller(Some(principal)))) = caller else {
-        return Err(Problem::new(
-            StatusCode::FORBIDDEN,
-            "not-a-node",
-            "only a node can renew its certificate",
-        ));
+        return Err(Problem::of(ErrorCode::NotANode, "only a node can renew its certificate"));
     };
     let certificates = key.extend(principal, &request.certificate);
     let certificates =
-        certificates.map_err(|error| Problem::unprocessable("bad-certificate", error.to_string()))?;
+        certificates.map_err(|error| Problem::of(ErrorCode::BadCertificate, error.to_string()))?;
     tracing::info!(name = %principal.name(), "renewed a node's certificate");
     Ok(Json(JoinResponse { certificates }))
 }
 
 fn cluster_key(db: &Db) -> Result<&ClusterKey, Problem> {
     let detail = "this db node does not have the cluster's key: use one started with cluster.pem";
-    db.state.key.as_deref().ok_or_else(|| Problem::conflict("no-key", detail))
+    db.state.key.as_deref().ok_or_else(|| Problem::of(ErrorCode::NoKey, detail))
 }
 
 /// Allows only the DNS names that the operator gave this node. Users' browsers trust the cluster's CA, so a join token
@@ -98,7 +94,7 @@ fn check_names(db: &Db, requested: &[SubjectName]) -> Result<(), Problem> {
     let detail = format!(
         "this db node does not issue certificates for '{name}': start it with that --tls-name, or use `dml cluster certify`"
     );
-    Err(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail))
+    Err(Problem::of(ErrorCode::OutOfScope, detail))
 }
 
 fn check_scope(token_scope: Scope, role: Role) -> Result<(), Problem> {
@@ -108,5 +104,5 @@ fn check_scope(token_scope: Scope, role: Role) -> Result<(), Problem> {
     let actual = token_scope.name();
     let required = scope(role).name();
     let detail = format!("this token has scope {actual}, but scope {required} is required");
-    Err(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail))
+    Err(Problem::of(ErrorCode::OutOfScope, detail))
 }

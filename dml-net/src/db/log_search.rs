@@ -10,6 +10,7 @@ use axum::{
     routing::post,
 };
 use dml_core::{
+    ErrorCode,
     node::{Request, Response},
     swim::Health,
 };
@@ -81,7 +82,7 @@ async fn search_cluster(
     let is_known = |selector: &&String| targets.iter().any(|(target, _)| target.is_named_by(selector));
     if let Some(unknown) = query.nodes.iter().find(|selector| !is_known(selector)) {
         let detail = format!("there is no node '{unknown}': `dml cluster` lists the nodes");
-        return Err(Problem::new(StatusCode::NOT_FOUND, "unknown-node", detail));
+        return Err(Problem::of(ErrorCode::UnknownNode, detail));
     }
     targets.retain(|(target, _)| target.is_selected_by(&query));
 

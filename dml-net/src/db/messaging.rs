@@ -17,6 +17,7 @@ use std::{
 use axum::body::{Body, BodyDataStream, Bytes};
 use bytes::{Buf, BytesMut};
 use dml_core::{
+    ErrorCode,
     member::{Member, NodeId},
     node::{Envelope, Extended, Extension},
 };
@@ -274,7 +275,7 @@ impl MessageDecoder {
                 if length > MAX_MESSAGE_BYTES {
                     let detail =
                         format!("a message of {length} bytes exceeds the limit of {MAX_MESSAGE_BYTES}");
-                    return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail));
+                    return Err(Problem::of(ErrorCode::BodyTooLarge, detail));
                 }
                 if let Some(encoded) = rest.get(..length) {
                     let envelope = decode_message(encoded)?;
@@ -324,7 +325,7 @@ fn decode_message(encoded: &[u8]) -> Result<DecodedMessage, Problem> {
 }
 
 fn invalid_messages(detail: String) -> Problem {
-    Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-letters", detail)
+    Problem::of(ErrorCode::BadLetters, detail)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use dml_core::ErrorCode;
 
 use crate::{
     protocol::{
@@ -43,7 +44,7 @@ pub(crate) async fn require_node_certificate(
     let who =
         principal.map_or_else(|| "a client without a certificate".into(), |principal| principal.to_string());
     let detail = format!("{who} may not access {path} on a db node: users connect to a worker");
-    Problem::new(StatusCode::FORBIDDEN, "not-a-node", detail).into_response()
+    Problem::of(ErrorCode::NotANode, detail).into_response()
 }
 
 #[cfg(test)]

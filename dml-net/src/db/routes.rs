@@ -9,7 +9,10 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{get, post, put},
 };
-use dml_core::node::{Assignment, Envelope, Extended, Message, Request, Response, WorkOutcome};
+use dml_core::{
+    ErrorCode,
+    node::{Assignment, Envelope, Extended, Message, Request, Response, WorkOutcome},
+};
 use dml_store::StoreError;
 use futures_util::future::join_all;
 use serde::Deserialize;
@@ -162,7 +165,7 @@ async fn handle_extended_batch(
 ) -> Result<Json<BatchResponses>, Problem> {
     if requests.len() > MAX_BATCH {
         let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
-        return Err(Problem::unprocessable("too-many-requests", detail));
+        return Err(Problem::of(ErrorCode::TooManyRequests, detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
     let handle = async |request: Extended<Request>| {
@@ -205,7 +208,7 @@ async fn receive_messages(
 ) -> Result<StatusCode, Problem> {
     if headers.get(header::CONTENT_TYPE).is_none_or(|format| format != MESSAGES_MEDIA_TYPE) {
         let detail = format!("messages must have the content type {MESSAGES_MEDIA_TYPE}");
-        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail));
+        return Err(Problem::of(ErrorCode::UnknownFormat, detail));
     }
     let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
@@ -302,7 +305,7 @@ fn disk_full(db: &Db, disk: DiskView) -> Problem {
         size(disk.free),
         size(db.state.keep_free)
     );
-    Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
+    Problem::of(ErrorCode::DiskFull, detail)
 }
 
 /// Query parameters of a blob request.

@@ -6,7 +6,10 @@
 use std::sync::{Mutex, MutexGuard};
 
 use axum::body::Bytes;
-use dml_core::node::{Extended, Request, Response};
+use dml_core::{
+    ErrorCode,
+    node::{Extended, Request, Response},
+};
 use tokio::sync::oneshot;
 
 use super::{Link, RETRY_TIMEOUT};
@@ -58,7 +61,7 @@ impl Link {
         }
         let (response, work) = tokio::join!(report_response, claim_response);
         let work = work.ok().and_then(Result::ok);
-        let is_final = |problem: &Problem| problem.status < 500 && problem.code != "blob-missing";
+        let is_final = |problem: &Problem| problem.status < 500 && !problem.is(ErrorCode::BlobMissing);
         let is_usable = |response: &Result<_, Problem>| response.as_ref().err().is_none_or(is_final);
         (response.ok().filter(is_usable), work)
     }

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use axum::http::{HeaderValue, StatusCode};
+use dml_core::ErrorCode;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
 use crate::{
     protocol::{
-        ledger::UPGRADE_INCOMPLETE,
         problem::Problem,
         routes::REPLICATION,
         view::{ChangeView, ReplicationView},
@@ -42,7 +42,7 @@ impl Link {
             Err(LinkError::Garbled(_)) => {
                 let detail =
                     "some db nodes run a version that cannot check or change the cluster: upgrade them";
-                Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail).into())
+                Err(Problem::of(ErrorCode::UpgradeIncomplete, detail).into())
             }
             Err(error) => Err(error),
         }

@@ -1,7 +1,7 @@
 //! The records that hold the content of the ledger's versions and tasks.
 
 use dml_core::{
-    Body, Chunk, Digest, Record,
+    Body, Chunk, Digest, ErrorCode, Record,
     ledger::Stamp,
     node::{Request, Response},
 };
@@ -47,7 +47,7 @@ impl Upload {
             Ok(Response::Created { id, replicas, .. }) => Ok((id, replicas)),
             Ok(Response::Refused(refusal)) => Err(refusal.into()),
             Ok(_) => Err(LinkError::Garbled("a response that does not match the request").into()),
-            Err(problem) if problem.code == "blob-missing" => Err(Problem::unavailable(
+            Err(problem) if problem.is(ErrorCode::BlobMissing) => Err(Problem::unavailable(
                 "a db node that held part of the upload failed, and nothing was stored: send it again",
             )),
             Err(problem) => Err(problem),

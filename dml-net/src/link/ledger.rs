@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     ledger::{Command, Key, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
@@ -17,11 +17,8 @@ use super::{IDLE_TIMEOUT, INITIAL_BACKOFF, Link, LinkError, RETRY_TIMEOUT};
 use crate::{
     protocol::{
         backup::{self, ExportRequest, LedgerExport},
-        ledger::{
-            self, Consistency, NO_QUORUM, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE,
-            upgrade_incomplete,
-        },
-        problem::{OTHER_CLUSTER, Problem},
+        ledger::{self, Consistency, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, upgrade_incomplete},
+        problem::Problem,
         serving::{self, RoutesRequest, StatusRequest, StatusResponse},
         view::{LedgerView, NewRecovery},
         workflows::{self, IDLE_WAIT, WorkflowRequest, WorkflowResponse},
@@ -110,7 +107,7 @@ impl Link {
             let nodes = self.lock().by_preference();
             let mut outdated = 0;
             for node in &nodes {
-                let is_minority = reported.as_ref().is_some_and(|problem| problem.code == NO_QUORUM);
+                let is_minority = reported.as_ref().is_some_and(|problem| problem.is(ErrorCode::NoQuorum));
                 if start.elapsed() > if is_minority { QUORUM_TIMEOUT } else { RETRY_TIMEOUT } {
                     return Err(reported.unwrap_or_else(|| LinkError::NoneAnswers(silence).into()));
                 }
@@ -121,8 +118,8 @@ impl Link {
                             .map_err(|_| LinkError::Garbled("a malformed message").into());
                     }
                     Ok((status, bytes)) => match serde_json::from_slice::<Problem>(&bytes) {
-                        Ok(problem) if problem.code == OTHER_CLUSTER => silence = problem.detail,
-                        Ok(problem) if problem.status != 503 || problem.code == UPGRADE_INCOMPLETE => {
+                        Ok(problem) if problem.is(ErrorCode::OtherCluster) => silence = problem.detail,
+                        Ok(problem) if problem.status != 503 || problem.is(ErrorCode::UpgradeIncomplete) => {
                             return Err(problem);
                         }
                         Ok(problem) => reported = Some(problem),

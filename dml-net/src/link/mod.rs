@@ -33,7 +33,7 @@ use std::{
 
 use axum::body::Bytes;
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     node::{Extended, Request, Response},
 };
 use futures_util::future::BoxFuture;
@@ -266,7 +266,7 @@ impl Link {
                 body.len() >> 20,
                 MAX_BLOB_BYTES >> 20
             );
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "blob-too-large", detail).into());
+            return Err(Problem::of(ErrorCode::BlobTooLarge, detail).into());
         }
         let digest = Digest::of(&body);
         let path = format!("/v1/blobs/{digest}");
@@ -421,7 +421,10 @@ impl RetryPass {
             self.busy = Some(problem);
         } else if status == StatusCode::NOT_FOUND && rpc.method == Method::GET {
             self.missing = Some(problem);
-        } else if status.is_server_error() || ["blob-missing", OTHER_CLUSTER].contains(&&*problem.code) {
+        } else if status.is_server_error()
+            || problem.is(ErrorCode::BlobMissing)
+            || problem.is(ErrorCode::OtherCluster)
+        {
             self.permanent = Some(problem.into());
         } else {
             return Some(Err(problem.into()));

@@ -4,7 +4,7 @@
 //! the same manifest.
 
 use axum::body::Bytes;
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use hyper::StatusCode;
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +65,7 @@ impl Link {
                 size(bytes),
                 size(MAX_MODEL_BYTES)
             );
-            return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "blob-too-large", detail).into());
+            return Err(Problem::of(ErrorCode::BlobTooLarge, detail).into());
         }
         let mut digester = dml_core::id::Digester::default();
         let mut parts = Vec::new();

@@ -7,6 +7,7 @@ use axum::{
     routing::{get, post, put},
 };
 use dml_core::{
+    ErrorCode,
     lease::{Lease, Slot, WorkUnit},
     member::{Member, NodeId},
     node::WorkOutcome,
@@ -17,8 +18,10 @@ use http_body_util::BodyExt;
 use super::*;
 use crate::{
     discovery::StaticAddresses,
-    protocol::routes::BatchResponses,
-    protocol::view::{NodeView, Page, Role},
+    protocol::{
+        routes::BatchResponses,
+        view::{NodeView, Page, Role},
+    },
     transport::{
         handshake::{self, ClusterId, Hello},
         peer::{self, InProcess},
@@ -440,7 +443,7 @@ async fn a_request_that_one_node_fails_goes_to_the_next() {
         );
     let good = Peer::router(Router::new().route("/v1/blobs/{digest}", put(async || "").merge(keeps)));
     let (lacks, _) = failing_node(Problem::not_found("not here"));
-    let (full, _) = failing_node(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
+    let (full, _) = failing_node(Problem::of(ErrorCode::DiskFull, "no space"));
     let (alone, _) = failing_node(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-answer", "cut off"));
     let stranger = Peer::router(Router::new());
     for failing in [&lacks, &full, &alone, &stranger] {
@@ -485,7 +488,7 @@ async fn a_blob_of_a_dead_node_is_requested_again() {
 #[tokio::test(start_paused = true)]
 async fn a_rejection_is_final_and_a_busy_node_is_retried() {
     let (good, requests) = failing_node(Problem::new(StatusCode::OK, "", ""));
-    let (refuses, refused) = failing_node(Problem::bad_request("digest-mismatch", "no"));
+    let (refuses, refused) = failing_node(Problem::of(ErrorCode::DigestMismatch, "no"));
     let link = Link::new([refuses, good.clone()]);
     let refusal = link.put_blob("x").await;
     assert!(matches!(&refusal, Err(LinkError::Problem(problem)) if problem.status == 400), "{refusal:?}");
@@ -500,8 +503,7 @@ async fn a_rejection_is_final_and_a_busy_node_is_retried() {
         assert!(start.elapsed() <= RETRY_TIMEOUT && requests.load(Relaxed) > 10);
     }
 
-    let (full, requests) =
-        failing_node(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
+    let (full, requests) = failing_node(Problem::of(ErrorCode::DiskFull, "no space"));
     let full = Link::new([full]).put_blob("x").await;
     assert!(matches!(&full, Err(LinkError::Problem(problem)) if problem.status == 507), "{full:?}");
     assert_eq!(requests.load(Relaxed), 1);

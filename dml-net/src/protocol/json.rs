@@ -5,6 +5,7 @@ use axum::{
     extract::{FromRequest, Request, rejection::JsonRejection},
     response::{IntoResponse, Response},
 };
+use dml_core::ErrorCode;
 use hyper::{StatusCode, header};
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -30,7 +31,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
             return Err(not_json());
         }
         let body = Bytes::from_request(request, state).await;
-        let body = body.map_err(|error| Problem::new(error.status(), "bad-body", error.body_text()))?;
+        let body = body.map_err(|error| {
+            Problem::of(ErrorCode::BadBody, error.body_text()).with_status(error.status())
+        })?;
         // `axum::Json` tracks the path of each field, which would compile a second deserializer for every `T`.
         serde_json::from_slice(&body).map(Self).map_err(|error| malformed(&error))
     }
@@ -39,9 +42,9 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
 fn malformed(error: &serde_json::Error) -> Problem {
     let detail = format!("cannot read the JSON body: {error}");
     if error.is_data() {
-        Problem::unprocessable("bad-field", detail)
+        Problem::of(ErrorCode::BadField, detail)
     } else {
-        Problem::bad_request("bad-json", detail)
+        Problem::of(ErrorCode::BadJson, detail)
     }
 }
 
@@ -49,20 +52,20 @@ fn malformed(error: &serde_json::Error) -> Problem {
 pub(crate) fn rejection_to_problem(rejection: &JsonRejection) -> Problem {
     let status = rejection.status();
     match rejection {
-        JsonRejection::JsonDataError(_) => Problem::unprocessable("bad-field", rejection.body_text()),
+        JsonRejection::JsonDataError(_) => Problem::of(ErrorCode::BadField, rejection.body_text()),
         JsonRejection::MissingJsonContentType(_) => not_json(),
         _ if status == StatusCode::PAYLOAD_TOO_LARGE => {
-            Problem::new(status, "body-too-large", rejection.body_text())
+            Problem::of(ErrorCode::BodyTooLarge, rejection.body_text())
         }
         JsonRejection::JsonSyntaxError(_) | JsonRejection::BytesRejection(_) | _ => {
-            Problem::new(status, "bad-json", rejection.body_text())
+            Problem::of(ErrorCode::BadJson, rejection.body_text())
         }
     }
 }
 
 fn not_json() -> Problem {
     let detail = "this route takes JSON: send it with content-type application/json";
-    Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not-json", detail)
+    Problem::of(ErrorCode::NotJson, detail)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use dml_core::{
-    FeatureLevel,
+    ErrorCode, FeatureLevel,
     ledger::{Actor, Listing, Query, Rejection},
 };
 use serde::{Deserialize, Serialize};
@@ -31,15 +31,6 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// The time that a db node may take for a recovery.
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The error code of a request that needs a majority of the voters, and did not reach one.
-pub(crate) const NO_QUORUM: &str = "no-quorum";
-
-/// The error code of a write that an active db node did not store in time.
-pub(crate) const SLOW_NODE: &str = "slow-node";
-
-/// The error code of a request that needs a feature level that some node lacks.
-pub(crate) const UPGRADE_INCOMPLETE: &str = "upgrade-incomplete";
 
 /// The freshness that a read needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,12 +68,12 @@ pub(crate) fn slow_nodes(nodes: impl IntoIterator<Item = impl ToString>) -> Prob
         "{} did not store the write in time, and it may still take effect: try again, and see `dml cluster` for a slow disk",
         nodes.join(", ")
     );
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, SLOW_NODE, detail)
+    Problem::of(ErrorCode::SlowNode, detail)
 }
 
 /// Returns the error for a request that needs a later feature level.
 pub(crate) fn level_too_low(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail.into())
+    Problem::of(ErrorCode::UpgradeIncomplete, detail.into())
 }
 
 pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
@@ -90,7 +81,7 @@ pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
         "files, the model registry, workflows and changes to deployments need a majority of the db nodes, but {why}: \
          see `dml cluster`, and restart or reconnect the missing nodes; if they are lost for good, run `dml cluster recover`"
     );
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM, detail)
+    Problem::of(ErrorCode::NoQuorum, detail)
 }
 
 pub(crate) fn upgrade_incomplete(node: impl std::fmt::Display) -> Problem {

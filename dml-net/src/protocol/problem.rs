@@ -4,7 +4,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_core::node::Refusal;
+use dml_core::{ErrorCode, error_code::TABLE, node::Refusal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,29 @@ impl Problem {
         }
     }
 
+    /// Creates a problem with one of DML's own codes, and that code's default status.
+    #[doc(hidden)]
+    pub fn of(code: ErrorCode, detail: impl Into<String>) -> Self {
+        let status = StatusCode::from_u16(code.statuses()[0]).expect("the table has valid statuses");
+        Self::new(status, code.name(), detail)
+    }
+
+    /// Selects another of the statuses that the code can have.
+    #[doc(hidden)]
+    pub fn with_status(self, status: impl Into<u16>) -> Self {
+        let status = StatusCode::from_u16(status.into()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        debug_assert!(
+            TABLE.iter().any(|row| row.name == self.code && row.statuses.contains(&status.as_u16()))
+        );
+        Self::new(status, &self.code, self.detail).at(self.row, self.column.as_deref())
+    }
+
+    /// Returns `true` if the problem has this code.
+    #[doc(hidden)]
+    pub fn is(&self, code: ErrorCode) -> bool {
+        self.code == code.name()
+    }
+
     /// Creates a 400 problem for a malformed request.
     pub fn bad_request(code: &str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, detail)
@@ -58,7 +81,7 @@ impl Problem {
 
     /// Creates a 404 problem for a resource that does not exist.
     pub fn not_found(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "not-found", detail)
+        Self::of(ErrorCode::NotFound, detail)
     }
 
     /// Creates a 409 problem for a request that conflicts with the current state.
@@ -68,12 +91,12 @@ impl Problem {
 
     /// Creates a 503 problem, for example when no db node is reachable.
     pub fn unavailable(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
+        Self::of(ErrorCode::Unavailable, detail)
     }
 
     /// Creates a 500 problem for an internal error.
     pub fn internal(detail: impl Into<String>) -> Self {
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
+        Self::of(ErrorCode::Internal, detail)
     }
 
     /// Sets the table row and column that caused the problem.
@@ -97,21 +120,15 @@ impl From<Refusal> for Problem {
         let detail = refusal.to_string();
         match refusal {
             Refusal::NotFound { .. } => Self::not_found(detail),
-            Refusal::Ambiguous { .. } => Self::conflict("ambiguous-id", detail),
-            Refusal::InUse { .. } => Self::conflict("in-use", detail),
-            Refusal::NotCancellable => Self::conflict("not-cancellable", detail),
-            Refusal::StaleLease { .. } => Self::conflict("stale-lease", detail),
-            Refusal::TooManyNames => Self::conflict("too-many-names", detail),
-            Refusal::TooManyUnits => Self::unprocessable("too-many-units", detail),
+            Refusal::Ambiguous { .. } => Self::of(ErrorCode::AmbiguousId, detail),
+            Refusal::InUse { .. } => Self::of(ErrorCode::InUse, detail),
+            Refusal::NotCancellable => Self::of(ErrorCode::NotCancellable, detail),
+            Refusal::StaleLease { .. } => Self::of(ErrorCode::StaleLease, detail),
+            Refusal::TooManyNames => Self::of(ErrorCode::TooManyNames, detail),
+            Refusal::TooManyUnits => Self::of(ErrorCode::TooManyUnits, detail),
             Refusal::Unreachable { .. } | Refusal::NoAnswer | Refusal::TooFewCopies { .. } => {
                 Self::unavailable(detail)
             }
         }
     }
 }
-
-/// The error code returned to a client that connects without TLS.
-pub(crate) const TLS_ONLY: &str = "tls-only";
-
-/// The error code returned to a node of another cluster.
-pub(crate) const OTHER_CLUSTER: &str = "other-cluster";

@@ -2,7 +2,7 @@
 
 use axum::http::HeaderValue;
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     node::{Extended, Response},
 };
 
@@ -67,7 +67,7 @@ pub(crate) const CLUSTER_LEVEL: &str = "/v1/cluster/level";
 pub(crate) const RECIPE: &str = "/v1/recipe";
 
 pub(crate) fn parse_digest(digest: &str) -> Result<Digest, Problem> {
-    digest.parse().map_err(|error| Problem::bad_request("bad-digest", format!("'{digest}': {error}")))
+    digest.parse().map_err(|error| Problem::of(ErrorCode::BadDigest, format!("'{digest}': {error}")))
 }
 
 /// Accepts messages from other db nodes.

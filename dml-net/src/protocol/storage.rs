@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::http::StatusCode;
-use dml_core::{Digest, NodeId};
+use dml_core::{Digest, ErrorCode, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -47,25 +47,25 @@ pub(crate) struct PrefixReferences {
 
 /// Returns the error for a wrong or missing setting. Its status lets clients try another worker.
 pub(crate) fn misconfigured(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "storage-misconfigured", detail)
+    Problem::of(ErrorCode::StorageMisconfigured, detail)
 }
 
 /// Returns the error for an outage of the object store.
 pub(crate) fn unavailable(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "storage-unavailable", detail)
+    Problem::of(ErrorCode::StorageUnavailable, detail)
 }
 
 /// Returns `true` for an error from [`unavailable`].
 pub(crate) fn is_unavailable(problem: &Problem) -> bool {
-    problem.code == "storage-unavailable"
+    problem.is(ErrorCode::StorageUnavailable)
 }
 
 /// Returns the error for an object that is missing or corrupt.
 pub(crate) fn damaged(detail: impl Into<String>) -> Problem {
-    Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "object-damaged", detail)
+    Problem::of(ErrorCode::ObjectDamaged, detail)
 }
 
 /// Returns `true` for an error from [`damaged`], which every worker would get too.
 pub(crate) fn is_damaged(problem: &Problem) -> bool {
-    problem.code == "object-damaged"
+    problem.is(ErrorCode::ObjectDamaged)
 }

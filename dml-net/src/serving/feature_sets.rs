@@ -7,7 +7,7 @@ use std::{
 
 use dml_compute::Model;
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     ledger::{Actor, Query, Selector},
 };
 
@@ -77,7 +77,7 @@ impl FeatureSets {
                 "the model was trained with the feature set {version}, which was purged or belongs to another \
                  cluster: restore that version from a snapshot, or train the model again"
             );
-            Problem::conflict("feature-set-missing", detail)
+            Problem::of(ErrorCode::FeatureSetMissing, detail)
         })?;
         let chunks = self.link.content_chunks(content.id).await?.ok_or_else(|| {
             Problem::unavailable(format!(

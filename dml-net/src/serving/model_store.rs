@@ -9,7 +9,7 @@ use std::{
 use axum::{body::Bytes, http::StatusCode};
 use dml_compute::{Engine, Model, model::Predictor};
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     ledger::{Actor, Key, Query, Selector},
     serving::{LoadState, ModelFile},
 };
@@ -43,9 +43,6 @@ const RETRY_AFTER_SHORTAGE: Duration = Duration::from_secs(3);
 
 /// The time for which a model must have been unneeded before another may take its memory.
 const MIN_IDLE: Duration = Duration::from_secs(2);
-
-/// The error code of a version that this worker cannot load.
-const UNLOADABLE: &str = "model-unloadable";
 
 /// A worker's models.
 pub(super) struct ModelStore {
@@ -235,11 +232,7 @@ impl ModelSlot {
         }
         let version = &self.file.version;
         let unloadable = |why: &str| {
-            Problem::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                UNLOADABLE,
-                format!("this worker cannot load {version}: {why}"),
-            )
+            Problem::of(ErrorCode::ModelUnloadable, format!("this worker cannot load {version}: {why}"))
         };
         if let Some(why) = self.load_state().as_ref().and_then(LoadState::error) {
             return Err(unloadable(why));

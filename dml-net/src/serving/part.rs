@@ -11,7 +11,7 @@ use arrow_schema::ArrowError;
 use axum::body::Bytes;
 use dml_compute::table;
 use dml_core::{
-    ColumnType, Digest,
+    ColumnType, Digest, ErrorCode,
     ledger::{PartResult, Query, Selector, TaskChange},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -140,7 +140,7 @@ async fn fetch(step: &RunningStep, part: &TaskPart, dataset: Option<Digest>) -> 
 
 /// The inner error fails the query alone.
 async fn fetch_image(step: &RunningStep, file: &ImageFile) -> Result<Result<Bytes, Problem>, StepError> {
-    let bad_image = |why: String| Ok(Err(Problem::unprocessable("bad-image", why)));
+    let bad_image = |why: String| Ok(Err(Problem::of(ErrorCode::BadImage, why)));
     if file.bytes > MAX_IMAGE_BYTES {
         return bad_image(format!("an image file may have at most {}", size(MAX_IMAGE_BYTES)));
     }

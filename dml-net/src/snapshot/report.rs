@@ -2,12 +2,12 @@
 
 use std::fmt::{self, Display};
 
-use dml_core::{Body, ledger::SavedState};
+use dml_core::{Body, ErrorCode, ledger::SavedState};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     client::ClientError,
-    protocol::{backup::SavedResource, format::counted, ledger::UPGRADE_INCOMPLETE},
+    protocol::{backup::SavedResource, format::counted},
 };
 
 /// The reason why a snapshot could not be saved, verified or restored.
@@ -58,7 +58,7 @@ impl SnapshotError {
     fn is_fatal(&self) -> bool {
         match self {
             Self::Cluster(ClientError::Problem(problem)) if problem.status == 401 => true,
-            Self::Cluster(ClientError::Problem(problem)) if problem.code == UPGRADE_INCOMPLETE => true,
+            Self::Cluster(ClientError::Problem(problem)) if problem.is(ErrorCode::UpgradeIncomplete) => true,
             Self::Cluster(error) => error.is_outage(),
             Self::Storage(_) | Self::NotFound(_) | Self::Version(_) | Self::Incomplete(_) => true,
             Self::Damaged(_) | Self::Conflict(_) => false,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
-use dml_core::{Digest, Feature, RecordKind, ledger::Namespace};
+use dml_core::{Digest, ErrorCode, Feature, RecordKind, ledger::Namespace};
 use futures_util::{StreamExt, stream};
 
 use super::{
@@ -32,7 +32,7 @@ pub(super) async fn run(
     if !existing.actor.is_admin {
         let detail =
             "a restore needs an administrator: use `--identity admin.pem`, or a token of scope admin";
-        return Err(ClientError::from(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail)).into());
+        return Err(ClientError::from(Problem::of(ErrorCode::OutOfScope, detail)).into());
     }
     let is_same_cluster = client.nodes().await?.iter().any(|node| index.db_nodes.contains(&node.id));
     let mut report = Report::default();

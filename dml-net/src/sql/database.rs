@@ -6,7 +6,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::ColumnType;
+use dml_core::{ColumnType, ErrorCode};
 use rusqlite::{
     Connection, ErrorCode, Statement,
     config::DbConfig,

@@ -7,7 +7,7 @@ use std::{
 
 use arrow_array::{ArrayRef, RecordBatch};
 use dml_compute::table::InputColumn;
-use dml_core::ColumnType;
+use dml_core::{ColumnType, ErrorCode};
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +76,7 @@ pub(super) struct Dependencies {
 }
 
 pub(super) fn bad_feature_set(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-feature-set", detail)
+    Problem::of(ErrorCode::BadFeatureSet, detail)
 }
 
 impl FeatureSet {

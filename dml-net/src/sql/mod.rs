@@ -30,14 +30,16 @@ pub use self::{
     marker::FeatureSetVersion,
     query::missing_tables,
 };
+use dml_core::ErrorCode;
+
 use crate::protocol::problem::Problem;
 
 /// Returns the error for a query that is invalid or fails on its data.
 fn bad_sql(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-sql", detail)
+    Problem::of(ErrorCode::BadSql, detail)
 }
 
 /// Returns the error for a query that exceeds a limit.
 pub(crate) fn over_limit(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("sql-limit", detail)
+    Problem::of(ErrorCode::SqlLimit, detail)
 }

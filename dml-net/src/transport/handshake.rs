@@ -12,7 +12,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use dml_core::{Digest, id::ParseDigestError, member::Member};
+use dml_core::{Digest, ErrorCode, id::ParseDigestError, member::Member};
 use http_body_util::{BodyExt, Limited};
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -21,10 +21,7 @@ use super::{
     identity::IdentityError,
     peer::{Peer, PeerError},
 };
-use crate::protocol::{
-    problem::{OTHER_CLUSTER, Problem, TLS_ONLY},
-    routes::DB_ONLY,
-};
+use crate::protocol::{problem::Problem, routes::DB_ONLY};
 
 pub use crate::protocol::VERSION;
 
@@ -132,7 +129,7 @@ pub async fn greet(
         let bytes = Limited::new(response.into_body(), MAX_BYTES).collect().await;
         let bytes = bytes.map(|bytes| bytes.to_bytes()).unwrap_or_default();
         let problem = serde_json::from_slice::<Problem>(&bytes).ok();
-        let requires_tls = problem.as_ref().is_some_and(|problem| problem.code == TLS_ONLY);
+        let requires_tls = problem.as_ref().is_some_and(|problem| problem.is(ErrorCode::TlsOnly));
         if requires_tls || status == StatusCode::UNAUTHORIZED || status == StatusCode::FORBIDDEN {
             let address = peer.address().unwrap_or("an in-process node").into();
             let why = problem.map_or(status.to_string(), |problem| problem.detail);
@@ -173,7 +170,7 @@ pub(crate) async fn require_same_cluster(
         "this db node belongs to cluster {cluster}: connect to a node of your own cluster, and name that \
          cluster in the {CLUSTER} header"
     );
-    Problem::new(StatusCode::FORBIDDEN, OTHER_CLUSTER, detail).into_response()
+    Problem::of(ErrorCode::OtherCluster, detail).into_response()
 }
 
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     lease::{Lease, Slot},
     node::{Extended, Extension, PrefixRef, Request, Response, WorkOutcome},
 };
@@ -113,7 +113,7 @@ async fn report(
                 return Ok(());
             }
             Err(LinkError::Problem(problem)) if problem.status < 500 => match &result {
-                Some(result) if problem.code == "blob-missing" && reuploads < MAX_REUPLOADS => {
+                Some(result) if problem.is(ErrorCode::BlobMissing) && reuploads < MAX_REUPLOADS => {
                     tracing::info!(%problem, "uploading a result again");
                     reuploads += 1;
                     upload_result(shared, result).await?;
@@ -188,8 +188,8 @@ mod tests {
         http::StatusCode,
         routing::{post, put},
     };
-
     use dml_core::{
+        ErrorCode,
         lease::WorkUnit,
         node::{JobClass, Refusal},
     };
@@ -222,7 +222,7 @@ mod tests {
         let mut node = node.lock().unwrap();
         if node.full > 0 {
             node.full -= 1;
-            return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
+            return Err(Problem::of(ErrorCode::DiskFull, "no space"));
         }
         node.puts += 1;
         if node.puts > node.loses {
@@ -247,7 +247,7 @@ mod tests {
             return Err(Problem::bad_request("bad-request", "this node rejects results"));
         }
         match blobs.iter().find(|blob| !node.stored.contains(&blob.to_string())) {
-            Some(blob) => Err(Problem::conflict("blob-missing", format!("blob {blob} is not here"))),
+            Some(blob) => Err(Problem::of(ErrorCode::BlobMissing, format!("blob {blob} is not here"))),
             None => Ok(Json(Response::Done)),
         }
     }

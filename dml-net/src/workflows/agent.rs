@@ -7,7 +7,7 @@ use std::{
 };
 
 use dml_core::{
-    WorkerResources,
+    ErrorCode, WorkerResources,
     ledger::{Actor, Workflow},
     workflow::{Assignment, AttemptId, Claim, DriftWatch, StopReason},
 };
@@ -23,7 +23,7 @@ use super::{
     drift,
     options::WorkflowOptions,
 };
-use crate::{client::Client, link::Link, protocol::ledger::UPGRADE_INCOMPLETE};
+use crate::{client::Client, link::Link};
 
 /// The delay after a claim that failed, and after one that the db nodes are too old for.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -149,7 +149,8 @@ impl Agent<'_> {
                 let response = runner.link.claim_steps(&claim).await;
                 if let Err(error) = &response {
                     tracing::debug!(%error, "failed to reach the scheduler of workflows");
-                    sleep(if error.code == UPGRADE_INCOMPLETE { OUTDATED_DELAY } else { RETRY_DELAY }).await;
+                    sleep(if error.is(ErrorCode::UpgradeIncomplete) { OUTDATED_DELAY } else { RETRY_DELAY })
+                        .await;
                 }
                 response.ok()
             };

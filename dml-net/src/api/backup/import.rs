@@ -8,7 +8,7 @@ use axum::{
     http::StatusCode,
 };
 use dml_core::{
-    Body, Digest, Feature, FeatureLevel, Scope,
+    Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
     node::Response,
 };
@@ -103,7 +103,7 @@ pub(super) async fn records(
 }
 
 fn invalid(why: impl std::fmt::Display) -> Problem {
-    Problem::unprocessable("bad-field", format!("the saved resource cannot be restored: {why}"))
+    Problem::of(ErrorCode::BadField, format!("the saved resource cannot be restored: {why}"))
 }
 
 /// A reader of the [frames](crate::protocol::backup::frame) in a request's body.

@@ -1,6 +1,9 @@
 //! `GET /v1/lineage`: traces a deployed or registered model back to the queries that produced its training data.
 
-use dml_core::ledger::{Item, Namespace};
+use dml_core::{
+    ErrorCode,
+    ledger::{Item, Namespace},
+};
 
 use super::status::{self, own_key, version_name};
 use crate::{
@@ -28,8 +31,8 @@ pub(super) async fn show(
         (Some(model), None) => model,
         (None, Some(name)) => serving_version(&ledger, &name).await?,
         (Some(_), Some(_)) | (None, None) => {
-            return Err(Problem::bad_request(
-                "bad-query",
+            return Err(Problem::of(
+                ErrorCode::BadQuery,
                 "give either model=NAME[@VERSION] or deployment=NAME",
             ));
         }
@@ -55,7 +58,7 @@ async fn serving_version(ledger: &UserLedger, name: &str) -> Result<String, Prob
     let key = own_key(ledger, Namespace::Deployment, name)?;
     let Some(serving) = status::deployment(ledger, &key, false).await?.deployment.serving else {
         let detail = format!("the deployment '{name}' has no serving version yet: see `dml deployment show`");
-        return Err(Problem::conflict("nothing-serving", detail));
+        return Err(Problem::of(ErrorCode::NothingServing, detail));
     };
     Ok(version_name(&key, &serving, ledger.own()))
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use dml_core::{
+    ErrorCode,
     ledger::{Key, ModelVersion, Namespace},
     serving::{DeploymentStatus, TaskStatus},
 };
@@ -47,7 +48,7 @@ pub(super) fn undeployed(key: &Key, own: &str) -> Problem {
         "the deployment '{}' takes no queries until its workers have loaded a model: see `dml deployment show`",
         key.relative_to(own)
     );
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "undeployed", detail)
+    Problem::of(ErrorCode::Undeployed, detail)
 }
 
 /// Parses the name of a deployment, a task, a workflow or a run. Those of other owners do not exist, except for an administrator.

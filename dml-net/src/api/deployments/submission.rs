@@ -6,7 +6,7 @@ use arrow_array::{RecordBatch, new_empty_array};
 use axum::extract::Request;
 use dml_compute::table::{self, OutputFormat, ReadOptions, TableReader};
 use dml_core::{
-    Chunk, ColumnType, Dataset, RecordKind,
+    Chunk, ColumnType, Dataset, ErrorCode, RecordKind,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -74,7 +74,7 @@ struct Source {
 }
 
 fn bad_task(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-task", detail)
+    Problem::of(ErrorCode::BadTask, detail)
 }
 
 /// Stores the input of the task `key`, and returns the change that creates it.
@@ -259,7 +259,9 @@ async fn read_table(
             Ok((table, _)) => return Ok(table),
             Err(problem) => problem,
         };
-        let is_bad_value = ["wrong-type", "out-of-range", "not-finite"].contains(&problem.code.as_str());
+        let is_bad_value = [ErrorCode::WrongType, ErrorCode::OutOfRange, ErrorCode::NotFinite]
+            .into_iter()
+            .any(|code| problem.is(code));
         let column =
             problem.column.clone().filter(|column| is_bad_value && !invalid_columns.contains(column));
         let known = invalid_columns.len();

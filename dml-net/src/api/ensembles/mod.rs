@@ -23,7 +23,7 @@ use dml_compute::{
     model::{CategoryReport, PredictError},
     table::OutputFormat,
 };
-use dml_core::{Digest, EnsembleSpec, Method, record::RecordKind};
+use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, record::RecordKind};
 use serde::Deserialize;
 
 use self::evaluation::LoadedMember;
@@ -213,7 +213,7 @@ pub(super) async fn freeze(
         let weights = view.members.iter().map(|member| member.weight);
         let weighted: Vec<_> = members.iter().map(|member| member.model.model()).zip(weights).collect();
         let model = Model::ensemble(view.method, &weighted);
-        Ok(model.map_err(|error| Problem::unprocessable("bad-model", error.to_string()))?.to_bytes())
+        Ok(model.map_err(|error| Problem::of(ErrorCode::BadModel, error.to_string()))?.to_bytes())
     };
     Ok((run_blocking(combine).await?, metrics))
 }
@@ -269,7 +269,7 @@ impl ResolvedEnsemble {
         };
         let not_fitted = |why: &str| {
             let detail = format!("{why}: POST /v1/ml-distributed/fit first");
-            Problem::conflict("not-fitted", detail)
+            Problem::of(ErrorCode::NotFitted, detail)
         };
         let id: Digest = match resolve_id(api, RecordKind::Training, name).await {
             Ok(id) => id,
@@ -298,7 +298,7 @@ impl ResolvedEnsemble {
                 "the training '{name}' is not an ensemble: predict with its individual models at \
                  /v1/models/{name}/predict"
             );
-            return Err(Problem::conflict("not-an-ensemble", detail));
+            return Err(Problem::of(ErrorCode::NotAnEnsemble, detail));
         };
         Ok(Self { snapshot, ensemble, name })
     }
@@ -343,7 +343,7 @@ impl ResolvedEnsemble {
             least = self.min_members(),
             "too few ensemble members are available"
         );
-        Err(Problem::new(status, "too-few-members", detail))
+        Err(Problem::of(ErrorCode::TooFewMembers, detail).with_status(status))
     }
 
     async fn load_and_evaluate(&self, api: &ApiState) -> Result<AvailableMembers, Problem> {

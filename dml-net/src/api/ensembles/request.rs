@@ -6,7 +6,7 @@ use axum::{
 };
 use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::{
-    Digest, Method, Task,
+    Digest, ErrorCode, Method, Task,
     node::{Request, Response},
     record::RecordKind,
 };
@@ -71,7 +71,7 @@ pub(super) async fn to_training(api: &ApiState, new: NewFit, name: &str) -> Resu
         }
         (Some(dataset), None) => {
             let detail = format!("the target is missing: set it to the column of '{dataset}' to predict");
-            return Err(Problem::unprocessable("bad-ensemble", detail));
+            return Err(Problem::of(ErrorCode::BadEnsemble, detail));
         }
     };
     let description = api.worker.dataset(dataset).await?;
@@ -98,7 +98,7 @@ fn choose_members(
     method: Method,
     task: Task,
 ) -> Result<Vec<NewModel>, Problem> {
-    let invalid = |detail: String| Err(Problem::unprocessable("bad-ensemble", detail));
+    let invalid = |detail: String| Err(Problem::of(ErrorCode::BadEnsemble, detail));
     let model = |kind: &str| NewModel { kind: kind.into(), ..NewModel::default() };
     let defaults = match task {
         Task::Regression => DEFAULT_REGRESSORS,

@@ -4,7 +4,10 @@ use axum::{
     extract::{Request, State},
     http::StatusCode,
 };
-use dml_core::ledger::{ContentRef, Key, ListFilter, Namespace, Operation};
+use dml_core::{
+    ErrorCode,
+    ledger::{ContentRef, Key, ListFilter, Namespace, Operation},
+};
 use serde::Deserialize;
 
 use super::{
@@ -90,8 +93,8 @@ pub(super) async fn restore(
     JsonBody(item): JsonBody<BackupItem>,
 ) -> Result<Json<NamedVersion>, Problem> {
     if item.key.namespace() == Namespace::Model && version_view(&item, ledger.own()).is_err() {
-        return Err(Problem::unprocessable(
-            "bad-field",
+        return Err(Problem::of(
+            ErrorCode::BadField,
             "a version of a model needs content, and its lineage as details",
         ));
     }

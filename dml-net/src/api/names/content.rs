@@ -9,7 +9,7 @@ use axum::{
 };
 use dml_compute::Model;
 use dml_core::{
-    Chunk, Digest,
+    Chunk, Digest, ErrorCode,
     id::Digester,
     ledger::{ContentRef, Item, Key, Namespace, Stamp},
 };
@@ -71,7 +71,7 @@ impl<'a> ContentWriter<'a> {
     pub(super) async fn receive(&self, request: Request) -> Result<UploadedChunks, Problem> {
         if request.headers().get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
             let detail = "content is stored exactly as it is sent: omit the content-encoding header";
-            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-encoding", detail));
+            return Err(Problem::of(ErrorCode::UnknownEncoding, detail));
         }
         let length = request
             .headers()
@@ -159,14 +159,14 @@ impl<'a> ContentWriter<'a> {
 
 fn too_large(what: &str, limit: u64) -> Problem {
     let detail = format!("{what} may have at most {}: make it smaller, or split it", size(limit));
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
+    Problem::of(ErrorCode::BodyTooLarge, detail)
 }
 
 pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
         "this is not a model that the cluster can load: {why}; send an ONNX file, or one that `dml model download` wrote"
     );
-    Problem::unprocessable("bad-model", detail)
+    Problem::of(ErrorCode::BadModel, detail)
 }
 
 /// Stores chunks while the next one arrives.

@@ -6,7 +6,7 @@ use axum::{
     response::Response,
 };
 use dml_core::{
-    Digest, NodeId,
+    Digest, ErrorCode, NodeId,
     ledger::{Annotations, Item, ListFilter, Namespace::File, Operation, Selector},
     node::{self, Route},
     routing::ReplicaState,
@@ -117,7 +117,7 @@ pub(super) async fn list(
 async fn stored_on(ledger: &UserLedger, node: &str, query: NameQuery) -> Result<Page<Item>, Problem> {
     let node: NodeId = node
         .parse()
-        .map_err(|error| Problem::bad_request("bad-query", format!("{error}: `dml cluster` lists them")))?;
+        .map_err(|error| Problem::of(ErrorCode::BadQuery, format!("{error}: `dml cluster` lists them")))?;
     let mut filter = ListFilter::new(File);
     filter.all_versions = true;
     let Page { items, next_cursor } = ledger.list(filter, &query).await?;

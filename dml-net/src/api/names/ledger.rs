@@ -5,7 +5,7 @@ use axum::{
     http::{StatusCode, request::Parts},
 };
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     ledger::{
         Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, Namespace, Operation,
         Position, Query, Reference, Rejection, Selector, Stamp,
@@ -211,7 +211,7 @@ impl UserLedger {
             )),
             Rejection::ReadOnly => {
                 let detail = format!("'{name}' is shared for reading only: only its owner can change it");
-                Problem::new(StatusCode::FORBIDDEN, "not-the-owner", detail)
+                Problem::of(ErrorCode::NotTheOwner, detail)
             }
             Rejection::Unexpected(actual) => {
                 let state =
@@ -220,25 +220,25 @@ impl UserLedger {
                 let detail = format!(
                     "'{name}{at}{subject}' {state}, which is not what was expected: read it again, and retry"
                 );
-                Problem::conflict("version-conflict", detail)
+                Problem::of(ErrorCode::VersionConflict, detail)
             }
-            Rejection::Aliased(version) => Problem::conflict(
-                "in-use",
+            Rejection::Aliased(version) => Problem::of(
+                ErrorCode::InUse,
                 format!("an alias points to '{name}@{version}': move or remove it first"),
             ),
-            Rejection::NothingToRollBack if subject.is_empty() => Problem::conflict(
-                "nothing-to-roll-back",
+            Rejection::NothingToRollBack if subject.is_empty() => Problem::of(
+                ErrorCode::NothingToRollBack,
                 format!("'{name}' has no earlier version to return to"),
             ),
-            Rejection::NothingToRollBack => Problem::conflict(
-                "nothing-to-roll-back",
+            Rejection::NothingToRollBack => Problem::of(
+                ErrorCode::NothingToRollBack,
                 format!("'{name}@{subject}' has no earlier version to return to"),
             ),
             Rejection::NumberTaken => {
                 let detail = format!(
                     "'{name}@{subject}' exists with other content: purge it, or restore into another cluster"
                 );
-                Problem::conflict("version-conflict", detail)
+                Problem::of(ErrorCode::VersionConflict, detail)
             }
             Rejection::TooMany => bad_field(InvalidInput::TooMany),
             Rejection::QuotaExceeded(quota) => {
@@ -247,55 +247,55 @@ impl UserLedger {
                      the db nodes with a larger --ledger-quota",
                     size(quota)
                 );
-                Problem::new(StatusCode::INSUFFICIENT_STORAGE, "quota-exceeded", detail)
+                Problem::of(ErrorCode::QuotaExceeded, detail)
             }
-            Rejection::ContentExpired => Problem::conflict(
-                "content-expired",
+            Rejection::ContentExpired => Problem::of(
+                ErrorCode::ContentExpired,
                 "the content was stored too long ago to be named: send it again, and change any Idempotency-Key",
             ),
-            Rejection::Deployed(version) => Problem::conflict(
-                "in-use",
+            Rejection::Deployed(version) => Problem::of(
+                ErrorCode::InUse,
                 format!(
                     "a deployment or an unfinished task uses '{name}@{version}': see `dml deployment ls`"
                 ),
             ),
-            Rejection::NotServing => Problem::conflict(
-                "nothing-serving",
+            Rejection::NotServing => Problem::of(
+                ErrorCode::NothingServing,
                 "the deployment has no serving version: deploy one, without a canary percentage",
             ),
-            Rejection::AlreadyServing => Problem::conflict(
-                "already-serving",
+            Rejection::AlreadyServing => Problem::of(
+                ErrorCode::AlreadyServing,
                 format!("this version already serves '{name}': choose another one as the canary"),
             ),
-            Rejection::RollingOut => Problem::conflict(
-                "rollout-in-progress",
+            Rejection::RollingOut => Problem::of(
+                ErrorCode::RolloutInProgress,
                 format!("'{name}' is changing its serving version: wait for that, or roll it back"),
             ),
             Rejection::Unfinished if matches!(key.namespace(), Namespace::Task | Namespace::Run) => {
-                Problem::conflict("in-use", format!("the {noun} '{name}' has not ended: cancel it first"))
+                Problem::of(ErrorCode::InUse, format!("the {noun} '{name}' has not ended: cancel it first"))
             }
-            Rejection::Unfinished if key.namespace() == Namespace::Workflow => Problem::conflict(
-                "in-use",
+            Rejection::Unfinished if key.namespace() == Namespace::Workflow => Problem::of(
+                ErrorCode::InUse,
                 format!(
                     "'{name}' has unfinished runs: wait for them or cancel them; `dml run ls` lists them"
                 ),
             ),
-            Rejection::Paused => Problem::conflict(
-                "paused",
+            Rejection::Paused => Problem::of(
+                ErrorCode::Paused,
                 format!("'{name}' is paused: `dml workflow resume` turns its triggers on"),
             ),
-            Rejection::QueueFull => Problem::conflict(
-                "queue-full",
+            Rejection::QueueFull => Problem::of(
+                ErrorCode::QueueFull,
                 format!(
                     "a workflow may have at most {MAX_QUEUED_RUNS} queued runs: wait for some, or cancel them"
                 ),
             ),
-            Rejection::NothingToRetry => Problem::conflict(
-                "nothing-to-retry",
+            Rejection::NothingToRetry => Problem::of(
+                ErrorCode::NothingToRetry,
                 format!("the run '{name}' has succeeded: start a new one"),
             ),
-            Rejection::Unfinished => Problem::conflict(
-                "in-use",
+            Rejection::Unfinished => Problem::of(
+                ErrorCode::InUse,
                 format!(
                     "'{name}' has unfinished tasks: wait for them or cancel them; `dml task ls` lists them"
                 ),
@@ -322,11 +322,11 @@ fn subject(operation: &Operation) -> String {
 
 pub(super) fn bad_name(text: &str, error: InvalidInput) -> Problem {
     let shown: String = text.chars().take(80).collect();
-    Problem::bad_request("bad-name", format!("{shown:?} is not valid: {error}"))
+    Problem::of(ErrorCode::BadName, format!("{shown:?} is not valid: {error}"))
 }
 
 pub(super) fn bad_field(error: InvalidInput) -> Problem {
-    Problem::unprocessable("bad-field", error.to_string())
+    Problem::of(ErrorCode::BadField, error.to_string())
 }
 
 fn only_item(listing: Listing) -> Result<Item, Problem> {

@@ -8,7 +8,7 @@ use axum::{
 };
 use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
-    Digest, Params, RecordKind,
+    Digest, ErrorCode, Params, RecordKind,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
@@ -119,7 +119,7 @@ pub(in crate::api) async fn register_unless_latest(
 /// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
 fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
     query.allow_only(&["description", "tag", "expect"])?;
-    let bad_query = |detail| Problem::bad_request("bad-query", detail);
+    let bad_query = |detail| Problem::of(ErrorCode::BadQuery, detail);
     let mut new = NewModelVersion::default();
     new.description.push_str(query.get("description")?.unwrap_or_default());
     new.expect = query
@@ -167,7 +167,7 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
         let detail = format!(
             "the latest training '{text}' has not succeeded: wait for it, or register one of its models by name"
         );
-        return Err(Problem::conflict("no-model-yet", detail));
+        return Err(Problem::of(ErrorCode::NoModelYet, detail));
     }
     let origin = match &resolved.source {
         ModelSource::Registry(version) => {
@@ -262,8 +262,8 @@ async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> R
 
 async fn imported_lineage(api: &ApiState, bytes: Bytes, source: Option<String>) -> Result<Lineage, Problem> {
     let model = OnnxModel::load(api.worker.serving.onnx(), 1, bytes).await.map_err(|error| match error {
-        LoadError::Unsupported(why) => Problem::unprocessable("no-onnx-runtime", why),
-        LoadError::Invalid(why) => Problem::unprocessable("bad-model", why),
+        LoadError::Unsupported(why) => Problem::of(ErrorCode::NoOnnxRuntime, why),
+        LoadError::Invalid(why) => Problem::of(ErrorCode::BadModel, why),
     })?;
     let if_small = |specs: &[TensorSpec]| {
         let is_small = serde_json::to_vec(specs).is_ok_and(|json| json.len() <= MAX_SIGNATURE_BYTES);

@@ -2,6 +2,7 @@
 
 use axum::http::StatusCode;
 use dml_core::{
+    ErrorCode,
     ledger::{Key, Namespace, Operation, WorkflowChange},
     workflow::Definition,
 };
@@ -49,7 +50,7 @@ pub(super) async fn compile(ledger: &UserLedger, source: String) -> Result<(Key,
     let compiled = with_compiler(ledger, move |options| workflows::compile(&source, &options.custom)).await?;
     let (name, definition) = compiled.map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        Problem::unprocessable("bad-workflow", format!("the definition is invalid: {}", errors.join("; ")))
+        Problem::of(ErrorCode::BadWorkflow, format!("the definition is invalid: {}", errors.join("; ")))
     })?;
     Ok((ledger.key(Namespace::Workflow, &name)?, definition))
 }

@@ -1,6 +1,6 @@
 //! Reads of workflows and runs from the scheduler, on behalf of a user.
 
-use dml_core::ledger::Key;
+use dml_core::{ErrorCode, ledger::Key};
 
 use crate::{
     api::{deployments::status::not_found, names::ledger::UserLedger},
@@ -55,7 +55,7 @@ pub(super) fn only_run(
 ) -> Result<RunView, Problem> {
     if runs.len() > 1 {
         let detail = format!("the IDs of several runs start with '{}': give more of it", prefix.name());
-        return Err(Problem::conflict("ambiguous-id", detail));
+        return Err(Problem::of(ErrorCode::AmbiguousId, detail));
     }
     runs.pop().ok_or_else(|| not_found(prefix, ledger.own()))
 }

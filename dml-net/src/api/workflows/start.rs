@@ -8,7 +8,7 @@ use axum::{
     http::{StatusCode, header},
 };
 use dml_core::{
-    Digest,
+    Digest, ErrorCode,
     ledger::{Key, MAX_QUEUED_RUNS, Namespace, Operation, Reference, Selector, Workflow, WorkflowChange},
     workflow::{
         Cause, Interval, MAX_INPUT_BYTES, MAX_NESTING, Parameter, RunRequest, nesting, resolve_parameters,
@@ -41,7 +41,7 @@ use crate::{
 type Accepted = (StatusCode, [(header::HeaderName, String); 1], Json<RunView>);
 
 fn bad_field(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-field", detail)
+    Problem::of(ErrorCode::BadField, detail)
 }
 
 fn resolve(
@@ -49,7 +49,7 @@ fn resolve(
     given: &BTreeMap<String, Value>,
 ) -> Result<BTreeMap<String, Value>, Problem> {
     resolve_parameters(declared, given)
-        .map_err(|error| Problem::unprocessable("bad-parameter", error.to_string()))
+        .map_err(|error| Problem::of(ErrorCode::BadParameter, error.to_string()))
 }
 
 /// Returns the inputs of a version, or else those of the applied one.
@@ -62,7 +62,7 @@ async fn inputs(ledger: &UserLedger, key: &Key, version: Option<u64>) -> Result<
         let newest = workflow.latest_version;
         let detail =
             format!("'{name}' has not been applied: use `dml workflow apply`, or run {name}@{newest}");
-        return Err(Problem::conflict("not-applied", detail));
+        return Err(Problem::of(ErrorCode::NotApplied, detail));
     }
     response.inputs.ok_or_else(|| no_version(&workflow.name, version.unwrap_or_default()))
 }

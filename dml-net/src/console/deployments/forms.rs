@@ -6,6 +6,7 @@ use axum::{
     Form,
     extract::{Path, State as Extract},
 };
+use dml_core::ErrorCode;
 use maud::{Markup, html};
 use serde::Deserialize;
 
@@ -119,7 +120,7 @@ pub(super) struct DeployForm {
 /// Parses a field that a browser submits as an empty string if it is unset.
 fn optional_number<T: FromStr>(text: &str, expected: &str) -> Result<Option<T>, ClientError> {
     let number = Some(text.trim()).filter(|text| !text.is_empty()).map(str::parse).transpose();
-    number.map_err(|_| Problem::bad_request("bad-form", format!("'{text}' is not {expected}")).into())
+    number.map_err(|_| Problem::of(ErrorCode::BadForm, format!("'{text}' is not {expected}")).into())
 }
 
 pub(super) async fn deploy(

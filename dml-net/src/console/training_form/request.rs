@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use bytesize::ByteSize;
-use dml_core::{Effort, Params, Task, Value};
+use dml_core::{Effort, ErrorCode, Params, Task, Value};
 use serde::de::DeserializeOwned;
 
 use crate::protocol::{
@@ -72,7 +72,7 @@ impl<'a> FormFields<'a> {
                 named(line).or_else(|| named(line.trim())).ok_or_else(|| {
                     let detail =
                         format!("the dataset has no column '{}': write one name per line", line.trim());
-                    Problem::unprocessable("bad-field", detail)
+                    Problem::of(ErrorCode::BadField, detail)
                 })
             };
             self.lines(field).map(find).collect()
@@ -122,7 +122,7 @@ impl<'a> FormFields<'a> {
     /// Parses the lines of the field for further models.
     fn further_models<T>(&self, parse: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Problem> {
         let invalid =
-            |line: &str, why| Problem::unprocessable("bad-field", format!("the model '{line}': {why}"));
+            |line: &str, why| Problem::of(ErrorCode::BadField, format!("the model '{line}': {why}"));
         self.lines("models").map(|line| parse(line).map_err(|why| invalid(line, why))).collect()
     }
 
@@ -138,7 +138,7 @@ impl<'a> FormFields<'a> {
     }
 
     fn invalid(name: &str, expected: &str) -> Problem {
-        Problem::unprocessable("bad-field", format!("'{name}' must be {expected}"))
+        Problem::of(ErrorCode::BadField, format!("'{name}' must be {expected}"))
     }
 
     /// Returns the selected algorithms with their submitted hyperparameters.
@@ -216,7 +216,7 @@ pub(super) fn study_request(fields: &[(String, String)], columns: &[&str]) -> Re
         let mut space = NewSpace { kind: algorithm.into(), ..NewSpace::default() };
         for (name, text) in params {
             let invalid =
-                |why: String| Problem::unprocessable("bad-field", format!("{name} of {algorithm}: {why}"));
+                |why: String| Problem::of(ErrorCode::BadField, format!("{name} of {algorithm}: {why}"));
             if !space.name(name, text.parse().map_err(invalid)?) {
                 return Err(invalid("specified twice".into()));
             }
@@ -225,7 +225,7 @@ pub(super) fn study_request(fields: &[(String, String)], columns: &[&str]) -> Re
     }
     models.extend(fields.further_models(model_spec::parse_space)?);
     if models.is_empty() {
-        return Err(Problem::unprocessable("no-models", "no algorithm is selected: select at least one"));
+        return Err(Problem::of(ErrorCode::NoModels, "no algorithm is selected: select at least one"));
     }
     Ok(NewStudy {
         task: fields.task()?,

@@ -7,7 +7,7 @@ use std::{
 
 use axum::extract::{DefaultBodyLimit, State};
 use dml_core::{
-    Node, NodeId,
+    ErrorCode, Node, NodeId,
     node::{Inventory, RemovalError, ReplicaMove, ReplicaReport},
 };
 use futures_util::future::join_all;
@@ -86,7 +86,7 @@ pub(super) async fn perform(db: &Db, command: Command) -> Result<NodeReport, Pro
     if matches!(command, Command::Drain) && tracker.is_embedded.load(Ordering::Relaxed) {
         let detail =
             format!("{} runs in one process with the rest of its cluster: lower --dbs instead", db.id());
-        return Err(Problem::conflict("removal-refused", detail));
+        return Err(Problem::of(ErrorCode::RemovalRefused, detail));
     }
     let has_passed = tracker.has_passed.load(Ordering::Relaxed);
     let mut recent = tracker.recent_report.lock().await;

@@ -6,7 +6,7 @@ use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
-use dml_core::{Node, NodeId, node::RemovalError};
+use dml_core::{ErrorCode, Node, NodeId, node::RemovalError};
 
 use super::{
     check::require_quorum,
@@ -77,12 +77,12 @@ async fn resolve(db: &Db, text: &str) -> Result<(NodeId, bool), Problem> {
             let shown: String = text.chars().take(64).collect();
             let detail =
                 format!("there is no db node '{shown}': give an ID or an address that `dml cluster` lists");
-            Err(Problem::new(StatusCode::NOT_FOUND, "unknown-node", detail))
+            Err(Problem::of(ErrorCode::UnknownNode, detail))
         }
         ref several => {
             let detail =
                 format!("several db nodes have had the address {text}: choose one of {}", list(several));
-            Err(Problem::conflict("ambiguous-id", detail))
+            Err(Problem::of(ErrorCode::AmbiguousId, detail))
         }
     }
 }
@@ -151,5 +151,5 @@ async fn forget(db: &Db, id: NodeId) -> Result<ChangeView, Problem> {
 }
 
 fn refused(detail: String) -> Problem {
-    Problem::conflict("removal-refused", detail)
+    Problem::of(ErrorCode::RemovalRefused, detail)
 }

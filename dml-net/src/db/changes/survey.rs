@@ -6,14 +6,13 @@ use std::{
 };
 
 use axum::http::StatusCode;
-use dml_core::{NodeId, node::ReplicaReport};
+use dml_core::{ErrorCode, NodeId, node::ReplicaReport};
 use futures_util::future::join_all;
 
 use super::local::{self, AddressedCommand, Command, NodeReport};
 use crate::{
     db::Db,
     protocol::{
-        ledger::UPGRADE_INCOMPLETE,
         problem::Problem,
         routes::CHANGE_PEER,
         view::{NodeView, Page, Role},
@@ -49,7 +48,7 @@ impl Survey {
         for (id, response) in responses {
             match response {
                 Ok(report) => drop(survey.reports.insert(id, report)),
-                Err(problem) if problem.code == UPGRADE_INCOMPLETE => drop(survey.outdated.insert(id)),
+                Err(problem) if problem.is(ErrorCode::UpgradeIncomplete) => drop(survey.outdated.insert(id)),
                 Err(problem) => survey.failure = Some(problem.detail),
             }
         }
@@ -164,7 +163,7 @@ fn report_from_list(own: &ReplicaReport, id: NodeId, nodes: &Page<NodeView>) -> 
 fn upgrade_incomplete(nodes: impl std::fmt::Display) -> Problem {
     let detail =
         format!("removing nodes and rebalancing need every db node to be upgraded: upgrade {nodes} first");
-    Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail)
+    Problem::of(ErrorCode::UpgradeIncomplete, detail)
 }
 
 /// Joins node IDs for a message.

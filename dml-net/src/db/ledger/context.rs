@@ -8,7 +8,7 @@ use std::{
 
 use async_trait::async_trait;
 use dml_core::{
-    Digest, FeatureLevel, NodeId,
+    Digest, ErrorCode, FeatureLevel, NodeId,
     ledger::{LedgerId, Stamp},
     serving::Coordinator,
     workflow::Scheduler,
@@ -22,7 +22,7 @@ use super::{
     message::{NodeStatus, PeerRequest, ReplicaStatus},
     peers::Peers,
 };
-use crate::protocol::{ledger::UPGRADE_INCOMPLETE, problem::Problem};
+use crate::protocol::problem::Problem;
 
 /// The timeout for another node to report its status.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -152,13 +152,15 @@ impl Survey {
     /// Returns the nodes that run a version without a ledger.
     pub(super) fn outdated(&self) -> impl Iterator<Item = NodeId> {
         let errors = self.0.iter().filter_map(|(node, status)| Some((*node, status.as_ref().err()?)));
-        errors.filter(|(_, error)| error.code == UPGRADE_INCOMPLETE).map(|(node, _)| node)
+        errors.filter(|(_, error)| error.is(ErrorCode::UpgradeIncomplete)).map(|(node, _)| node)
     }
 
     /// Fails if an active node did not respond, so that its ledger is unknown.
     pub(super) fn require_complete(&self) -> Result<(), Problem> {
         let mut errors = self.0.values().filter_map(|status| status.as_ref().err());
-        errors.find(|error| error.code != UPGRADE_INCOMPLETE).map_or(Ok(()), |error| Err(error.clone()))
+        errors
+            .find(|error| !error.is(ErrorCode::UpgradeIncomplete))
+            .map_or(Ok(()), |error| Err(error.clone()))
     }
 
     /// Returns the replica with the most recent log, of `ledger` if that is given.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    NodeId,
+    ErrorCode, NodeId,
     ledger::{LedgerId, MAX_VOTERS},
 };
 use tokio::time::Instant;
@@ -48,7 +48,7 @@ impl Context {
                 if !recover && ledgers.len() == 1 {
                     let detail = "a majority of the ledger's voters is active, so there is nothing to recover: lost \
                                   nodes are replaced automatically";
-                    return Err(Problem::conflict("has-quorum", detail));
+                    return Err(Problem::of(ErrorCode::HasQuorum, detail));
                 }
                 match source == self.peers.me.id {
                     true => self.impose(ledger, recover).await?,
@@ -71,8 +71,8 @@ impl Context {
     /// Makes all active nodes adopt this node's ledger, after recovering it if `recover` is set.
     pub(super) async fn impose(&self, ledger: LedgerId, recover: bool) -> Result<(), Problem> {
         if self.local.replica().await.is_none_or(|replica| replica.lineage.id != ledger) {
-            return Err(Problem::conflict(
-                "ledger-changed",
+            return Err(Problem::of(
+                ErrorCode::LedgerChanged,
                 "another recovery is in progress: see `dml cluster`",
             ));
         }

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use dml_core::ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS};
+use dml_core::{
+    ErrorCode,
+    ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS},
+};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -15,10 +18,7 @@ use super::{
 };
 use crate::protocol::{
     clock::now,
-    ledger::{
-        Consistency, REQUEST_TIMEOUT, ReadRequest, ReadResponse, SLOW_NODE, UPGRADE_INCOMPLETE, no_quorum,
-        slow_nodes,
-    },
+    ledger::{Consistency, REQUEST_TIMEOUT, ReadRequest, ReadResponse, no_quorum, slow_nodes},
     problem::Problem,
 };
 
@@ -115,11 +115,11 @@ impl Context {
         let deadline = Instant::now() + limit;
         loop {
             let problem = match timeout_at(deadline, attempt()).await.map_err(|_| timed_out())? {
-                Err(problem) if problem.status == 503 && problem.code != UPGRADE_INCOMPLETE => problem,
+                Err(problem) if problem.status == 503 && !problem.is(ErrorCode::UpgradeIncomplete) => problem,
                 result => return result,
             };
             let is_hopeless = self.findings().minority_since.is_some_and(|since| since.elapsed() > limit);
-            if is_hopeless || problem.code == SLOW_NODE || Instant::now() + 4 * RETRY_DELAY > deadline {
+            if is_hopeless || problem.is(ErrorCode::SlowNode) || Instant::now() + 4 * RETRY_DELAY > deadline {
                 return Err(problem);
             }
             tokio::time::sleep(RETRY_DELAY).await;
@@ -230,7 +230,7 @@ pub(super) fn conflict(own: LedgerId, other: impl std::fmt::Display) -> Problem 
         "this db node has the ledger {own}, but {other}, and two ledgers cannot be merged: compare them with `dml \
          cluster`, then discard one with `dml cluster recover --keep LEDGER`"
     );
-    Problem::conflict("ledger-conflict", detail)
+    Problem::of(ErrorCode::LedgerConflict, detail)
 }
 
 /// Reads a replica's state. Unless the read may be stale, a majority first confirms that this replica is still the
@@ -254,7 +254,7 @@ pub(super) async fn ask_leader<T: DeserializeOwned>(
     let connection = replica.network.connect(leader, host);
     tokio::select! {
         response = connection.ask(request, REQUEST_TIMEOUT) => {
-            let is_vague = |problem: &Problem| problem.status == 503 && problem.code != SLOW_NODE;
+            let is_vague = |problem: &Problem| problem.status == 503 && !problem.is(ErrorCode::SlowNode);
             response.map_err(|problem| if is_vague(&problem) { timed_out() } else { problem })
         }
         () = replica.leader_changed(leader) => Err(timed_out()),

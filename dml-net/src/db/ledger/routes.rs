@@ -10,7 +10,7 @@ use axum::{
     routing::{get, post},
 };
 use dml_core::{
-    Digest, FeatureLevel,
+    Digest, ErrorCode, FeatureLevel,
     ledger::{Command, Key, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
@@ -155,8 +155,7 @@ async fn recover(
     Json(recovery): Json<NewRecovery>,
 ) -> Result<Json<LedgerView>, Problem> {
     let keep = recovery.keep.map(|id| id.parse()).transpose();
-    let keep =
-        keep.map_err(|error| Problem::unprocessable("bad-field", format!("keep is invalid: {error}")))?;
+    let keep = keep.map_err(|error| Problem::of(ErrorCode::BadField, format!("keep is invalid: {error}")))?;
     // A recovery should not stop half way if the client disconnects.
     tokio::spawn(async move { context.recover(keep).await }).await.map_err(replica_failed)?.map(Json)
 }
@@ -166,7 +165,7 @@ async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Res
     let decode = move || serde_json::from_slice(&body);
     let request =
         if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
-    let mut request = request.map_err(|error| Problem::bad_request("bad-json", error.to_string()))?;
+    let mut request = request.map_err(|error| Problem::of(ErrorCode::BadJson, error.to_string()))?;
     if let PeerRequest::AtLevel(level, inner) = request {
         if level > FeatureLevel::CURRENT {
             return Err(level_too_low(format!(
@@ -178,7 +177,7 @@ async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Res
     }
     Ok(match request {
         PeerRequest::AtLevel(..) => {
-            return Err(Problem::bad_request("bad-json", "the request states two levels"));
+            return Err(Problem::of(ErrorCode::BadJson, "the request states two levels"));
         }
         PeerRequest::Status => Json(context.status().await).into_response(),
         PeerRequest::Enlist => Json(context.local.enlist().await?).into_response(),

@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_core::{ColumnType, Task};
+use dml_core::{ColumnType, ErrorCode, Task};
 
 use self::{
     pool::Pool,
@@ -180,7 +180,7 @@ impl OnnxModel {
 }
 
 fn bad_image(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-image", detail)
+    Problem::of(ErrorCode::BadImage, detail)
 }
 
 /// Runs a conversion of this many values, on a blocking thread unless it is small.

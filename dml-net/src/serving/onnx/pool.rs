@@ -6,6 +6,7 @@ use std::{
 };
 
 use axum::{body::Bytes, http::StatusCode};
+use dml_core::ErrorCode;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
@@ -154,7 +155,7 @@ impl Pool {
             Ok((Response::Outputs, outputs)) => Ok(outputs),
             Ok((Response::Failed(Failure::Rejected(why)), _)) => Err(inference_failed(why)),
             Ok((Response::Failed(Failure::BadImage { index, reason }), _)) => {
-                Err(Problem::unprocessable("bad-image", reason).at(Some(index as u64 + 1), None))
+                Err(Problem::of(ErrorCode::BadImage, reason).at(Some(index as u64 + 1), None))
             }
             Ok(_) => return Err(host_failed(&HostError::unexpected())),
             Err(error) => return Err(host_failed(&error)),
@@ -179,15 +180,15 @@ impl Pool {
 
 /// Returns the error for queries that the model cannot answer, although they have the right names and types.
 pub(super) fn inference_failed(detail: String) -> Problem {
-    Problem::unprocessable("inference-failed", detail)
+    Problem::of(ErrorCode::InferenceFailed, detail)
 }
 
 fn model_timeout(detail: String) -> Problem {
-    Problem::new(StatusCode::GATEWAY_TIMEOUT, "model-timeout", detail)
+    Problem::of(ErrorCode::ModelTimeout, detail)
 }
 
 fn model_crashed(detail: String) -> Problem {
-    Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "model-crashed", detail)
+    Problem::of(ErrorCode::ModelCrashed, detail)
 }
 
 fn host_failed(error: &HostError) -> Problem {

@@ -1,7 +1,7 @@
 //! What a model takes and returns: its graph's inputs and outputs, combined with its declaration.
 
 use arrow_array::RecordBatch;
-use dml_core::ColumnType;
+use dml_core::{ColumnType, ErrorCode};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
@@ -65,7 +65,7 @@ impl Signature {
 
     /// Checks that `tensors` are exactly the graph's inputs, with their types and shapes.
     pub(super) fn check(&self, tensors: &[Tensor]) -> Result<(), Problem> {
-        let bad_tensor = |detail| Err(Problem::unprocessable("bad-tensor", detail));
+        let bad_tensor = |detail| Err(Problem::of(ErrorCode::BadTensor, detail));
         let mut is_given = vec![false; self.inputs.len()];
         for tensor in tensors {
             let name = tensor.name();
@@ -103,10 +103,7 @@ impl Signature {
                 Some(_) => "send JPEG or PNG files",
                 None => "send tensors to /v2/models/NAME/infer, or register it with an `image` declaration",
             };
-            return Err(Problem::unprocessable(
-                "bad-tensor",
-                format!("this model takes no tables: {remedy}"),
-            ));
+            return Err(Problem::of(ErrorCode::BadTensor, format!("this model takes no tables: {remedy}")));
         };
         table.tensors(&self.inputs, rows)
     }

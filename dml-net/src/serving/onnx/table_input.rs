@@ -6,7 +6,7 @@ use arrow_array::{
     types::{Date32Type, Float64Type, Int64Type, TimestampMillisecondType},
 };
 use dml_compute::table::cast;
-use dml_core::ColumnType;
+use dml_core::{ColumnType, ErrorCode};
 
 use crate::protocol::{
     format::counted,
@@ -142,7 +142,7 @@ fn by_position(
         counted(total as u64, "column"),
         rows.num_columns()
     );
-    Err(Problem::unprocessable("bad-tensor", detail))
+    Err(Problem::of(ErrorCode::BadTensor, detail))
 }
 
 /// Builds a tensor from columns that have been cast for it.
@@ -231,7 +231,7 @@ impl Source<'_> {
         let row = row as u64 + 1;
         let datatype = self.datatype.name();
         let detail = format!("row {row}, column '{name}': the model's {datatype} input cannot hold {what}");
-        Problem::unprocessable("bad-tensor", detail).at(Some(row), Some(name))
+        Problem::of(ErrorCode::BadTensor, detail).at(Some(row), Some(name))
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use dml_core::ErrorCode;
+
 use crate::{
     protocol::problem::Problem,
     telemetry::logs::journal::{LogId, Position},
@@ -24,7 +26,7 @@ impl LogCursor {
         let positions = positions.filter(|positions| positions.len() <= MAX_LOGS);
         let detail =
             "this is not a cursor of a log search: pass the `cursor` of an earlier response unchanged";
-        positions.map(Self).ok_or_else(|| Problem::bad_request("bad-cursor", detail))
+        positions.map(Self).ok_or_else(|| Problem::of(ErrorCode::BadCursor, detail))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chrono::DateTime;
+use dml_core::ErrorCode;
 
 use super::{cursor::LogCursor, pattern::LinePattern, view::LogQuery};
 use crate::{
@@ -34,8 +35,8 @@ impl LineFilter {
     /// Compiles a query. An age is resolved against this node's clock, which also dates its lines.
     pub(super) fn compile(query: &LogQuery) -> Result<Self, Problem> {
         if let Some(limit) = query.limit.filter(|limit| !(1..=MAX_LINES).contains(limit)) {
-            return Err(Problem::bad_request(
-                "bad-limit",
+            return Err(Problem::of(
+                ErrorCode::BadLimit,
                 format!("limit must be from 1 to {MAX_LINES}, not {limit}"),
             ));
         }
@@ -82,5 +83,5 @@ fn parse_trace(text: &str) -> Result<String, Problem> {
 }
 
 fn bad_filter(detail: String) -> Problem {
-    Problem::bad_request("bad-log-filter", detail)
+    Problem::of(ErrorCode::BadLogFilter, detail)
 }

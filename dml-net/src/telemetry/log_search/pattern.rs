@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use dml_core::ErrorCode;
 use regex::bytes::{Regex, RegexBuilder};
 use regex_syntax::{
     ParserBuilder,
@@ -49,7 +50,7 @@ impl LinePattern {
                      fewer Unicode classes",
                     MAX_COMPILED_BYTES >> 10
                 );
-                Err(Problem::unprocessable("pattern-too-expensive", detail))
+                Err(Problem::of(ErrorCode::PatternTooExpensive, detail))
             }
             Err(error) => Err(bad_pattern(error.to_string())),
         }
@@ -115,7 +116,7 @@ fn syntax_problem(pattern: &str, error: &regex_syntax::Error) -> Problem {
 }
 
 fn bad_pattern(detail: String) -> Problem {
-    Problem::bad_request("bad-pattern", detail)
+    Problem::of(ErrorCode::BadPattern, detail)
 }
 
 #[cfg(test)]

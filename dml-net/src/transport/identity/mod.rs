@@ -24,7 +24,7 @@ use std::{
 };
 
 use axum::http::StatusCode;
-use dml_core::NodeId;
+use dml_core::{ErrorCode, NodeId};
 use tokio_rustls::rustls::{
     self, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig,
     client::WantsClientCert,
@@ -383,7 +383,7 @@ impl Caller {
         };
         let detail =
             format!("the request claims to be from {name}, but the certificate belongs to {principal}");
-        Err(Problem::new(StatusCode::FORBIDDEN, "not-the-sender", detail))
+        Err(Problem::of(ErrorCode::NotTheSender, detail))
     }
 
     /// Fails unless the caller has the certificate of the db node `sender`.
@@ -394,7 +394,7 @@ impl Caller {
                 let who = other.map_or_else(|| "no principal".into(), |principal| principal.to_string());
                 let detail =
                     format!("the message claims to be from {sender}, but the certificate belongs to {who}");
-                Err(Problem::new(StatusCode::FORBIDDEN, "not-the-sender", detail))
+                Err(Problem::of(ErrorCode::NotTheSender, detail))
             }
         }
     }

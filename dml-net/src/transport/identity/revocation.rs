@@ -9,6 +9,7 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
+use dml_core::ErrorCode;
 
 use super::Principal;
 use crate::protocol::problem::Problem;
@@ -48,7 +49,7 @@ impl RevocationList {
 pub(crate) fn revoked_response(principal: Option<Principal>) -> Response {
     let who = principal.map_or_else(|| "an anonymous caller".into(), |principal| principal.name());
     let detail = format!("the certificate of {who} was revoked: ask an administrator for another one");
-    Problem::new(StatusCode::FORBIDDEN, "revoked", detail).into_response()
+    Problem::of(ErrorCode::Revoked, detail).into_response()
 }
 
 #[cfg(test)]

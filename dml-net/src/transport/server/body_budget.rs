@@ -21,6 +21,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use dml_core::ErrorCode;
 use hyper::{
     Method, StatusCode,
     body::{Frame, SizeHint},
@@ -90,7 +91,7 @@ impl BodyBudget {
              moment, or use another node",
             self.max_bytes >> 20
         );
-        Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too-much-at-once", detail)
+        Problem::of(ErrorCode::TooMuchAtOnce, detail)
     }
 }
 

@@ -14,6 +14,7 @@ use std::{
 };
 
 use axum::{BoxError, body::HttpBody};
+use dml_core::ErrorCode;
 use hyper::{
     StatusCode,
     body::{Bytes, Frame, Incoming, SizeHint},
@@ -57,7 +58,7 @@ impl TimeoutFlag {
             "the request body arrived too slowly: send at least {BYTES_PER_SECOND} bytes per second, \
              without long pauses"
         );
-        Problem::new(StatusCode::REQUEST_TIMEOUT, "body-too-slow", detail)
+        Problem::of(ErrorCode::BodyTooSlow, detail)
     }
 }
 

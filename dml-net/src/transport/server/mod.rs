@@ -24,6 +24,7 @@ use axum::{
     body::{Body, HttpBody},
     response::{IntoResponse, Response},
 };
+use dml_core::ErrorCode;
 use hyper::{
     Request, StatusCode,
     body::Incoming,
@@ -51,7 +52,7 @@ use self::{
 };
 use super::identity::Caller;
 use crate::{
-    protocol::problem::{Problem, TLS_ONLY},
+    protocol::problem::Problem,
     telemetry::{metrics, trace::Trace},
 };
 
@@ -114,7 +115,7 @@ const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 /// The response when a connection limit is reached. Delivery is best effort.
 static TOO_MANY_CONNECTIONS: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let detail = "too many connections, in total or from this address: try again later";
-    let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too-many-connections", detail);
+    let problem = Problem::of(ErrorCode::TooManyConnections, detail);
     raw_response(&problem, "retry-after: 5\r\n")
 });
 
@@ -122,13 +123,13 @@ static TOO_MANY_CONNECTIONS: LazyLock<Vec<u8>> = LazyLock::new(|| {
 static TLS_REQUIRED: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let detail = "this port requires TLS: use https://, with the cluster's certificate (--ca) or your identity \
      (--identity)";
-    raw_response(&Problem::new(StatusCode::BAD_REQUEST, TLS_ONLY, detail), "")
+    raw_response(&Problem::of(ErrorCode::TlsOnly, detail), "")
 });
 
 /// The response to a request whose headers time out.
 static HEADER_TIMEOUT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let detail = "the request headers were not received in time: send them without delay";
-    raw_response(&Problem::new(StatusCode::REQUEST_TIMEOUT, "head-too-slow", detail), "")
+    raw_response(&Problem::of(ErrorCode::HeadTooSlow, detail), "")
 });
 
 /// Serializes a problem as a raw HTTP response, for use when there is no parsed request.
@@ -341,11 +342,11 @@ impl Shared {
         if head.uri.path_and_query().is_some_and(|path| path.as_str().len() > MAX_PATH_BYTES) {
             let detail =
                 format!("the path and the query are longer than {MAX_PATH_BYTES} bytes: shorten them");
-            return rejection(Problem::new(StatusCode::URI_TOO_LONG, "path-too-long", detail));
+            return rejection(Problem::of(ErrorCode::PathTooLong, detail));
         }
         if !is_utf8_path(head.uri.path()) {
-            return rejection(Problem::bad_request(
-                "bad-path",
+            return rejection(Problem::of(
+                ErrorCode::BadPath,
                 "the path is not valid UTF-8: encode names as UTF-8",
             ));
         }

@@ -7,6 +7,7 @@
 use std::{net::IpAddr, str::FromStr};
 
 use axum::{body::Body, response::Response};
+use dml_core::ErrorCode;
 use hyper::{
     HeaderMap, Method, StatusCode, Uri,
     header::{self, HeaderName, HeaderValue},
@@ -62,7 +63,7 @@ pub(super) fn check<'a>(
             "'{name}' is not a name of this machine: use localhost, or start with --allow-origin \
              http://{host} if it is yours"
         );
-        return Err(Problem::new(StatusCode::FORBIDDEN, "unknown-host", detail));
+        return Err(Problem::of(ErrorCode::UnknownHost, detail));
     }
     let Some(page) = request.headers.get(header::ORIGIN) else { return Ok(None) };
     let text = page.to_str().unwrap_or_default();
@@ -74,7 +75,7 @@ pub(super) fn check<'a>(
             "requests from origin '{text}' are not allowed: start with --allow-origin {text} if it is yours"
         )
     };
-    let refused = || Problem::new(StatusCode::FORBIDDEN, "foreign-page", detail());
+    let refused = || Problem::of(ErrorCode::ForeignPage, detail());
     allowed.iter().find(|origin| origin.text == page).map(Some).ok_or_else(refused)
 }
 

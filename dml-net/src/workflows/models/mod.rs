@@ -11,7 +11,7 @@ mod train;
 mod tune;
 
 use dml_compute::metrics::{OBJECTIVE_METRICS, ranking_metrics};
-use dml_core::Task;
+use dml_core::{ErrorCode, Task};
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
 
@@ -40,5 +40,5 @@ fn if_found<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 
 /// Returns `true` if a write failed because the name was not at the expected version.
 fn is_version_conflict(error: &ClientError) -> bool {
-    matches!(error, ClientError::Problem(problem) if problem.code == "version-conflict")
+    matches!(error, ClientError::Problem(problem) if problem.is(ErrorCode::VersionConflict))
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use dml_core::ErrorCode;
+
 use super::download::{EncodedTable, read_chunks};
 use crate::{
     client::ClientError,
@@ -53,7 +55,7 @@ pub(super) async fn write(
             Search::Missing { newest } => newest,
         };
         match context.client().upload_file(name, read_chunks(table.reopen()?), Some(newest)).await {
-            Err(ClientError::Problem(problem)) if problem.code == "version-conflict" => {}
+            Err(ClientError::Problem(problem)) if problem.is(ErrorCode::VersionConflict) => {}
             stored => return Ok((stored?.version, true)),
         }
     }

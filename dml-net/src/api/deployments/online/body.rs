@@ -7,6 +7,7 @@ use axum::{
     extract::Request,
     http::{HeaderMap, StatusCode, header},
 };
+use dml_core::ErrorCode;
 use flate2::read::ZlibDecoder;
 use tokio::sync::SemaphorePermit;
 
@@ -101,7 +102,7 @@ fn encoding(headers: &HeaderMap) -> Result<Encoding, Problem> {
         other => {
             let detail =
                 format!("content-encoding {other} is not supported: use gzip, zstd, deflate or none");
-            Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-encoding", detail))
+            Err(Problem::of(ErrorCode::UnknownEncoding, detail))
         }
     }
 }
@@ -109,7 +110,7 @@ fn encoding(headers: &HeaderMap) -> Result<Encoding, Problem> {
 fn inflate(body: &[u8]) -> Result<Bytes, Problem> {
     let mut output = Vec::new();
     ZlibDecoder::new(body).take(MAX_BODY_BYTES as u64 + 1).read_to_end(&mut output).map_err(|error| {
-        Problem::bad_request("bad-compression", format!("the body is not valid zlib data: {error}"))
+        Problem::of(ErrorCode::BadCompression, format!("the body is not valid zlib data: {error}"))
     })?;
     if output.len() > MAX_BODY_BYTES {
         return Err(too_large(&format!("the body expands to more than {} MiB", MAX_BODY_BYTES >> 20)));
@@ -120,5 +121,5 @@ fn inflate(body: &[u8]) -> Result<Bytes, Problem> {
 /// Returns the error for a request that exceeds a limit.
 pub(super) fn too_large(excess: &str) -> Problem {
     let detail = format!("{excess}: send fewer queries at a time, or submit a task");
-    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
+    Problem::of(ErrorCode::BodyTooLarge, detail)
 }

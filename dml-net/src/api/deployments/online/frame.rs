@@ -12,6 +12,7 @@ use dml_compute::{
     Model,
     table::{Limits, find_columns},
 };
+use dml_core::ErrorCode;
 
 use super::{
     body::too_large,
@@ -32,7 +33,7 @@ pub(super) struct Frame<'a> {
 
 /// Returns the error for JSON that does not have the form of a table.
 pub(super) fn bad_field(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-field", detail)
+    Problem::of(ErrorCode::BadField, detail)
 }
 
 impl<'a> Frame<'a> {
@@ -70,7 +71,7 @@ impl<'a> Frame<'a> {
             if values.len() != width {
                 let detail =
                     format!("row {number} has {} values, but there are {width} columns", values.len());
-                return Err(Problem::unprocessable("ragged-row", detail).at(Some(number), None));
+                return Err(Problem::of(ErrorCode::RaggedRow, detail).at(Some(number), None));
             }
             columns.iter_mut().zip(values).for_each(|(column, value)| column.push(value));
         }
@@ -135,7 +136,7 @@ impl<'a> Frame<'a> {
                 names.len(),
                 names.join(", ")
             );
-            return Err(Problem::unprocessable("missing-column", detail));
+            return Err(Problem::of(ErrorCode::MissingColumn, detail));
         }
         Ok(Self { names: Some(names), ..self })
     }
@@ -148,7 +149,7 @@ impl<'a> Frame<'a> {
         for name in &names {
             if !absent.remove(name) && !allowed.contains(name) {
                 let detail = format!("the model has no column {}: use {}", quote(name), required.join(", "));
-                return Err(Problem::unprocessable("unknown-column", detail).at(None, Some(name)));
+                return Err(Problem::of(ErrorCode::UnknownColumn, detail).at(None, Some(name)));
             }
         }
         let rows = self.columns.first().map_or(0, Vec::len);
@@ -224,15 +225,15 @@ impl<'a> Frame<'a> {
 }
 
 fn no_columns() -> Problem {
-    Problem::unprocessable("empty-row", "the rows have no columns")
+    Problem::of(ErrorCode::EmptyRow, "the rows have no columns")
 }
 
 /// Fails if a table of this size is too large.
 pub(super) fn check_size(rows: usize, columns: usize) -> Result<(), Problem> {
     let max_columns = Limits::default().max_columns;
     if columns > max_columns {
-        return Err(Problem::unprocessable(
-            "too-many-columns",
+        return Err(Problem::of(
+            ErrorCode::TooManyColumns,
             format!("the request has more than {max_columns} columns"),
         ));
     }
@@ -264,7 +265,7 @@ fn to_array(name: &str, mut values: Vec<Datum<'_>>) -> Result<ArrayRef, Problem>
                 quote(name),
                 value.describe()
             );
-            Problem::unprocessable(code, detail).at(Some(row), Some(name))
+            Problem::of(code, detail).at(Some(row), Some(name))
         })?;
     }
     let all =
@@ -285,7 +286,7 @@ fn to_array(name: &str, mut values: Vec<Datum<'_>>) -> Result<ArrayRef, Problem>
 }
 
 /// Unwraps an array of one value, and turns NaN and the empty string into null. Fails with an error code.
-fn normalize(value: &mut Datum<'_>) -> Result<(), &'static str> {
+fn normalize(value: &mut Datum<'_>) -> Result<(), ErrorCode> {
     if let Datum::Array(items) = value
         && items.len() == 1
     {
@@ -294,8 +295,8 @@ fn normalize(value: &mut Datum<'_>) -> Result<(), &'static str> {
     match value {
         Datum::Float(number) if number.is_nan() => *value = Datum::Null,
         Datum::Text(text) if text.is_empty() => *value = Datum::Null,
-        Datum::Float(number) if number.is_infinite() => return Err("not-finite"),
-        Datum::Array(_) | Datum::Object(_) => return Err("wrong-type"),
+        Datum::Float(number) if number.is_infinite() => return Err(ErrorCode::NotFinite),
+        Datum::Array(_) | Datum::Object(_) => return Err(ErrorCode::WrongType),
         Datum::Null
         | Datum::Bool(_)
         | Datum::Integer(_)

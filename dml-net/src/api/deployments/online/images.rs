@@ -2,6 +2,7 @@
 
 use axum::body::Bytes;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use dml_core::ErrorCode;
 
 use super::json::Datum;
 use crate::protocol::problem::Problem;
@@ -17,7 +18,7 @@ pub(super) fn decode(image: &Datum<'_>, index: usize) -> Result<Bytes, Problem> 
         let row = index as u64 + 1;
         let detail =
             format!("image {row} is {}: send a JPEG or PNG file as a base64 string", image.describe());
-        Problem::unprocessable("bad-field", detail).at(Some(row), None)
+        Problem::of(ErrorCode::BadField, detail).at(Some(row), None)
     };
     if let Datum::Object(fields) = image
         && let [(key, value)] = &fields[..]

@@ -6,6 +6,7 @@ use axum::{
     response::Response,
 };
 use dml_compute::table::OutputFormat;
+use dml_core::ErrorCode;
 use serde::Deserialize;
 
 use super::{
@@ -110,7 +111,7 @@ async fn predict_images(
                 "this model takes images: send a file as image/jpeg or image/png, or {IMAGES_SHAPE} as \
                  application/json"
             );
-            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail));
+            return Err(Problem::of(ErrorCode::UnknownFormat, detail));
         }
     };
     let (body, offload) = body::receive(request).await?;

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use dml_core::ErrorCode;
+
 use super::{
     images,
     json::{Datum, quote},
@@ -23,7 +25,7 @@ pub(super) enum Strings {
 
 /// Returns the error for a tensor whose name, type, shape or data is wrong.
 pub(super) fn bad_tensor(detail: impl Into<String>) -> Problem {
-    Problem::unprocessable("bad-tensor", detail)
+    Problem::of(ErrorCode::BadTensor, detail)
 }
 
 impl From<TensorError> for Problem {

@@ -9,6 +9,7 @@ use axum::{
     response::Response,
 };
 use dml_compute::table::OutputFormat;
+use dml_core::ErrorCode;
 
 use self::{
     request::{ImportedInput, ImportedSignature},
@@ -70,7 +71,7 @@ fn body_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
     let charset = parameters.split(';').find_map(|parameter| parameter.trim().strip_prefix("charset="));
     if charset.is_some_and(|charset| !matches!(charset.trim_matches('"'), "utf-8" | "utf8" | "us-ascii")) {
         let detail = "this route supports only charset=utf-8";
-        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail));
+        return Err(Problem::of(ErrorCode::UnknownFormat, detail));
     }
     if media_type(headers) == "application/json" { Ok(OutputFormat::Json) } else { request_format(headers) }
 }

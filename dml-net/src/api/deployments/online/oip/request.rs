@@ -1,6 +1,7 @@
 //! Parsing an inference request: a JSON document, followed by the data of its binary tensors.
 
 use axum::{body::Bytes, http::HeaderMap};
+use dml_core::ErrorCode;
 
 use super::response::ResponseForm;
 use crate::{
@@ -21,7 +22,7 @@ const REQUEST_SHAPE: &str =
     r#"{"inputs": [{"name": NAME, "shape": [N, …], "datatype": TYPE, "data": […]}, …]}"#;
 
 fn bad_framing(detail: String) -> Problem {
-    Problem::bad_request("bad-binary-data", detail)
+    Problem::of(ErrorCode::BadBinaryData, detail)
 }
 
 /// Returns the length of the JSON document, if the request states it.
