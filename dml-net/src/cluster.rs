@@ -4,18 +4,17 @@
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use dml_compute::{Engine, Registry};
+use dml_net_client::{Client, link::Link};
+use dml_net_db::{self as db, Db, DbError, LedgerOptions, Network};
+use dml_net_transport::{
+    discovery::{Discover, Discovery, StaticAddresses},
+    peer::{InProcess, Peer},
+    telemetry::logs::LogBuffer,
+};
 use dml_store::{DiskStore, MemoryStore, Store};
 use tokio::time::Instant;
 
-use crate::{
-    client::Client,
-    db::{self, Db, DbError, LedgerOptions, Network},
-    discovery::{Discover, Discovery, StaticAddresses},
-    link::Link,
-    telemetry::logs::LogBuffer,
-    transport::peer::{InProcess, Peer},
-    worker::{self, Resources, Worker},
-};
+use crate::worker::{self, Resources, Worker};
 
 /// The configuration of an in-process cluster.
 pub struct Options {

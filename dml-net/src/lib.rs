@@ -3,51 +3,39 @@
 //! Start with [`Cluster`] to run a cluster in this process, or with [`Client`] to use a remote one. [`view`] has the
 //! request and response types.
 //!
-//! # Layers
-//!
-//! Each row imports only from the rows below it, which `tests/it/layers.rs` checks.
-//!
-//! | Modules | Responsibility |
-//! |---|---|
-//! | `service`, [`cluster`] | Assemble a worker's router; run a cluster in one process |
-//! | [`api`], `console` | REST API and web console, with their caches and permits |
-//! | [`worker`] | Executes work units |
-//! | [`workflows`] | Checks the definitions of workflows, and runs their steps |
-//! | [`serving`] | A worker's deployed models, its heartbeat, and the steps of tasks |
-//! | [`db`] | Runtime around the [`dml_core::Node`] state machine; membership |
-//! | [`client`], [`link`] | Typed API client; a worker's connection to the db nodes |
-//! | [`transport`] | Peers, HTTP server, TLS identity, handshake |
-//! | [`discovery`], [`telemetry`], [`sql`] | DNS and the address cache; tracing, logs, metrics; SQL and feature sets |
-//! | [`protocol`] | Wire types, problem details, route constants, clock and RNG helpers |
+//! This crate contains the REST API, and assembles the crates `dml-net-*`, whose stable items it re-exports. A program
+//! that embeds only a db node builds faster if it depends on `dml-net-db` and `dml-net-transport` instead.
 
 pub mod api;
-pub mod autoscale;
-pub mod client;
 pub mod cluster;
-mod console;
-pub mod db;
-pub mod discovery;
-pub mod link;
-pub mod protocol;
-mod service;
-pub mod serving;
 pub mod snapshot;
-pub mod sql;
-pub mod telemetry;
-pub mod transport;
 pub mod worker;
-pub mod workflows;
+
+/// HTTP between nodes: peers, the server, TLS identity and the cluster handshake. Also clients for other servers.
+pub mod transport {
+    pub use dml_net_client::source;
+    pub use dml_net_transport::{handshake, identity, peer, s3, server};
+}
+
+pub use dml_net_client::{autoscale, client, link};
+#[doc(inline)]
+pub use dml_net_db as db;
+#[doc(inline)]
+pub use dml_net_protocol as protocol;
+#[doc(inline)]
+pub use dml_net_sql as sql;
+pub use dml_net_transport::{discovery, telemetry};
+pub use dml_net_worker::serving;
+#[doc(inline)]
+pub use dml_net_workflows as workflows;
 
 pub use client::{Client, ClientError};
 pub use cluster::Cluster;
 pub use db::Db;
+pub use dml_net_transport::{Storage, StorageError, peer::Peer};
 pub use protocol::problem::Problem;
 #[doc(inline)]
 pub use protocol::view;
-pub use transport::{
-    peer::Peer,
-    storage::{Storage, StorageError},
-};
 pub use worker::Worker;
 
 // Module paths of release 0.1.0.

@@ -1,8 +1,6 @@
 //! Memory estimates of fits, and the memory limit of this process.
 
-mod cgroup;
 pub(crate) mod exact;
-mod limit;
 
 use dml_core::Plan;
 
@@ -10,7 +8,7 @@ use crate::{
     learner::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD, PART_ROWS, Shape},
     prepare::sample_capacity,
 };
-pub use limit::process_limit;
+pub use dml_memory_limit::process_limit;
 
 /// The dimensions that determine the memory of a fit. All are upper bounds that are known before the table
 /// is read.

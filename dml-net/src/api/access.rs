@@ -10,22 +10,20 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_core::{Body, Digest, ErrorCode, Record, Revocation, Scope, Token, node};
+use dml_net_protocol::{
+    backup::BACKUP,
+    clock::now,
+    problem::Problem,
+    routes::{LOG_SEARCH, NODE_LOG_SEARCH},
+    secret::Secret,
+};
+use dml_net_transport::identity::{Caller, Principal, revoked_response};
 use futures_util::StreamExt;
 
 use super::{
     lookup::{db_request, is_disconnected, unexpected_response},
     requester::Requester,
     state::ApiState,
-};
-use crate::{
-    protocol::{
-        backup::BACKUP,
-        clock::now,
-        problem::Problem,
-        routes::{LOG_SEARCH, NODE_LOG_SEARCH},
-        secret::Secret,
-    },
-    transport::identity::{Caller, Principal, revoked_response},
 };
 
 /// Paths that need no authentication.

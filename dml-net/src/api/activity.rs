@@ -9,6 +9,13 @@ use dml_core::{
     ErrorCode,
     node::{Request, Response},
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{JobTiming, NodeUsage, Page, Timeline},
+};
+use dml_net_transport::telemetry::activity::ActivityQuery;
 use serde::Deserialize;
 
 use super::{
@@ -18,14 +25,6 @@ use super::{
     pagination::check_limit,
     state::ApiState,
     table_query::TableQuery,
-};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{JobTiming, NodeUsage, Page, Timeline},
-    },
-    telemetry::activity::ActivityQuery,
 };
 
 /// Maximum number of nodes whose history one request can ask for.
@@ -76,5 +75,5 @@ async fn timeline(
         return Err(unexpected_response());
     };
     let mut result = api.worker.link.activity(&ActivityQuery::Timeline(route.root)).await?;
-    Ok(Json(Timeline { timing: result.timings.pop(), spans: result.spans }))
+    Ok(Json(literal!(Timeline { timing: result.timings.pop(), spans: result.spans })))
 }

@@ -5,13 +5,13 @@ use dml_core::{
     node::Request,
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label, round_memory},
 };
-
-use super::{lookup::unexpected_response, state::ApiState};
-use crate::protocol::{
+use dml_net_protocol::{
     format::size,
     problem::Problem,
     view::{NewRequirements, NodeDetails},
 };
+
+use super::{lookup::unexpected_response, state::ApiState};
 
 /// Maximum number of slots per work unit.
 const MAX_SLOTS: u32 = 1024;

@@ -7,6 +7,11 @@ use dml_core::{
     node::Request,
     record::Names,
 };
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{AnnotationChange, Annotations, Collection},
+};
 
 use super::{
     deployments::status::{self, own_key},
@@ -18,11 +23,6 @@ use super::{
     record_annotations,
     state::ApiState,
     workflows,
-};
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{AnnotationChange, Annotations, Collection},
 };
 
 pub(super) fn router() -> Router<ApiState> {
@@ -56,6 +56,7 @@ async fn locate(ledger: &UserLedger, collection: Collection, id: &str) -> Result
         Collection::Deployments => Location::Ledger(own_key(ledger, Namespace::Deployment, id)?),
         Collection::Tasks => Location::Ledger(own_key(ledger, Namespace::Task, id)?),
         Collection::Workflows => Location::Ledger(own_key(ledger, Namespace::Workflow, id)?),
+        _ => return Err(Problem::not_found("there is no such route")),
     })
 }
 
@@ -90,7 +91,7 @@ async fn change(
     match locate(&ledger, collection, &id).await? {
         Location::Record(id) => edit_record(&ledger.api, id, change).await?,
         Location::Ledger(key) => {
-            let AnnotationChange { description, tags } = change;
+            let AnnotationChange { description, tags, .. } = change;
             ledger
                 .write(&idempotency, &key, Operation::Annotate { version: None, description, tags })
                 .await?;

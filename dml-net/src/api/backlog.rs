@@ -7,14 +7,15 @@ use dml_core::{
     ErrorCode,
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
-use serde::Deserialize;
-
-use super::{extract::QueryParams, state::ApiState};
-use crate::protocol::{
+use dml_net_protocol::{
     json::Json,
+    literal,
     problem::Problem,
     view::{BacklogQuery, BacklogView},
 };
+use serde::Deserialize;
+
+use super::{extract::QueryParams, state::ApiState};
 
 /// Query parameters of `GET /v1/backlog`.
 #[derive(Debug, Default, Deserialize)]
@@ -36,6 +37,6 @@ pub(super) async fn show(
         );
         return Err(Problem::of(ErrorCode::BadQuery, detail));
     }
-    let pool = BacklogQuery { labels, only_labeled: params.only_labeled };
+    let pool = literal!(BacklogQuery { labels, only_labeled: params.only_labeled });
     Ok(Json(api.worker.link.backlog(&pool).await?))
 }

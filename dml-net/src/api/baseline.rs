@@ -8,9 +8,9 @@ use std::{
 
 use dml_compute::model::drift::{Baseline, sample_rows};
 use dml_core::Digest;
+use dml_net_protocol::problem::Problem;
 
 use super::{cache::LoadedModel, scan, state::ApiState};
-use crate::protocol::problem::Problem;
 
 /// The number of sampled rows. Within this range, it is as many as the model predicts in [`SAMPLE_TIME`].
 const SAMPLE_ROWS: RangeInclusive<usize> = 1_000..=5_000;

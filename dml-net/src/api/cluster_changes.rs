@@ -6,17 +6,15 @@ use axum::{
     http::HeaderMap,
     routing::{get, post},
 };
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATION},
+    view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
+};
+use dml_net_transport::identity::admin_proof;
 
 use super::{extract::JsonObject, state::ApiState};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATION},
-        view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
-    },
-    transport::identity::admin_proof,
-};
 
 /// The maximum size of a request, in bytes.
 const MAX_REQUEST_BYTES: usize = 64 << 10;

@@ -6,17 +6,15 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     record::Metadata,
 };
+use dml_net_client::link::LinkError;
+use dml_net_protocol::{
+    problem::Problem,
+    view::{DatasetView, WithNotes},
+};
 
 use super::{
     lookup::{db_request, unexpected_response},
     state::ApiState,
-};
-use crate::{
-    link::LinkError,
-    protocol::{
-        problem::Problem,
-        view::{DatasetView, WithNotes},
-    },
 };
 
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.

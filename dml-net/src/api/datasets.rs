@@ -7,6 +7,13 @@ use axum::{
 };
 use dml_compute::table::OutputFormat;
 use dml_core::{Dataset, ErrorCode, record::RecordKind};
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{Annotated, DatasetView, DownloadOptions, NoteList, Paging},
+};
+use dml_net_worker::ChunkOwner;
 
 use super::{
     cache::CachedJson,
@@ -22,14 +29,6 @@ use super::{
     record_annotations::PageAnnotations,
     state::ApiState,
     table_query::TableQuery,
-};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{Annotated, DatasetView, DownloadOptions, NoteList, Paging},
-    },
-    worker::ChunkOwner,
 };
 
 pub(super) async fn create(
@@ -105,7 +104,7 @@ pub(super) async fn content(
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
     let format = negotiate_format(&headers, OutputFormat::Csv)?;
-    let options = DownloadOptions { keep: Vec::new(), ..query.download_options()? };
+    let options = literal!(DownloadOptions { keep: Vec::new(), ..query.download_options()? });
     let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let dataset = api.worker.dataset(id).await?;
     let chunks = dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });

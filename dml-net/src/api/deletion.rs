@@ -12,6 +12,7 @@ use dml_core::{
     node::{Request, Response},
     record::RecordKind,
 };
+use dml_net_protocol::{json::Json, problem::Problem, view::RetainedResource};
 use serde::Deserialize;
 
 use super::{
@@ -19,7 +20,6 @@ use super::{
     lookup::{db_request, resolve_id, unexpected_response},
     state::ApiState,
 };
-use crate::protocol::{json::Json, problem::Problem, view::RetainedResource};
 
 /// The name to delete, for requests whose path has the ID.
 #[derive(Debug, Deserialize)]

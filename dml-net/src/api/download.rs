@@ -17,15 +17,13 @@ use axum::{
 };
 use dml_compute::table::{self, OutputFormat, TableWriter};
 use dml_core::Digest;
+use dml_net_protocol::{problem::Problem, view::DownloadOptions};
+use dml_net_transport::gzip::parts::{self, Checksum, Part};
+use dml_net_worker::{ChunkOwner, WorkerState};
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use super::negotiation::negotiate;
-use crate::{
-    protocol::{problem::Problem, view::DownloadOptions},
-    transport::gzip::parts::{self, Checksum, Part},
-    worker::{ChunkOwner, WorkerState},
-};
 
 /// Number of chunks that one download encodes concurrently.
 const ENCODE_CONCURRENCY: usize = 2;

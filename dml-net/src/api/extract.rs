@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 
 use axum::extract::{FromRequest, FromRequestParts, Query, rejection::QueryRejection};
 use dml_core::{Digest, ErrorCode};
+use dml_net_protocol::{
+    format::{MAX_NAME_LEN, is_name_char},
+    json::rejection_to_problem,
+    problem::Problem,
+    view::{NewPrediction, NewRequirements, RecipeOptions, WithOwner, WithRecipe, WithRequirements},
+};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
 use serde_json::value::RawValue;
-
-use crate::protocol::{
-    format::{MAX_NAME_LEN, is_name_char},
-    json::rejection_to_problem,
-    problem::Problem,
-    view::{NewRequirements, RecipeOptions, WithOwner, WithRecipe, WithRequirements},
-};
 
 /// Maximum size of a JSON body, and of a table that is sent for online prediction.
 pub(super) const MAX_BODY_BYTES: usize = 32 << 20;
@@ -48,24 +47,27 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonObject<T> {
     }
 }
 
+/// An extractor for a request with the fields of its wrappers.
+pub(super) struct Extended<T>(pub(super) T);
+
 #[derive(Deserialize)]
 struct OnlyRequirements {
     requires: Option<NewRequirements>,
 }
 
 /// Reads the field `requires` of a JSON body, and the remaining fields as a `T`.
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithRequirements<T> {
+impl<S: Send + Sync> FromRequest<S> for Extended<WithRequirements<NewPrediction>> {
     type Rejection = Problem;
 
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
         let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
-        let (request, only) = split_fields::<T, OnlyRequirements>(&body, &["requires"])?;
-        Ok(Self::new(request, only.and_then(|only| only.requires).unwrap_or_default()))
+        let (request, only) = split_fields::<_, OnlyRequirements>(&body, &["requires"])?;
+        Ok(Self(WithRequirements::new(request, only.and_then(|only| only.requires).unwrap_or_default())))
     }
 }
 
 /// Reads the field `requires` and the recipe's options from a JSON body, and the remaining fields as a `T`.
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithRequirements<WithRecipe<T>> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Extended<WithRequirements<WithRecipe<T>>> {
     type Rejection = Problem;
 
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
@@ -73,12 +75,15 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithRequirements<Wi
         let names = [&RecipeOptions::FIELDS[..], &["requires"]].concat();
         let (request, options) = split_fields::<T, RecipeOptions>(&body, &names)?;
         let requires = if options.is_some() { parse::<OnlyRequirements>(body.get())?.requires } else { None };
-        Ok(Self::new(WithRecipe::new(request, options.unwrap_or_default()), requires.unwrap_or_default()))
+        Ok(Self(WithRequirements::new(
+            WithRecipe::new(request, options.unwrap_or_default()),
+            requires.unwrap_or_default(),
+        )))
     }
 }
 
 /// Reads the field `owner` of a JSON body, and the remaining fields as a `T`.
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithOwner<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Extended<WithOwner<T>> {
     type Rejection = Problem;
 
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
@@ -88,7 +93,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithOwner<T> {
         }
         let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
         let (token, only) = split_fields::<T, OnlyOwner>(&body, &["owner"])?;
-        Ok(Self::new(token, only.and_then(|only| only.owner)))
+        Ok(Self(WithOwner::new(token, only.and_then(|only| only.owner))))
     }
 }
 

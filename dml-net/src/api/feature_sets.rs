@@ -5,16 +5,14 @@ use std::sync::Arc;
 use axum::{body::Body, extract::Request};
 use dml_compute::{model::PredictError, table::ReadOptions};
 use dml_core::{Dataset, Digest, Scope};
+use dml_net_client::client::{BatchSink, upload_batches};
+use dml_net_protocol::problem::Problem;
+use dml_net_sql::FeatureTransform;
+use dml_net_worker::BlockingInputs;
 
 use super::{
     access::require_scope, idempotency::IdempotencyKey, import::TableImport, requester::Requester,
     state::ApiState,
-};
-use crate::{
-    client::{BatchSink, upload_batches},
-    protocol::problem::Problem,
-    sql::FeatureTransform,
-    worker::BlockingInputs,
 };
 
 /// Returns the dataset with the features of the dataset `id`, which is that one itself if it already has them.

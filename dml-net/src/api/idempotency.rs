@@ -16,9 +16,8 @@ use axum::{
     http::{header, request::Parts},
 };
 use dml_core::{Digest, ErrorCode};
+use dml_net_protocol::{problem::Problem, random::random};
 use serde::Serialize;
-
-use crate::protocol::{problem::Problem, random::random};
 
 const HEADER: &str = "idempotency-key";
 

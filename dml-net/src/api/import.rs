@@ -16,6 +16,14 @@ use dml_compute::table::{self, ChunkSink, Note, OutputFormat, ReadOptions, Table
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope, ledger::Namespace, node::Response,
 };
+use dml_net_client::link::{LinkError, Upload};
+use dml_net_protocol::{
+    ledger::Consistency,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    view::{DatasetView, WithNotes},
+};
+use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use futures_util::future::join_all;
 use tokio::{runtime::Handle, task::JoinHandle};
 
@@ -31,16 +39,6 @@ use super::{
     requester::Requester,
     state::ApiState,
     upload,
-};
-use crate::{
-    link::{LinkError, Upload},
-    protocol::{
-        ledger::Consistency,
-        problem::Problem,
-        routes::FILE_PREFIX,
-        view::{DatasetView, WithNotes},
-    },
-    telemetry::trace::{propagate, propagate_async},
 };
 
 /// Maximum number of chunks of one upload that are in flight.

@@ -6,21 +6,21 @@ use axum::{
     http::HeaderMap,
     routing::post,
 };
-
-use super::{extract::JsonBody, state::ApiState};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::{LOG_SEARCH, NODE_LOG_SEARCH},
-        view::Role,
-    },
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    routes::{LOG_SEARCH, NODE_LOG_SEARCH},
+    view::Role,
+};
+use dml_net_transport::{
+    identity::admin_proof,
     telemetry::log_search::{
         LogQuery, LogResults, local,
         wire::{ClusterSearch, MAX_NODE_BYTES, NodeResult, NodeSearch, SearchTarget},
     },
-    transport::identity::admin_proof,
 };
+
+use super::{extract::JsonBody, state::ApiState};
 
 /// Maximum size of a query, in bytes. Only the cursor grows with the cluster.
 const MAX_QUERY_BYTES: usize = 512 << 10;

@@ -2,13 +2,11 @@
 
 use axum::extract::State;
 use dml_core::ErrorCode;
+use dml_net_protocol::{json::Json, problem::Problem, view::Page};
+use dml_net_transport::telemetry::logs::{Level, LogLine};
 use serde::Deserialize;
 
 use super::{extract::QueryParams, state::ApiState};
-use crate::{
-    protocol::{json::Json, problem::Problem, view::Page},
-    telemetry::logs::{Level, LogLine},
-};
 
 /// Query parameters of `GET /v1/logs`.
 #[derive(Debug, Deserialize)]

@@ -14,6 +14,11 @@ use dml_core::{
     record::{Names, RecordKind},
     training::State,
 };
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{Annotated, Created, Note, Paging, WithNotes},
+};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -26,11 +31,6 @@ use super::{
     pagination::{PageResponse, fetch_page},
     record_annotations::PageAnnotations,
     state::ApiState,
-};
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{Annotated, Created, Note, Paging, WithNotes},
 };
 
 /// A resource and its jobs, as reported by a db node.

@@ -8,9 +8,10 @@ use dml_core::{
     node::{Request, Response},
     record::RecordKind,
 };
+use dml_net_client::link::LinkError;
+use dml_net_protocol::problem::Problem;
 
 use super::state::ApiState;
-use crate::{link::LinkError, protocol::problem::Problem};
 
 /// Sends a request to a db node, and converts a refusal into a [`Problem`].
 pub(super) async fn db_request(api: &ApiState, request: Request) -> Result<Response, Problem> {

@@ -72,17 +72,14 @@ use axum::{
     routing::{delete, get, post, put},
 };
 use dml_core::{ErrorCode, record::RecordKind};
+use dml_net_protocol::{problem::Problem, routes};
+use dml_net_transport::{gzip, identity::Caller, server::MountPath, telemetry::metrics::MetricsPage};
+use dml_net_worker::metrics;
 
 use self::{
     deletion::remove, deployments::online, extract::MAX_BODY_BYTES, names::ledger::UserLedger,
     predictions::PredictionSnapshot, state::ApiState, study_status::StudySnapshot,
     training_status::TrainingSnapshot,
-};
-use crate::{
-    protocol::{problem::Problem, routes},
-    telemetry::metrics::MetricsPage,
-    transport::{gzip, identity::Caller, server::MountPath},
-    worker::metrics,
 };
 
 pub use lookup::DB_NODE_EXPIRY;

@@ -9,6 +9,7 @@ use axum::{
 };
 use dml_compute::{Model, WorkError};
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
 
 use super::{
     cache::LoadedModel,
@@ -17,7 +18,6 @@ use super::{
     state::ApiState,
     table_query::TableQuery,
 };
-use crate::protocol::problem::Problem;
 
 /// Maximum size of the form. It fits a forest of the default size, and stays within the worker's body budget.
 const MAX_FORM_BYTES: usize = 192 << 20;

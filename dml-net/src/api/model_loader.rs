@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use dml_compute::{Model, WorkError};
 use dml_core::Digest;
+use dml_net_protocol::problem::Problem;
 
 use super::{cache::LoadedModel, state::ApiState};
-use crate::protocol::problem::Problem;
 
 /// The size in bytes up to which using a model costs less than moving to a blocking thread.
 pub(super) const SMALL_MODEL_BYTES: usize = 64 << 10;

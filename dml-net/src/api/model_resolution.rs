@@ -8,6 +8,7 @@ use dml_core::{
     record::RecordKind,
     training::State,
 };
+use dml_net_protocol::{ledger::Consistency, problem::Problem};
 
 use super::{
     long_running::LongRunning,
@@ -18,7 +19,6 @@ use super::{
     state::ApiState,
     training_status::TrainingSnapshot,
 };
-use crate::protocol::{ledger::Consistency, problem::Problem};
 
 /// Returns `true` if the text has the form of a registered version, whose meaning depends on the user.
 pub(super) fn may_be_registered(text: &str) -> bool {

@@ -10,10 +10,15 @@ use axum::{
     http::{HeaderMap, header},
     response::Response as HttpResponse,
 };
-use dml_compute::{
-    Algorithm, Model, metrics::Report, model::PredictError, onnx::OnnxError, table::InputColumn,
-};
+use dml_compute::{Algorithm, Model, metrics::Report, onnx::OnnxError, table::InputColumn};
 use dml_core::{ColumnType, Digest, ErrorCode, record::RecordKind};
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    routes::escape,
+    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging},
+};
+use dml_net_sql::FeatureTransform;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 
@@ -35,17 +40,6 @@ use super::{
     state::ApiState,
     table_query::TableQuery,
     training_status::TrainingSnapshot,
-};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::escape,
-        view::{
-            Annotated, FeatureView, Lineage, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging,
-        },
-    },
-    sql::FeatureTransform,
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
@@ -234,15 +228,6 @@ fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView
     inputs.map(view).collect()
 }
 
-impl From<PredictError> for Problem {
-    fn from(error: PredictError) -> Self {
-        if let PredictError::Explain { .. } = error {
-            return Self::of(ErrorCode::NotExplainable, error.to_string());
-        }
-        if let PredictError::Table(error) = error { error.into() } else { Self::internal(error.to_string()) }
-    }
-}
-
 /// Query parameters of a model download.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -307,16 +292,6 @@ pub(super) async fn download(
     let response_headers =
         [(header::CONTENT_TYPE, content_type.to_string()), (header::CONTENT_DISPOSITION, disposition)];
     Download::new(&digest.to_string(), response_headers).bytes(&headers, body).await
-}
-
-impl From<OnnxError> for Problem {
-    fn from(error: OnnxError) -> Self {
-        let detail = error.to_string();
-        if let OnnxError::Model(_) = error {
-            return Self::internal(detail);
-        }
-        Self::of(ErrorCode::NotExportable, detail)
-    }
 }
 
 /// Predicts the rows in the body synchronously, and responds in the negotiated format.

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 
 use dml_core::ErrorCode;
-
-use crate::protocol::problem::Problem;
+use dml_net_protocol::problem::Problem;
 
 /// Returns the offered media type that the client prefers (RFC 9110, section 12.5.1).
 ///

@@ -12,16 +12,17 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     swim::Health,
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
+};
 
 use super::{
     extract::check_name,
     lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
     state::ApiState,
-};
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
 };
 
 /// Lists the nodes as reported by a db node or, if none responds, the db nodes that this worker knows.
@@ -72,7 +73,7 @@ pub(super) async fn route(
         holders: route.holders.into_iter().map(HolderView::new).collect(),
         leases: leases.into_iter().filter(|lease| is_relevant(&lease.slot)).map(LeaseView::new).collect(),
     };
-    Ok(Json(RoutingDetails { routing, waiting }))
+    Ok(Json(literal!(RoutingDetails { routing, waiting })))
 }
 
 /// Returns the distinct requirements of a resource's jobs that are needed and have no lease.

@@ -1,11 +1,10 @@
 //! The query parameters `explain`, `threshold` and `positive` of online prediction, and the limits on explanations.
 
-use axum::http::StatusCode;
 use dml_compute::{Model, model::OutputOptions};
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
 
 use super::{cache::LoadedModel, table_query::TableQuery};
-use crate::protocol::problem::Problem;
 
 /// Limits on one request for explanations: rows, contributions, and multiplications. The last amounts to a few seconds
 /// of CPU time.

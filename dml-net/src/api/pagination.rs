@@ -9,16 +9,17 @@ use dml_core::{
     node::{Cursor, RecordEntry, Request, Response},
     record::RecordKind,
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{NameQuery, Page, Paging},
+};
 use serde::Serialize;
 
 use super::{
     lookup::{db_request, unexpected_response},
     state::ApiState,
-};
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{NameQuery, Page, Paging},
 };
 
 /// Fetches one page of the records of a kind, and the cursor for the next page.
@@ -28,7 +29,8 @@ pub(super) async fn fetch_page(
     paging: &Paging,
 ) -> Result<(Vec<RecordEntry>, Option<Cursor>), Problem> {
     let limit = check_limit(paging.limit)?;
-    let list = Request::List { kind, after: paging.after()?, limit, search: paging.search().map(Into::into) };
+    let list =
+        Request::List { kind, after: parse_cursor(paging)?, limit, search: paging.search().map(Into::into) };
     let Response::Page { entries, next } = db_request(api, list).await? else {
         return Err(unexpected_response());
     };
@@ -46,14 +48,12 @@ pub(super) fn bad_cursor() -> Problem {
     Problem::of(ErrorCode::BadCursor, "invalid cursor: use next_cursor from the previous page")
 }
 
-impl Paging {
-    fn after(&self) -> Result<Option<Cursor>, Problem> {
-        let Some(text) = &self.cursor else { return Ok(None) };
-        let cursor = text.split_once('-').and_then(|(created, id)| {
-            Some(Cursor { created_ms: created.parse().ok()?, id: id.parse().ok()? })
-        });
-        cursor.map(Some).ok_or_else(bad_cursor)
-    }
+fn parse_cursor(paging: &Paging) -> Result<Option<Cursor>, Problem> {
+    let Some(text) = &paging.cursor else { return Ok(None) };
+    let cursor = text
+        .split_once('-')
+        .and_then(|(created, id)| Some(Cursor { created_ms: created.parse().ok()?, id: id.parse().ok()? }));
+    cursor.map(Some).ok_or_else(bad_cursor)
 }
 
 /// One page of a list. The next page is given in the body and in a `Link` header (RFC 8288). The link has
@@ -73,7 +73,7 @@ impl<T> PageResponse<T> {
 
     /// Creates a page of names or versions.
     pub(super) fn of_names(page: Page<T>, query: NameQuery) -> Self {
-        Self::linked(page, |cursor| NameQuery { cursor: Some(cursor), ..query })
+        Self::linked(page, |cursor| literal!(NameQuery { cursor: Some(cursor), ..query }))
     }
 
     /// Creates a page whose successor has the query that `next` returns for its cursor.

@@ -13,6 +13,16 @@ use dml_core::{
     record::{Metadata, RecordKind},
     training::State,
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{
+        Annotated, NewPrediction, NoteList, Paging, PredictionDetails, PredictionInputs, PredictionView,
+        WithRequirements,
+    },
+};
+use dml_net_worker::ChunkOwner;
 
 use super::{
     admission, dataset_record,
@@ -31,22 +41,12 @@ use super::{
     table_query::TableQuery,
     training_options::default_name,
 };
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{
-            Annotated, NewPrediction, NoteList, Paging, PredictionDetails, PredictionInputs, PredictionView,
-            WithRequirements,
-        },
-    },
-    worker::ChunkOwner,
-};
+use crate::api::extract::Extended;
 
 pub(super) async fn create(
     AxumState(api): AxumState<ApiState>,
     key: IdempotencyKey,
-    WithRequirements { request: new, requires }: WithRequirements<NewPrediction>,
+    Extended(WithRequirements { request: new, requires, .. }): Extended<WithRequirements<NewPrediction>>,
 ) -> Result<HttpResponse, Problem> {
     let resolved = model_resolution::resolve_native(&api, &new.model).await?;
     let predictor = model_loader::load(&api, resolved.digest).await?;
@@ -64,11 +64,11 @@ pub(super) async fn create(
     api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
     let mut body = Body::Job(job);
     let requirements = admission::admit(&api, &mut body, &requires).await?;
-    let inputs = PredictionInputs {
+    let inputs = literal!(PredictionInputs {
         model_name: Some(resolved.name()),
         model_id: resolved.version().is_none().then_some(resolved.id),
         dataset_name: dataset_record::fetch(&api, dataset_id).await?.view.name,
-    };
+    });
     let created = long_running::create(&api, body.clone(), name, &requirements).await?;
     // The prediction is running already, and is useful without the names of its inputs.
     let annotated = api.worker.link.annotate(body, Metadata::inputs_name(&inputs)).await;
@@ -123,7 +123,7 @@ impl LongRunning for PredictionSnapshot {
             created_ms: snapshot.created_ms,
         };
         let inputs = snapshot.names.metadata().inputs();
-        let view = PredictionDetails { prediction, inputs };
+        let view = literal!(PredictionDetails { prediction, inputs });
         Some(Self { version: snapshot.version, job, view })
     }
 

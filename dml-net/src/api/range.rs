@@ -16,13 +16,14 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_core::{Digest, ErrorCode};
+use dml_net_protocol::problem::Problem;
+use dml_net_transport::gzip;
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
 use super::{
     download::{Coding, StoredTable},
     state::ApiState,
 };
-use crate::{protocol::problem::Problem, transport::gzip};
 
 /// A downloadable representation of a resource.
 pub(super) struct Download {

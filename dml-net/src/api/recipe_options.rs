@@ -7,8 +7,7 @@ use dml_core::{
     job::LearningProblem,
     recipe::{PREFIX, VERSION},
 };
-
-use crate::protocol::{problem::Problem, view::RecipeOptions};
+use dml_net_protocol::{problem::Problem, view::RecipeOptions};
 
 /// Pairs of class labels whose second one is the positive class, however frequent it is.
 const CONVENTIONAL_CLASSES: [[&str; 2]; 4] = [["0", "1"], ["-1", "1"], ["false", "true"], ["no", "yes"]];

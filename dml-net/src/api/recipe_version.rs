@@ -1,9 +1,9 @@
 //! Chooses the recipe version of a new training or study.
 
 use dml_core::{Body, Feature, Recipe};
+use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
 use super::{recipe_options::RequestedRecipe, state::ApiState};
-use crate::protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
 /// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
 /// version 1 was used without being asked for.

@@ -10,13 +10,13 @@ use dml_core::{
     node::RecordEntry,
     record::{Metadata, Names},
 };
-use serde::{Deserialize, Serialize};
-
-use crate::protocol::{
+use dml_net_protocol::{
     format::size,
+    literal,
     problem::Problem,
     view::{Annotated, AnnotationChange, Annotations},
 };
+use serde::{Deserialize, Serialize};
 
 /// Maximum number of edits of a record. Together with [`MAX_EDIT_BYTES`], it leaves half of the record's capacity to
 /// names and other annotations.
@@ -84,6 +84,6 @@ impl PageAnnotations {
 
     /// Adds the annotations of the record `id` to its view.
     pub(super) fn attach<T>(&self, id: Digest, view: T) -> Annotated<T> {
-        Annotated { view, annotations: self.0.get(&id).cloned().unwrap_or_default() }
+        literal!(Annotated::<T> { view, annotations: self.0.get(&id).cloned().unwrap_or_default() })
     }
 }

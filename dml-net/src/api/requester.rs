@@ -13,10 +13,11 @@ use dml_core::{
     Scope,
     ledger::{Actor, DEFAULT_OWNER},
 };
+use dml_net_client::Client;
+use dml_net_protocol::problem::Problem;
+use dml_net_transport::peer::Peer;
 use futures_util::{StreamExt, stream};
 use tower::ServiceExt;
-
-use crate::{client::Client, protocol::problem::Problem, transport::peer::Peer};
 
 tokio::task_local! {
     static CURRENT: Requester;

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use dml_core::Digest;
-
-use super::training_status::TrainingSnapshot;
-use crate::protocol::{
+use dml_net_protocol::{
     routes::{MODEL_HEADER, model_header},
     view::ModelVersionView,
 };
+
+use super::training_status::TrainingSnapshot;
 
 /// A fitted model.
 pub(super) struct ResolvedModel {

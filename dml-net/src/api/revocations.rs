@@ -10,6 +10,12 @@ use dml_core::{
     Body, ErrorCode, RecordKind, Revocation,
     node::{RecordEntry, Request},
 };
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{NewRevocation, Paging, RevocationView, Role},
+};
+use dml_net_transport::identity::{Principal, admin_proof};
 
 use super::{
     extract::{JsonBody, QueryParams},
@@ -17,14 +23,6 @@ use super::{
     pagination::{PageResponse, fetch_page},
     state::ApiState,
     tokens::require_authentication,
-};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{NewRevocation, Paging, RevocationView, Role},
-    },
-    transport::identity::{Principal, admin_proof},
 };
 
 pub(super) async fn create(

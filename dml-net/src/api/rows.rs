@@ -5,6 +5,9 @@ use std::ops::Range;
 use axum::extract::{Path, State};
 use dml_compute::{engine::UnitRows, table};
 use dml_core::{Digest, ErrorCode, record::RecordKind};
+use dml_net_client::link::LinkError;
+use dml_net_protocol::{json::Json, problem::Problem, view::RowsView};
+use dml_net_worker::ChunkOwner;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -14,11 +17,6 @@ use super::{
     lookup::{internal_error, resolve_id},
     predictions::PredictionSnapshot,
     state::ApiState,
-};
-use crate::{
-    link::LinkError,
-    protocol::{json::Json, problem::Problem, view::RowsView},
-    worker::ChunkOwner,
 };
 
 /// Maximum number of rows in one response.

@@ -4,7 +4,7 @@ use arrow_array::RecordBatch;
 use axum::{
     body::Bytes,
     extract::Request as HttpRequest,
-    http::{HeaderMap, HeaderValue, StatusCode, header},
+    http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
@@ -13,6 +13,13 @@ use dml_compute::{
     table::{self, Note, OutputFormat, ReadOptions, TableReader},
 };
 use dml_core::ErrorCode;
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+};
+use dml_net_sql::FeatureTransform;
 use http_body_util::BodyExt;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -25,14 +32,6 @@ use super::{
     output_options,
     table_query::TableQuery,
     upload::{check_media_type, is_ndjson, media_type},
-};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
-    },
-    sql::FeatureTransform,
 };
 
 /// The size in bytes up to which rows are predicted without moving to a blocking thread.
@@ -249,7 +248,9 @@ impl RequestRows {
         format: OutputFormat,
         model_version: Option<String>,
     ) -> Result<HttpResponse, Problem> {
-        let document = |predictions| WithModelVersion { view: PredictedRows { predictions }, model_version };
+        let document = |predictions| {
+            literal!(WithModelVersion::<PredictedRows> { view: PredictedRows { predictions }, model_version })
+        };
         self.respond(predicted, format, document)
     }
 

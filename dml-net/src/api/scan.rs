@@ -9,13 +9,11 @@ use dml_compute::{
     table::{TableError, canonical_text},
 };
 use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, ErrorCode, Summary};
+use dml_net_protocol::{literal, problem::Problem, view::NoteList};
+use dml_net_transport::telemetry::trace::propagate;
+use dml_net_worker::BlockingInputs;
 
 use super::{model_loader, rows_body::LARGE_REQUEST_PERMITS, state::ApiState};
-use crate::{
-    protocol::{problem::Problem, view::NoteList},
-    telemetry::trace::propagate,
-    worker::BlockingInputs,
-};
 
 /// Checks that the dataset has the features that the model uses, and that no numeric feature has other text in it.
 pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Problem> {
@@ -61,14 +59,14 @@ pub(super) async fn check_categories(
     let dataset = api.worker.dataset(dataset).await?;
     check_columns(predictor.model(), &dataset)?;
     if !predictor.has_categories() {
-        return Ok(NoteList { notes: Vec::new() });
+        return Ok(literal!(NoteList { notes: Vec::new() }));
     }
     let check = move |batches: Batches| {
         let mut report = CategoryReport::default();
         for batch in batches {
             predictor.check_categories(&batch?, &mut report)?;
         }
-        Ok(NoteList { notes: report.notes() })
+        Ok(literal!(NoteList { notes: report.notes() }))
     };
     run(api, dataset, check).await
 }

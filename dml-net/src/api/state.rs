@@ -2,12 +2,14 @@
 
 use std::{ops::Deref, sync::Arc};
 
+use dml_net_transport::server::BodyBudget;
+use dml_net_worker::WorkerState;
+
 use super::{
     cache::ApiCache, credential_cache::CredentialCache, download::EncodedLengthCache,
     ensembles::members::EnsembleCache, idempotency::IdempotencyCache, stored_report::ReportCache,
     upload_permits::UploadPermits,
 };
-use crate::{transport::server::BodyBudget, worker::WorkerState};
 
 /// Total memory for request bodies that are buffered in full.
 const MAX_BODY_MEMORY: usize = 256 << 20;

@@ -10,13 +10,10 @@ use dml_compute::{
     metrics::{Curves, PermutationImportance},
 };
 use dml_core::Digest;
+use dml_net_protocol::{problem::Problem, view::Note};
+use dml_net_worker::WorkerState;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
-
-use crate::{
-    protocol::{problem::Problem, view::Note},
-    worker::WorkerState,
-};
 
 /// Maximum total size of the blobs whose parsed form one cache holds, in bytes.
 const MAX_CACHED_BYTES: usize = 2 << 20;

@@ -12,6 +12,10 @@ use dml_core::{
     Body, Dataset, Dimension, Effort, ErrorCode, Params, Plan, Recipe, RecordKind, Space, Strategy, Study,
     StudySpec, Task, TrainingSpec, Validation, Value, recipe::PREFIX, training::MAX_MODELS,
 };
+use dml_net_protocol::{
+    problem::Problem,
+    view::{Created, NewSpace, NewStudy, Range, SearchDomain, WithRecipe, WithRequirements},
+};
 
 use super::{
     admission,
@@ -26,10 +30,7 @@ use super::{
     training_notes::warnings_first,
     training_options::{self, BOOSTING, TrainingOptions, algorithm_problem, objectives},
 };
-use crate::protocol::{
-    problem::Problem,
-    view::{Created, NewSpace, NewStudy, Range, SearchDomain, WithRecipe, WithRequirements},
-};
+use crate::api::extract::Extended;
 
 /// Maximum number of trials in a study.
 const MAX_TRIALS: u32 = 10_000;
@@ -68,7 +69,7 @@ const TRIAL_FOLDS: u32 = 3;
 pub(super) async fn create(
     State(api): State<ApiState>,
     key: IdempotencyKey,
-    WithRequirements { request, requires }: WithRequirements<WithRecipe<NewStudy>>,
+    Extended(WithRequirements { request, requires, .. }): Extended<WithRequirements<WithRecipe<NewStudy>>>,
 ) -> Result<HttpResponse, Problem> {
     let new = &request.request;
     if request.options.effort.is_some() {

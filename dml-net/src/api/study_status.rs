@@ -12,6 +12,13 @@ use dml_compute::{
     table,
 };
 use dml_core::{Digest, Job, Recipe, Strategy, Study, recipe::VERSION, record::RecordKind, training::State};
+use dml_net_client::link::LinkError;
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{NewSpace, StudyDetails, StudyView, TrialsView},
+};
 use futures_util::{StreamExt, stream};
 
 use super::{
@@ -21,14 +28,6 @@ use super::{
     state::ApiState,
     training_notes::{column_notes, warnings_first},
     training_status::TrainingSnapshot,
-};
-use crate::{
-    link::LinkError,
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{NewSpace, StudyDetails, StudyView, TrialsView},
-    },
 };
 
 /// Number of top trials in a study's view.
@@ -176,7 +175,7 @@ impl LongRunning for StudySnapshot {
             }
             None => None,
         };
-        Ok(StudyDetails {
+        Ok(literal!(StudyDetails {
             study,
             recipe: version,
             weight,
@@ -186,7 +185,7 @@ impl LongRunning for StudySnapshot {
             nested: is_nested,
             test_score,
             notes,
-        })
+        }))
     }
 }
 

@@ -3,9 +3,9 @@
 use axum::extract::FromRequestParts;
 use dml_compute::table::ReadOptions;
 use dml_core::ErrorCode;
+use dml_net_protocol::{literal, problem::Problem, view::DownloadOptions};
 
 use super::extract::QueryParams;
-use crate::protocol::{problem::Problem, view::DownloadOptions};
 
 /// An extractor for a query string whose parameters may repeat.
 pub(super) struct TableQuery(Vec<(String, String)>);
@@ -81,6 +81,6 @@ impl TableQuery {
                 keep.push(name.into());
             }
         }
-        Ok(DownloadOptions { keep, escape_formulas })
+        Ok(literal!(DownloadOptions { keep, escape_formulas }))
     }
 }

@@ -15,6 +15,15 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     record::Metadata,
 };
+use dml_net_protocol::{
+    clock::now,
+    format::parse_duration,
+    json::Json,
+    problem::Problem,
+    secret::Secret,
+    view::{NewToken, Paging, TokenView, WithOwner},
+};
+use dml_net_transport::identity::admin_proof;
 
 use super::{
     extract::{QueryParams, check_name},
@@ -23,23 +32,13 @@ use super::{
     pagination::{PageResponse, fetch_page},
     state::ApiState,
 };
-use crate::{
-    protocol::{
-        clock::now,
-        format::parse_duration,
-        json::Json,
-        problem::Problem,
-        secret::Secret,
-        view::{NewToken, Paging, TokenView, WithOwner},
-    },
-    transport::identity::admin_proof,
-};
+use crate::api::extract::Extended;
 
 pub(super) async fn create(
     State(api): State<ApiState>,
     key: IdempotencyKey,
     headers: HeaderMap,
-    WithOwner { token: new, owner }: WithOwner<NewToken>,
+    Extended(WithOwner { token: new, owner, .. }): Extended<WithOwner<NewToken>>,
 ) -> Result<(StatusCode, Json<WithOwner<TokenView>>), Problem> {
     require_authentication(&api)?;
     let is_valid = owner.as_deref().map_or(Ok(()), check_owner);

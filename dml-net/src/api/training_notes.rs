@@ -5,15 +5,13 @@ use dml_compute::{
     metrics::{baseline_warning, leakage_warning},
 };
 use dml_core::{Digest, Recipe, TrainingSpec};
+use dml_net_protocol::{problem::Problem, view::Note};
+use dml_net_worker::WorkerState;
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
     recipe_options::is_usable_date,
     stored_report::ReportCache,
-};
-use crate::{
-    protocol::{problem::Problem, view::Note},
-    worker::WorkerState,
 };
 
 /// Returns the notes on the target and the features. `survey` is the result of the survey, if there is one.

@@ -18,6 +18,11 @@ use dml_core::{
     node::{Request, Response},
     training::MAX_FOLDS,
 };
+use dml_net_protocol::{
+    problem::Problem,
+    view::{NewSpace, NewStudy, NewTraining, NewValidation, SearchDomain},
+};
+use dml_net_sql::FeatureSetVersion;
 
 use super::{
     extract::check_name,
@@ -26,13 +31,6 @@ use super::{
     lookup::{db_request, unexpected_response},
     recipe_options::{check_recipe, check_supports_weights},
     state::ApiState,
-};
-use crate::{
-    protocol::{
-        problem::Problem,
-        view::{NewSpace, NewStudy, NewTraining, NewValidation, SearchDomain},
-    },
-    sql::FeatureSetVersion,
 };
 
 /// The options that [`NewTraining`] and [`NewStudy`] have in common, with the dataset they refer to.

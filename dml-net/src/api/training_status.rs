@@ -9,6 +9,11 @@ use dml_core::{
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    view::{NewEnsemble, SelectionView, TrainedView, TrainingDetails, TrainingView},
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value as Json;
 use tokio::sync::OnceCell;
@@ -19,10 +24,6 @@ use super::{
     lookup::{FETCH_CONCURRENCY, internal_error},
     state::ApiState,
     training_notes::{column_notes, result_notes, warnings_first},
-};
-use crate::protocol::{
-    problem::Problem,
-    view::{NewEnsemble, SelectionView, TrainedView, TrainingDetails, TrainingView},
 };
 
 /// A training and its jobs, as last reported by a db node.
@@ -214,12 +215,12 @@ impl TrainingSnapshot {
         let Some(assessment) = leaderboard.assessment(winner) else { return Ok(None) };
         let names = spec.model_names();
         let has_folds = matches!(spec.validation, Validation::Folds(_));
-        let mut view = SelectionView {
+        let mut view = literal!(SelectionView {
             model: names[winner].clone(),
             validation: assessment.report().clone(),
             weights: BTreeMap::new(),
             refitted: has_folds,
-        };
+        });
         if let Some(id) = spec.selection_id(self.id) {
             let Some(result) = self.job(&id).and_then(Job::result) else { return Ok(None) };
             let selection = Selection::from_json(&api.worker.blob(result).await?).map_err(internal_error)?;
@@ -265,7 +266,7 @@ impl LongRunning for TrainingSnapshot {
         let column_notes = column_notes(&api.worker, &api.reports, spec, recipe.as_ref(), survey).await?;
         let version = if recipe.is_some() { VERSION } else { 1 };
         let Recipe { effort, weight, time, positive, threshold, .. } = recipe.unwrap_or_default();
-        Ok(TrainingDetails {
+        Ok(literal!(TrainingDetails {
             training: self.training_view(api, leaderboard).await?,
             recipe: version,
             effort,
@@ -276,6 +277,6 @@ impl LongRunning for TrainingSnapshot {
             baseline: leaderboard.baseline().cloned(),
             selection: self.selection(api, leaderboard, effort).await?,
             notes: warnings_first(result_notes(spec, leaderboard).into_iter().chain(column_notes)),
-        })
+        }))
     }
 }

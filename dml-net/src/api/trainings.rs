@@ -10,6 +10,13 @@ use dml_core::{
     RecordKind, Training, TrainingSpec, Validation, job::LearningProblem, recipe::ENSEMBLE,
     training::MAX_MODELS,
 };
+use dml_net_protocol::{
+    problem::Problem,
+    view::{
+        Created, NewEnsemble, NewModel, NewRequirements, NewTraining, Note, RecipeOptions, WithRecipe,
+        WithRequirements,
+    },
+};
 
 use super::{
     admission,
@@ -23,13 +30,7 @@ use super::{
     training_options::{TrainingOptions, algorithm_problem, check_size, default_name, size_problem},
     training_status::TrainingSnapshot,
 };
-use crate::protocol::{
-    problem::Problem,
-    view::{
-        Created, NewEnsemble, NewModel, NewRequirements, NewTraining, Note, RecipeOptions, WithRecipe,
-        WithRequirements,
-    },
-};
+use crate::api::extract::Extended;
 
 /// Maximum number of ensemble members. Each member's predictions for the held-out rows are cached.
 pub(super) const MAX_MEMBERS: usize = 100;
@@ -41,7 +42,7 @@ const MAX_CANDIDATES: usize = 50;
 pub(super) async fn create(
     State(api): State<ApiState>,
     key: IdempotencyKey,
-    WithRequirements { request, requires }: WithRequirements<WithRecipe<NewTraining>>,
+    Extended(WithRequirements { request, requires, .. }): Extended<WithRequirements<WithRecipe<NewTraining>>>,
 ) -> Result<HttpResponse, Problem> {
     let StartedTraining { id, replicas, note } =
         start(&api, &key, &request.request, &request.options, &requires).await?;

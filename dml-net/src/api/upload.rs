@@ -8,14 +8,13 @@ use std::{
 use axum::{
     body::{Body, BodyDataStream, Bytes},
     extract::{FromRequest, Multipart, Request, multipart::Field},
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, header},
 };
-use dml_compute::table::{OutputFormat, ReadOptions, TableError};
+use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_core::ErrorCode;
+use dml_net_protocol::{problem::Problem, routes::OPTION_FIELD_PREFIX};
 use futures_util::StreamExt;
 use tokio::sync::{mpsc, oneshot};
-
-use crate::protocol::{problem::Problem, routes::OPTION_FIELD_PREFIX};
 
 /// The media types of the formats that are read but not written. The format is always detected from the content.
 pub(super) const INPUT_MEDIA_TYPES: [&str; 5] = [
@@ -296,20 +295,6 @@ async fn reject_late_options(multipart: &mut Multipart) -> Result<(), Problem> {
         }
     }
     Ok(())
-}
-
-impl From<TableError> for Problem {
-    fn from(error: TableError) -> Self {
-        let detail = error.to_string();
-        if let TableError::Io(io) = error {
-            return match io.downcast::<Self>() {
-                Ok(problem) => problem,
-                Err(io) if io.kind() == io::ErrorKind::StorageFull => Self::of(ErrorCode::DiskFull, detail),
-                Err(_) => Self::internal(detail),
-            };
-        }
-        Self::of(error.error_code(), detail).at(error.row(), error.column())
-    }
 }
 
 #[cfg(test)]

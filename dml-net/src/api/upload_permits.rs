@@ -13,16 +13,15 @@ use axum::{
     BoxError,
     body::{Body, BodyDataStream, Bytes},
     extract::Request,
-    http::StatusCode,
 };
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
+use dml_net_transport::server::is_too_slow;
 use futures_util::{StreamExt, stream};
 use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep},
 };
-
-use crate::{protocol::problem::Problem, transport::server::is_too_slow};
 
 /// Maximum number of concurrent uploads per worker.
 const MAX_UPLOADS: usize = 32;

@@ -7,14 +7,12 @@ use dml_core::{
     Digest,
     ledger::{Key, Stamp},
 };
+use dml_net_client::{Client, client::UploadChunk};
+use dml_net_protocol::backup::{RestoredRecord, SavedResource, frame};
 use futures_util::stream;
 use tokio::sync::mpsc;
 
 use super::{report::SnapshotError, store::Store};
-use crate::{
-    client::{Client, UploadChunk},
-    protocol::backup::{RestoredRecord, SavedResource, frame},
-};
 
 /// The number of times that an upload is repeated after the failure of a node.
 const MAX_RETRIES: u32 = 2;

@@ -28,8 +28,10 @@ use std::{path::PathBuf, sync::Arc};
 use futures_util::future::BoxFuture;
 
 pub use self::report::{Counts, Omission, Report, SnapshotError};
+use dml_net_client::Client;
+use dml_net_transport::storage::Storage;
+
 use self::{index::Index, store::Store};
-use crate::{client::Client, transport::storage::Storage};
 
 /// The options of [`Snapshot::save`].
 #[derive(Debug, Clone, Copy, Default)]

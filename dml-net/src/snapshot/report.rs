@@ -3,12 +3,9 @@
 use std::fmt::{self, Display};
 
 use dml_core::{Body, ErrorCode, ledger::SavedState};
+use dml_net_client::ClientError;
+use dml_net_protocol::{backup::SavedResource, format::counted};
 use serde::{Deserialize, Serialize};
-
-use crate::{
-    client::ClientError,
-    protocol::{backup::SavedResource, format::counted},
-};
 
 /// The reason why a snapshot could not be saved, verified or restored.
 #[derive(Debug, thiserror::Error)]

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use axum::http::StatusCode;
 use dml_core::{Digest, ErrorCode, Feature, RecordKind, ledger::Namespace};
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low, problem::Problem};
 use futures_util::{StreamExt, stream};
 
 use super::{
@@ -14,10 +15,6 @@ use super::{
     report::{Report, SnapshotError, found},
     restore_ledger::LedgerRestore,
     store::{CONCURRENCY, Store},
-};
-use crate::{
-    client::{Client, ClientError},
-    protocol::{backup::ListedResource, format::counted, ledger::level_too_low, problem::Problem},
 };
 
 pub(super) async fn run(

@@ -9,6 +9,8 @@ use dml_core::{
     ledger::{Key, ModelVersion, Namespace, SavedItem, SavedState},
     workflow::{Run, RunState},
 };
+use dml_net_client::Client;
+use dml_net_protocol::clock::now;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -17,7 +19,6 @@ use super::{
     report::{Report, SnapshotError},
     store::Store,
 };
-use crate::{client::Client, protocol::clock::now};
 
 /// The time for the workers to load the models of all restored deployments.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);

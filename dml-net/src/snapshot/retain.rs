@@ -9,9 +9,9 @@ use dml_core::{
     Digest, RecordKind,
     ledger::{Actor, Key, Namespace, SavedItem, SavedState},
 };
+use dml_net_protocol::format::counted;
 
 use super::index::{Index, IndexedResource, LatestBearers, bearer, give_up_names, has_diverged, needs_admin};
-use crate::protocol::format::counted;
 
 pub(super) struct Retention<'a> {
     /// The user who took the new snapshot. It says nothing about what they cannot see.

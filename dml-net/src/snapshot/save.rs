@@ -9,6 +9,12 @@ use dml_core::{
     Digest, FeatureLevel, RecordKind,
     ledger::{Actor, Key},
 };
+use dml_net_client::Client;
+use dml_net_protocol::{
+    backup::{LedgerExport, SavedResource},
+    clock::now,
+    view::Role,
+};
 use futures_util::{StreamExt, stream};
 
 use super::{
@@ -19,15 +25,7 @@ use super::{
     retain::Retention,
     store::{CONCURRENCY, Store},
 };
-use crate::{
-    api::DB_NODE_EXPIRY,
-    client::Client,
-    protocol::{
-        backup::{LedgerExport, SavedResource},
-        clock::now,
-        view::Role,
-    },
-};
+use crate::api::DB_NODE_EXPIRY;
 
 /// The number of times that the ledger is read, if content keeps disappearing before it is saved.
 const MAX_LEDGER_READS: u32 = 10;

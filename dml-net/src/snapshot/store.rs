@@ -9,9 +9,10 @@ use std::{
 
 use axum::body::Bytes;
 use dml_core::Digest;
+use dml_net_protocol::problem::Problem;
+use dml_net_transport::storage::Storage;
 
 use super::report::SnapshotError;
-use crate::{protocol::problem::Problem, transport::storage::Storage};
 
 /// The number of resources that are transferred at once. Each holds one blob in memory.
 pub(super) const CONCURRENCY: usize = 8;

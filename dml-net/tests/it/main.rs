@@ -1,5 +1,4 @@
 //! The integration tests of this crate. They share one binary, which is linked once and runs them side by side.
 
-mod layers;
 mod limits;
 mod turmoil;

@@ -11,25 +11,23 @@ use dml_core::{
     ledger::Stamp,
     node::{Request, Response},
 };
+use dml_net_client::link::{LinkError, pointer_target};
+use dml_net_protocol::{
+    backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
+    json::Json,
+    problem::Problem,
+    routes::parse_digest,
+    view::Paging,
+};
 use serde::Deserialize;
 
-use crate::{
-    api::{
-        access::require_scope,
-        extract::QueryParams,
-        lookup::{db_request, unexpected_response},
-        pagination::{PageResponse, fetch_page},
-        requester::Requester,
-        state::ApiState,
-    },
-    link::{LinkError, pointer_target},
-    protocol::{
-        backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
-        json::Json,
-        problem::Problem,
-        routes::parse_digest,
-        view::Paging,
-    },
+use crate::api::{
+    access::require_scope,
+    extract::QueryParams,
+    lookup::{db_request, unexpected_response},
+    pagination::{PageResponse, fetch_page},
+    requester::Requester,
+    state::ApiState,
 };
 
 #[derive(Deserialize)]

@@ -12,25 +12,23 @@ use dml_core::{
     ledger::{Namespace, Operation, SavedItem, Stamp},
     node::Response,
 };
+use dml_net_protocol::{
+    backup::{RecordQuery, RestoredRecord, SavedResource},
+    format::size,
+    json::Json,
+    problem::Problem,
+    routes::MAX_BLOB_BYTES,
+};
+use dml_net_transport::identity::admin_proof;
 
-use crate::{
-    api::{
-        access::require_scope,
-        extract::{JsonBody, QueryParams},
-        idempotency::IdempotencyKey,
-        names::ledger::UserLedger,
-        requester::Requester,
-        tokens::require_authentication,
-        upload::next_chunk,
-    },
-    protocol::{
-        backup::{RecordQuery, RestoredRecord, SavedResource},
-        format::size,
-        json::Json,
-        problem::Problem,
-        routes::MAX_BLOB_BYTES,
-    },
-    transport::identity::admin_proof,
+use crate::api::{
+    access::require_scope,
+    extract::{JsonBody, QueryParams},
+    idempotency::IdempotencyKey,
+    names::ledger::UserLedger,
+    requester::Requester,
+    tokens::require_authentication,
+    upload::next_chunk,
 };
 
 pub(super) async fn item(
@@ -106,7 +104,7 @@ fn invalid(why: impl std::fmt::Display) -> Problem {
     Problem::of(ErrorCode::BadField, format!("the saved resource cannot be restored: {why}"))
 }
 
-/// A reader of the [frames](crate::protocol::backup::frame) in a request's body.
+/// A reader of the [frames](dml_net_protocol::backup::frame) in a request's body.
 struct Frames {
     stream: BodyDataStream,
     unread: Bytes,

@@ -8,9 +8,9 @@ use axum::{
     extract::DefaultBodyLimit,
     routing::{get, post},
 };
+use dml_net_protocol::backup::{BLOB, LEDGER, LIST, MAX_ITEM_BYTES, RECORD, RECORDS};
 
 use super::state::ApiState;
-use crate::protocol::backup::{BLOB, LEDGER, LIST, MAX_ITEM_BYTES, RECORD, RECORDS};
 
 pub(super) fn router() -> Router<ApiState> {
     Router::new()

@@ -5,19 +5,18 @@ use dml_core::{
     ledger::{Key, Namespace},
     serving::{BinCounts, ModelFile},
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    serving::StatusQuery,
+    view::{ColumnDrift, DriftBin, DriftView, Page},
+};
 
 use super::status::{self, not_found, own_key, version_name};
-use crate::{
-    api::{
-        extract::{NoParameters, PathParams, QueryParams},
-        names::ledger::UserLedger,
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        serving::StatusQuery,
-        view::{ColumnDrift, DriftBin, DriftView, Page},
-    },
+use crate::api::{
+    extract::{NoParameters, PathParams, QueryParams},
+    names::ledger::UserLedger,
 };
 
 /// The smallest sample for which drift is reported. With ten bins, chance alone gives an index of about 9 / rows.
@@ -48,8 +47,13 @@ pub(super) async fn measure(
 ) -> Result<DriftView, Problem> {
     let version = ledger.api.worker.serving.routes().version(key, file);
     let model = version_name(key, &file.version, ledger.own());
-    let mut view =
-        DriftView { model, queries: sample.rows(), note: None, prediction: None, features: Vec::new() };
+    let mut view = literal!(DriftView {
+        model,
+        queries: sample.rows(),
+        note: None,
+        prediction: None,
+        features: Vec::new()
+    });
     match &version.slot.details().await?.baseline {
         None => {
             let note = "the training data is unknown: drift needs a version that was registered from a training while \
@@ -73,10 +77,10 @@ pub(super) async fn measure(
 fn compare(training: &Distribution, counts: &[u64]) -> ColumnDrift {
     let shares = shares(training.counts()).into_iter().zip(shares(counts));
     let bins = training.labels().into_iter().zip(shares);
-    let bins = bins.map(|(label, (training, recent))| DriftBin { label, training, recent });
-    ColumnDrift {
+    let bins = bins.map(|(label, (training, recent))| literal!(DriftBin { label, training, recent }));
+    literal!(ColumnDrift {
         name: training.name().into(),
         psi: training.stability_index(counts),
         bins: bins.filter(|bin| bin.training > 0.0 || bin.recent > 0.0).collect(),
-    }
+    })
 }

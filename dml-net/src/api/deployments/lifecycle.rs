@@ -8,28 +8,27 @@ use dml_core::{
     ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    serving::StatusQuery,
+    view::{
+        AssignmentView, CanaryView, DeploymentState, DeploymentView, NameQuery, NewDeployment, Page,
+        Percentiles, RolloutFailure, VersionStats,
+    },
+};
 
 use super::status::{self, ShowQuery, own_key, version_name};
-use crate::{
-    api::{
-        extract::{JsonBody, NoParameters, PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        names::{
-            ledger::{UserLedger, limit},
-            registration::register_unless_latest,
-        },
-        pagination::{PageResponse, bad_cursor},
+use crate::api::{
+    extract::{JsonBody, NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    names::{
+        ledger::{UserLedger, limit},
+        registration::register_unless_latest,
     },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::FILE_PREFIX,
-        serving::StatusQuery,
-        view::{
-            AssignmentView, CanaryView, DeploymentState, DeploymentView, NameQuery, NewDeployment, Page,
-            Percentiles, RolloutFailure, VersionStats,
-        },
-    },
+    pagination::{PageResponse, bad_cursor},
 };
 
 /// The longest time for which a read waits until all workers route by the state that it reports. A worker that has not
@@ -173,12 +172,14 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
     let active = versions.iter().filter(|(_, rates, _)| *rates != Rates::default());
     stats.extend(active.map(|(model, rates, latency)| version_stats(name(model), *rates, latency)));
     let owner_prefix = if key.owner() == own { String::new() } else { format!("{}:", key.owner()) };
-    let assignments = workers.iter().map(|share| AssignmentView {
-        worker: share.worker.clone(),
-        slots: rounded(share.slots),
-        loaded: share.is_loaded,
+    let assignments = workers.iter().map(|share| {
+        literal!(AssignmentView {
+            worker: share.worker.clone(),
+            slots: rounded(share.slots),
+            loaded: share.is_loaded,
+        })
     });
-    DeploymentView {
+    literal!(DeploymentView {
         name: key.relative_to(own),
         owner: key.owner().into(),
         state: if deployment.serving.is_some() {
@@ -187,9 +188,13 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
             DeploymentState::Undeployed
         },
         serving: deployment.serving.as_ref().map(name),
-        canary: deployment.canary.map(|(model, percent)| CanaryView { model: name(&model), percent }),
+        canary: deployment
+            .canary
+            .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),
         loading: deployment.rollout.map(|rollout| name(&rollout.model)),
-        failure: deployment.failure.map(|(model, reason)| RolloutFailure { model: name(&model), reason }),
+        failure: deployment
+            .failure
+            .map(|(model, reason)| literal!(RolloutFailure { model: name(&model), reason })),
         follows: deployment.follows.map(|(model, alias)| format!("{owner_prefix}{model}@{alias}")),
         previous: deployment.history.last().map(name),
         min_workers: deployment.min_workers,
@@ -204,19 +209,20 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         author: deployment.author,
         updated_ms: deployment.updated_ms,
         annotations: deployment.annotations,
-    }
+    })
 }
 
 fn version_stats(model: String, rates: Rates, latency: &LatencyHistogram) -> VersionStats {
     let millis = |q| latency.quantile(q).map(|latency| latency.as_micros() as f64 / 1e3);
-    let percentiles = || Some(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? });
-    VersionStats {
+    let percentiles =
+        || Some(literal!(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? }));
+    literal!(VersionStats {
         model,
         queries_per_second: rounded(rates.queries),
         requests_per_second: rounded(rates.requests),
         errors_per_second: rounded(rates.errors),
         latency_ms: percentiles(),
-    }
+    })
 }
 
 /// Drops the digits that are only noise.

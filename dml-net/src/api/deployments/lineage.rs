@@ -4,20 +4,19 @@ use dml_core::{
     ErrorCode,
     ledger::{Item, Namespace},
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    view::{LineageQuery, LineageView, RunLineage},
+};
 
 use super::status::{self, own_key, version_name};
-use crate::{
-    api::{
-        extract::QueryParams,
-        lookup::internal_error,
-        names::{content::ContentReader, ledger::UserLedger, versions::version_view},
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::FILE_PREFIX,
-        view::{LineageQuery, LineageView, RunLineage},
-    },
+use crate::api::{
+    extract::QueryParams,
+    lookup::internal_error,
+    names::{content::ContentReader, ledger::UserLedger, versions::version_view},
 };
 
 /// The maximum number of versions in a chain of copies that are followed.
@@ -51,7 +50,7 @@ pub(super) async fn show(
             Some(_) | None => break,
         }
     }
-    Ok(Json(LineageView { model, runs }))
+    Ok(Json(literal!(LineageView { model, runs })))
 }
 
 async fn serving_version(ledger: &UserLedger, name: &str) -> Result<String, Problem> {

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use dml_core::serving::DeploymentStatus;
+use dml_net_protocol::{problem::Problem, serving::StatusQuery, view::DriftView};
+use dml_net_transport::telemetry::metrics::MetricsPage;
+use dml_net_worker::serving::Mode;
 use tokio::time::timeout;
 
 use super::{drift, status};
-use crate::{
-    api::names::ledger::UserLedger,
-    protocol::{problem::Problem, serving::StatusQuery, view::DriftView},
-    serving::Mode,
-    telemetry::metrics::MetricsPage,
-};
+use crate::api::names::ledger::UserLedger;
 
 /// The time for which a scrape waits for the coordinator. It then omits the cluster-wide gauges.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);

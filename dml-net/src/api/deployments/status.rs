@@ -2,22 +2,19 @@
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use dml_core::{
     ErrorCode,
     ledger::{Key, ModelVersion, Namespace},
     serving::{DeploymentStatus, TaskStatus},
 };
+use dml_net_protocol::{
+    problem::Problem,
+    serving::{StatusQuery, StatusRequest, StatusResponse},
+};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    api::{extract::parse_wait, names::ledger::UserLedger, state::ApiState},
-    protocol::{
-        problem::Problem,
-        serving::{StatusQuery, StatusRequest, StatusResponse},
-    },
-};
+use crate::api::{extract::parse_wait, names::ledger::UserLedger, state::ApiState};
 
 /// The bounds of the interval at which a waiting request polls. It grows with the time waited.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -9,34 +9,35 @@ use dml_core::{
     Chunk, ColumnType, Dataset, ErrorCode, RecordKind,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
 };
-use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::{runtime::Handle, time::timeout};
-
-use super::status::{self, not_found, undeployed};
-use crate::{
-    api::{
-        import,
-        lookup::{FETCH_CONCURRENCY, internal_error, resolve_id},
-        names::{
-            content::{ContentReader, ContentWriter, UploadedChunks},
-            ledger::UserLedger,
-        },
-        scan,
-        state::ApiState,
-        upload,
-    },
-    link::Upload,
-    protocol::{
-        problem::Problem,
-        routes::FILE_PREFIX,
-        serving::StatusQuery,
-        view::{NameQuery, NewTask},
-    },
+use dml_net_client::link::Upload;
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    serving::StatusQuery,
+    view::{NameQuery, NewTask},
+};
+use dml_net_worker::{
+    ChunkOwner,
     serving::{
         LoadedVersion, ServedModel, model_columns,
         task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
     },
-    worker::ChunkOwner,
+};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::{runtime::Handle, time::timeout};
+
+use super::status::{self, not_found, undeployed};
+use crate::api::{
+    import,
+    lookup::{FETCH_CONCURRENCY, internal_error, resolve_id},
+    names::{
+        content::{ContentReader, ContentWriter, UploadedChunks},
+        ledger::UserLedger,
+    },
+    scan,
+    state::ApiState,
+    upload,
 };
 
 /// The maximum number of files in a task, if they are images and if they are tables.
@@ -176,11 +177,11 @@ async fn find_file(ledger: &UserLedger, name: &str, limit: usize) -> Result<Vec<
         return Ok(vec![ledger.resolve(Namespace::File, name).await?]);
     };
     let key = ledger.key(Namespace::File, directory)?;
-    let mut query = NameQuery {
+    let mut query = literal!(NameQuery {
         prefix: Some(format!("{}:{}/", key.owner(), key.name())),
         limit: Some(1000),
         ..NameQuery::default()
-    };
+    });
     let mut items = Vec::new();
     loop {
         let page = ledger.list(ListFilter::new(Namespace::File), &query).await?;

@@ -6,19 +6,17 @@ use arrow_array::RecordBatch;
 use axum::response::Response;
 use dml_compute::{Scores, model::CategoryReport};
 use dml_core::ledger::Namespace;
+use dml_net_protocol::{
+    ledger::Consistency,
+    problem::Problem,
+    random::random,
+    routes::{MODEL_HEADER, model_header},
+};
+use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::{LoadedVersion, OnlineRoute, ServedModel, ServedVersion};
 
 use super::status::{not_found, own_key, undeployed, version_name};
-use crate::{
-    api::{names::ledger::UserLedger, state::ApiState},
-    protocol::{
-        ledger::Consistency,
-        problem::Problem,
-        random::random,
-        routes::{MODEL_HEADER, model_header},
-    },
-    serving::{LoadedVersion, OnlineRoute, ServedModel, ServedVersion},
-    sql::FeatureTransform,
-};
+use crate::api::{names::ledger::UserLedger, state::ApiState};
 
 /// The version that answers one request. A rollout does not affect a request that has one.
 #[derive(Clone)]

@@ -6,25 +6,24 @@ use dml_core::{
     ledger::{Key, Namespace, Operation, TaskChange, TaskEnd},
     serving::TaskStatus,
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    routes::escape,
+    serving::StatusQuery,
+    view::{NewTask, Page, Paging, TaskQuery, TaskState, TaskView},
+};
 
 use super::{
     status::{self, ShowQuery, own_key, version_name},
     submission,
 };
-use crate::{
-    api::{
-        extract::{JsonBody, NoParameters, PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        names::ledger::UserLedger,
-        pagination::{PageResponse, bad_cursor, check_limit},
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::escape,
-        serving::StatusQuery,
-        view::{NewTask, Page, Paging, TaskQuery, TaskState, TaskView},
-    },
+use crate::api::{
+    extract::{JsonBody, NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    names::ledger::UserLedger,
+    pagination::{PageResponse, bad_cursor, check_limit},
 };
 
 /// The number of hexadecimal digits in a task's ID.
@@ -65,9 +64,8 @@ pub(super) async fn list(
     let next_cursor =
         response.tasks.last().filter(|_| response.has_more).map(|last| last.task.number.to_string());
     let items = response.tasks.into_iter().map(|status| view(status, ledger.own())).collect();
-    Ok(PageResponse::linked(Page { items, next_cursor }, |cursor| TaskQuery {
-        cursor: Some(cursor),
-        ..query
+    Ok(PageResponse::linked(Page { items, next_cursor }, |cursor| {
+        literal!(TaskQuery { cursor: Some(cursor), ..query })
     }))
 }
 
@@ -119,7 +117,7 @@ fn view(status: TaskStatus, own: &str) -> TaskView {
         Some(TaskEnd::Failed(reason)) => (TaskState::Failed, Vec::new(), Some(reason)),
         Some(TaskEnd::Cancelled | _) => (TaskState::Cancelled, Vec::new(), None),
     };
-    TaskView {
+    literal!(TaskView {
         id: key.relative_to(own),
         deployment: relative(&task.deployment),
         model: version_name(&key, &task.model, own),
@@ -134,5 +132,5 @@ fn view(status: TaskStatus, own: &str) -> TaskView {
         created_ms: task.created_ms,
         finished_ms,
         annotations: task.annotations,
-    }
+    })
 }

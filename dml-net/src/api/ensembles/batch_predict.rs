@@ -14,21 +14,19 @@ use dml_compute::{
     table::{OutputFormat, TableWriter},
 };
 use dml_core::dataset::Chunk;
+use dml_net_protocol::{problem::Problem, view::DownloadOptions};
+use dml_net_transport::telemetry::trace::{propagate, propagate_async};
+use dml_net_worker::BlockingInputs;
 use futures_util::{Stream, StreamExt, stream};
 
 use super::{AvailableMembers, ResolvedEnsemble, respond};
-use crate::{
-    api::{
-        download::{apply_options, negotiate_format},
-        import::resolve_dataset,
-        lookup::internal_error,
-        rows_body::LARGE_REQUEST_PERMITS,
-        scan::{check_columns, check_kept_columns},
-        state::ApiState,
-    },
-    protocol::{problem::Problem, view::DownloadOptions},
-    telemetry::trace::{propagate, propagate_async},
-    worker::BlockingInputs,
+use crate::api::{
+    download::{apply_options, negotiate_format},
+    import::resolve_dataset,
+    lookup::internal_error,
+    rows_body::LARGE_REQUEST_PERMITS,
+    scan::{check_columns, check_kept_columns},
+    state::ApiState,
 };
 
 /// Number of chunks that one request predicts concurrently.

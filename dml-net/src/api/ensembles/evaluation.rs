@@ -14,12 +14,10 @@ use dml_compute::{
     engine::{EnsembleEvaluation, HeldOut},
 };
 use dml_core::{Digest, TrainingSpec};
+use dml_net_transport::telemetry::trace::propagate;
+use dml_net_worker::{BlockingInputs, WorkerState};
 
-use crate::{
-    api::cache::LoadedModel,
-    telemetry::trace::propagate,
-    worker::{BlockingInputs, WorkerState},
-};
+use crate::api::cache::LoadedModel;
 
 /// Budget for the cached scores of one ensemble, counted as rows × members × classes.
 const MAX_SCORES: usize = 1 << 20;

@@ -10,17 +10,14 @@ use std::{
 };
 
 use dml_core::Digest;
+use dml_net_protocol::view::{EnsembleStep, MemberError};
+use dml_net_transport::telemetry::trace::Trace;
 use futures_util::future::join_all;
 use tracing::Span;
 
 use super::evaluation::{EvaluatorCache, LoadedMember};
-use crate::{
-    api::{
-        cache::LoadedModel, model_loader::decode_and_cache, state::ApiState,
-        training_status::TrainingSnapshot,
-    },
-    protocol::view::{EnsembleStep, MemberError},
-    telemetry::trace::Trace,
+use crate::api::{
+    cache::LoadedModel, model_loader::decode_and_cache, state::ApiState, training_status::TrainingSnapshot,
 };
 
 /// Timeout for fetching one member's model.

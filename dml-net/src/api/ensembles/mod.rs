@@ -24,6 +24,12 @@ use dml_compute::{
     table::OutputFormat,
 };
 use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, record::RecordKind};
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView},
+};
+use dml_net_transport::telemetry::trace::propagate;
 use serde::Deserialize;
 
 use self::evaluation::LoadedMember;
@@ -40,14 +46,6 @@ use super::{
     table_query::TableQuery,
     training_status::TrainingSnapshot,
     trainings,
-};
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView},
-    },
-    telemetry::trace::propagate,
 };
 
 /// Response header that is set if members are missing. Its value is `USED/TOTAL`.

@@ -10,23 +10,21 @@ use dml_core::{
     node::{Request, Response},
     record::RecordKind,
 };
+use dml_net_protocol::{
+    problem::Problem,
+    view::{NewEnsemble, NewFit, NewModel, NewTraining, NewValidation},
+};
+use dml_net_transport::telemetry::trace::propagate;
 use tokio::runtime::Handle;
 
-use crate::{
-    api::{
-        extract::JsonBody,
-        import::{self, resolve_dataset},
-        lookup::{db_request, resolve_id, unexpected_response},
-        rows_body::read_limited_body,
-        state::ApiState,
-        training_options::{needs_regression, resolve_task},
-        trainings::MAX_MEMBERS,
-    },
-    protocol::{
-        problem::Problem,
-        view::{NewEnsemble, NewFit, NewModel, NewTraining, NewValidation},
-    },
-    telemetry::trace::propagate,
+use crate::api::{
+    extract::JsonBody,
+    import::{self, resolve_dataset},
+    lookup::{db_request, resolve_id, unexpected_response},
+    rows_body::read_limited_body,
+    state::ApiState,
+    training_options::{needs_regression, resolve_task},
+    trainings::MAX_MEMBERS,
 };
 
 /// House sales in Windsor, Canada, 1987 (Anglin and Gencay 1996). A copy of the repository's

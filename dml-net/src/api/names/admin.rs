@@ -8,6 +8,11 @@ use dml_core::{
     ErrorCode,
     ledger::{ContentRef, Key, ListFilter, Namespace, Operation},
 };
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{BackupItem, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
+};
 use serde::Deserialize;
 
 use super::{
@@ -15,18 +20,11 @@ use super::{
     ledger::{UserLedger, parse_position},
     versions::version_view,
 };
-use crate::{
-    api::{
-        extract::{JsonBody, QueryParams},
-        idempotency::IdempotencyKey,
-        pagination::PageResponse,
-        state::ApiState,
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{BackupItem, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
-    },
+use crate::api::{
+    extract::{JsonBody, QueryParams},
+    idempotency::IdempotencyKey,
+    pagination::PageResponse,
+    state::ApiState,
 };
 
 pub(super) async fn status(State(api): State<ApiState>) -> Result<Json<LedgerView>, Problem> {

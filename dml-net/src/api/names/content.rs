@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::Range, time::Duration};
 use axum::{
     body::{Body, Bytes},
     extract::Request,
-    http::{StatusCode, header},
+    http::header,
 };
 use dml_compute::Model;
 use dml_core::{
@@ -13,20 +13,18 @@ use dml_core::{
     id::Digester,
     ledger::{ContentRef, Item, Key, Namespace, Stamp},
 };
+use dml_net_client::link::{CONTENT_CHUNK_BYTES, LinkError, MAX_MODEL_BYTES, Upload, manifest};
+use dml_net_protocol::{format::size, problem::Problem};
+use dml_net_transport::telemetry::trace::propagate_async;
+use dml_net_worker::serving::onnx;
 use futures_util::{StreamExt, stream};
 use tokio::{task::JoinHandle, time::Instant};
 
 use super::ledger::UserLedger;
-use crate::{
-    api::{
-        lookup::{internal_error, unexpected_response},
-        state::ApiState,
-        upload::next_chunk,
-    },
-    link::{CONTENT_CHUNK_BYTES, LinkError, MAX_MODEL_BYTES, Upload, manifest},
-    protocol::{format::size, problem::Problem},
-    serving::onnx,
-    telemetry::trace::propagate_async,
+use crate::api::{
+    lookup::{internal_error, unexpected_response},
+    state::ApiState,
+    upload::next_chunk,
 };
 
 /// The number of chunks that one transfer has in flight.

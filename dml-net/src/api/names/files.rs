@@ -11,6 +11,13 @@ use dml_core::{
     node::{self, Route},
     routing::ReplicaState,
 };
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    routes::{VERSION_HEADER, escape},
+    view::{FileQuery, FileReplicas, FileView, HolderView, NameQuery, NamedVersion, Page, StoredFile},
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 
@@ -18,22 +25,14 @@ use super::{
     content::{ContentReader, ContentWriter},
     ledger::UserLedger,
 };
-use crate::{
-    api::{
-        download::wait_for_first_bytes,
-        extract::{PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        lookup::{FETCH_CONCURRENCY, db_request, unexpected_response},
-        pagination::PageResponse,
-        range::Download,
-        state::ApiState,
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        routes::{VERSION_HEADER, escape},
-        view::{FileQuery, FileReplicas, FileView, HolderView, NameQuery, NamedVersion, Page, StoredFile},
-    },
+use crate::api::{
+    download::wait_for_first_bytes,
+    extract::{PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    lookup::{FETCH_CONCURRENCY, db_request, unexpected_response},
+    pagination::PageResponse,
+    range::Download,
+    state::ApiState,
 };
 
 /// The condition of a write.
@@ -56,10 +55,10 @@ pub(super) async fn put(
     let (content, replicas) = writer.replicate(writer.receive(request).await?).await?;
     let append =
         Operation::Append { content, details: String::new(), annotations: Annotations::default(), expect };
-    let NamedVersion { name, version } = ledger.write(&idempotency, &key, append).await?;
+    let NamedVersion { name, version, .. } = ledger.write(&idempotency, &key, append).await?;
     Ok((
         StatusCode::CREATED,
-        Json(StoredFile { name, version, bytes: content.bytes, digest: content.digest, replicas }),
+        Json(literal!(StoredFile { name, version, bytes: content.bytes, digest: content.digest, replicas })),
     ))
 }
 
@@ -179,13 +178,13 @@ pub(super) async fn replicas(
     let route = route(&ledger.api, item.version.content.ok_or_else(unexpected_response)?.id).await?;
     let (factor, holders) =
         route.map_or((dml_core::ledger::REPLICAS, Vec::new()), |route| (route.factor, route.holders));
-    let NamedVersion { name, version } = ledger.named(&item.key, item.version.number);
-    Ok(Json(FileReplicas {
+    let NamedVersion { name, version, .. } = ledger.named(&item.key, item.version.number);
+    Ok(Json(literal!(FileReplicas {
         name,
         version,
         factor,
         holders: holders.into_iter().map(HolderView::new).collect(),
-    }))
+    })))
 }
 
 #[derive(Deserialize)]

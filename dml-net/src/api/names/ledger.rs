@@ -1,9 +1,6 @@
 //! A user's reads and writes of the ledger, with its rejections as API errors.
 
-use axum::{
-    extract::FromRequestParts,
-    http::{StatusCode, request::Parts},
-};
+use axum::{extract::FromRequestParts, http::request::Parts};
 use dml_core::{
     Digest, ErrorCode,
     ledger::{
@@ -11,21 +8,20 @@ use dml_core::{
         Position, Query, Reference, Rejection, Selector, Stamp,
     },
 };
+use dml_net_protocol::{
+    format::size,
+    ledger::{Consistency, ReadRequest, ReadResponse},
+    literal,
+    problem::Problem,
+    view::{NameQuery, NamedVersion, Page, Paging},
+};
 
-use crate::{
-    api::{
-        idempotency::IdempotencyKey,
-        lookup::unexpected_response,
-        pagination::{bad_cursor, check_limit},
-        requester::Requester,
-        state::ApiState,
-    },
-    protocol::{
-        format::size,
-        ledger::{Consistency, ReadRequest, ReadResponse},
-        problem::Problem,
-        view::{NameQuery, NamedVersion, Page, Paging},
-    },
+use crate::api::{
+    idempotency::IdempotencyKey,
+    lookup::unexpected_response,
+    pagination::{bad_cursor, check_limit},
+    requester::Requester,
+    state::ApiState,
 };
 
 /// The ledger as the current request's user sees it.
@@ -72,7 +68,7 @@ impl UserLedger {
     }
 
     pub(super) fn named(&self, key: &Key, version: u64) -> NamedVersion {
-        NamedVersion { name: key.relative_to(self.own()), version }
+        literal!(NamedVersion { name: key.relative_to(self.own()), version })
     }
 
     /// Returns the version that `[OWNER:]NAME[@VERSION]` refers to.

@@ -12,6 +12,19 @@ use dml_core::{
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
+use dml_net_protocol::{
+    json::Json,
+    ledger::Consistency,
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    tensor::TensorSpec,
+    view::{Lineage, NamedVersion, NewModelVersion},
+};
+use dml_net_worker::serving::{
+    VersionDetails,
+    onnx::{self, LoadError, OnnxModel},
+};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -20,33 +33,19 @@ use super::{
     content::{ContentReader, ContentWriter, UploadedChunks, bad_model},
     ledger::{UserLedger, bad_field},
 };
-use crate::{
-    api::{
-        baseline, ensembles,
-        extract::{JsonBody, PathParams},
-        idempotency::IdempotencyKey,
-        long_running::LongRunning,
-        lookup::resolve_id,
-        model_loader::{decode_and_cache, load},
-        model_resolution,
-        resolved_model::ModelSource,
-        state::ApiState,
-        table_query::TableQuery,
-        training_status::TrainingSnapshot,
-        upload::media_type,
-    },
-    protocol::{
-        json::Json,
-        ledger::Consistency,
-        problem::Problem,
-        routes::FILE_PREFIX,
-        tensor::TensorSpec,
-        view::{Lineage, NamedVersion, NewModelVersion},
-    },
-    serving::{
-        VersionDetails,
-        onnx::{self, LoadError, OnnxModel},
-    },
+use crate::api::{
+    baseline, ensembles,
+    extract::{JsonBody, PathParams},
+    idempotency::IdempotencyKey,
+    long_running::LongRunning,
+    lookup::resolve_id,
+    model_loader::{decode_and_cache, load},
+    model_resolution,
+    resolved_model::ModelSource,
+    state::ApiState,
+    table_query::TableQuery,
+    training_status::TrainingSnapshot,
+    upload::media_type,
 };
 
 /// The size of a report above which only its numbers are kept. Lineage is held in the memory of every db node.
@@ -243,7 +242,7 @@ async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> R
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
-    Ok(Lineage {
+    Ok(literal!(Lineage {
         kind: kind.clone(),
         task: *task,
         target: target.clone(),
@@ -257,7 +256,7 @@ async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> R
         source: origin.source,
         inputs: Vec::new(),
         outputs: Vec::new(),
-    })
+    }))
 }
 
 async fn imported_lineage(api: &ApiState, bytes: Bytes, source: Option<String>) -> Result<Lineage, Problem> {
@@ -269,7 +268,7 @@ async fn imported_lineage(api: &ApiState, bytes: Bytes, source: Option<String>) 
         let is_small = serde_json::to_vec(specs).is_ok_and(|json| json.len() <= MAX_SIGNATURE_BYTES);
         if is_small { specs.to_vec() } else { Vec::new() }
     };
-    Ok(Lineage {
+    Ok(literal!(Lineage {
         kind: Lineage::ONNX.into(),
         task: model.task(),
         target: String::new(),
@@ -283,7 +282,7 @@ async fn imported_lineage(api: &ApiState, bytes: Bytes, source: Option<String>) 
         source,
         inputs: if_small(model.inputs()),
         outputs: if_small(model.outputs()),
-    })
+    }))
 }
 
 /// Drops the tables of a large report, such as the confusion matrix of many classes.

@@ -2,26 +2,25 @@
 
 use axum::http::{Method, StatusCode};
 use dml_core::ledger::{Alias, Item, Key, ListFilter, Namespace::Model, Operation};
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{
+        AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, Page,
+        RegisteredModelView,
+    },
+};
 use serde::Deserialize;
 
 use super::{
     ledger::{UserLedger, bad_name},
     versions::version_view,
 };
-use crate::{
-    api::{
-        extract::{JsonBody, NoParameters, PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        pagination::PageResponse,
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{
-            AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, Page,
-            RegisteredModelView,
-        },
-    },
+use crate::api::{
+    extract::{JsonBody, NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    pagination::PageResponse,
 };
 
 #[derive(Deserialize)]
@@ -39,7 +38,7 @@ pub(super) struct Target {
 }
 
 fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
-    Ok(RegisteredModelView {
+    Ok(literal!(RegisteredModelView {
         latest: version_view(&item, own)?,
         name: item.key.relative_to(own),
         owner: item.key.owner().into(),
@@ -47,7 +46,7 @@ fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
         description: item.header.annotations.description,
         tags: item.header.annotations.tags,
         readers: item.header.readers.into_iter().collect(),
-    })
+    }))
 }
 
 pub(super) async fn list(
@@ -96,7 +95,7 @@ pub(super) async fn annotate(
     PathParams(Target { name, version }): PathParams<Target>,
     _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
-    JsonBody(AnnotationChange { description, tags }): JsonBody<AnnotationChange>,
+    JsonBody(AnnotationChange { description, tags, .. }): JsonBody<AnnotationChange>,
 ) -> Result<StatusCode, Problem> {
     ledger
         .write(&idempotency, &ledger.key(Model, &name)?, Operation::Annotate { version, description, tags })
@@ -116,7 +115,7 @@ pub(super) async fn purge(
 
 fn alias_view(ledger: &UserLedger, key: &Key, alias: String, state: Alias) -> AliasView {
     let history = state.history.into_iter().rev().collect();
-    AliasView { name: key.relative_to(ledger.own()), alias, version: state.version, history }
+    literal!(AliasView { name: key.relative_to(ledger.own()), alias, version: state.version, history })
 }
 
 pub(super) async fn aliases(
@@ -148,7 +147,7 @@ pub(super) async fn set_alias(
     PathParams((name, alias)): PathParams<(String, String)>,
     _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
-    JsonBody(NewAlias { version, expect }): JsonBody<NewAlias>,
+    JsonBody(NewAlias { version, expect, .. }): JsonBody<NewAlias>,
 ) -> Result<Json<NamedVersion>, Problem> {
     let operation = Operation::SetAlias { alias, version: Some(version), expect };
     ledger.write(&idempotency, &ledger.key(Model, &name)?, operation).await.map(Json)

@@ -4,16 +4,15 @@ use dml_core::{
     Digest,
     ledger::{Item, Namespace, Reference},
 };
+use dml_net_protocol::{
+    ledger::Consistency,
+    literal,
+    problem::Problem,
+    view::{Lineage, ModelVersionView},
+};
 
 use super::{content::ContentReader, ledger::UserLedger};
-use crate::{
-    api::{lookup::unexpected_response, state::ApiState},
-    protocol::{
-        ledger::Consistency,
-        problem::Problem,
-        view::{Lineage, ModelVersionView},
-    },
-};
+use crate::api::{lookup::unexpected_response, state::ApiState};
 
 /// Describes a registered version to the owner `own`.
 pub(in crate::api) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, Problem> {
@@ -23,7 +22,7 @@ pub(in crate::api) fn version_view(item: &Item, own: &str) -> Result<ModelVersio
     let mut lineage: Lineage = serde_json::from_str(&version.details).map_err(|_| unexpected_response())?;
     // The source is a name that its owner may not have shared.
     lineage.source = lineage.source.filter(|_| item.key.owner() == own);
-    Ok(ModelVersionView {
+    Ok(literal!(ModelVersionView {
         name: item.key.relative_to(own),
         version: version.number,
         aliases: aliases.map(|(alias, _)| alias.into()).collect(),
@@ -34,7 +33,7 @@ pub(in crate::api) fn version_view(item: &Item, own: &str) -> Result<ModelVersio
         bytes: content.bytes,
         digest: content.digest,
         lineage,
-    })
+    }))
 }
 
 /// Returns the version that `NAME@VERSION-or-ALIAS` refers to, and the blob that stands for its model.

@@ -1,7 +1,8 @@
 //! The operations on descriptions and tags.
 
+use dml_net_protocol::view::{AnnotationChange, Annotations, Collection};
+
 use super::builder::DocumentBuilder;
-use crate::protocol::view::{AnnotationChange, Annotations, Collection};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let path = "/v1/annotations/{collection}/{id}";

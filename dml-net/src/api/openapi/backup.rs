@@ -1,12 +1,12 @@
 //! The operations behind snapshots.
 
+use dml_net_protocol::backup::{BLOB, LEDGER, LIST, RECORD, RECORDS};
 use serde_json::json;
 
 use super::{
     builder::DocumentBuilder,
     content::{FILE, binary, text},
 };
-use crate::protocol::backup::{BLOB, LEDGER, LIST, RECORD, RECORDS};
 
 const READS: &str = "For `dml snapshot`. The response has DML's stored formats. Tokens, revocations and the names of other \
                      owners require an administrator.";

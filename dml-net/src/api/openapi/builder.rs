@@ -1,11 +1,11 @@
 //! Builders for the document and its operations.
 
 use dml_compute::table::ReadOptions;
+use dml_net_protocol::view::{Annotated, Page, RetainedResource};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::content::{Content, JSON, strings, text};
-use crate::protocol::view::{Annotated, Page, RetainedResource};
 
 /// Builder for the paths of the document and the schemas that they refer to.
 pub(super) struct DocumentBuilder {

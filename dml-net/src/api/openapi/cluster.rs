@@ -1,17 +1,17 @@
 //! The operations on nodes, logs and health.
 
+use dml_net_protocol::view::{
+    BacklogView, JobTiming, NodeDetails, NodeUsage, Page, RoutingDetails, Timeline,
+};
+use dml_net_transport::telemetry::{
+    log_search::{LogQuery, LogResults},
+    logs::LogLine,
+};
 use serde_json::json;
 
 use super::{
     builder::DocumentBuilder,
     content::{strings, text},
-};
-use crate::{
-    protocol::view::{BacklogView, JobTiming, NodeDetails, NodeUsage, Page, RoutingDetails, Timeline},
-    telemetry::{
-        log_search::{LogQuery, LogResults},
-        logs::LogLine,
-    },
 };
 
 pub(super) fn describe(api: &mut DocumentBuilder) {

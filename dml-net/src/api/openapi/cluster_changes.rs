@@ -1,10 +1,11 @@
 //! The operations that check replication, remove db nodes and rebalance.
 
-use super::builder::DocumentBuilder;
-use crate::protocol::{
+use dml_net_protocol::{
     routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATION},
     view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
 };
+
+use super::builder::DocumentBuilder;
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let replication = api.json_body::<ReplicationView>();

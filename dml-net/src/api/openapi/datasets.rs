@@ -1,12 +1,12 @@
 //! The operations on datasets.
 
+use dml_net_protocol::view::{DatasetView, NoteList, RowsView, WithNotes};
 use serde_json::json;
 
 use super::{
     builder::DocumentBuilder,
     content::{JSON, download_formats, input_formats, row_array, text, upload_form},
 };
-use crate::protocol::view::{DatasetView, NoteList, RowsView, WithNotes};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let created = api.json_body::<WithNotes<DatasetView>>();

@@ -1,10 +1,13 @@
 //! The operations on deployments and their tasks.
 
+use dml_net_protocol::view::{
+    DeploymentView, DriftView, LineageView, NewDeployment, NewTask, Page, TaskView,
+};
+
 use super::{
     builder::{DocumentBuilder, OperationBuilder},
     content::text,
 };
-use crate::protocol::view::{DeploymentView, DriftView, LineageView, NewDeployment, NewTask, Page, TaskView};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     describe_deployments(api);

@@ -1,12 +1,12 @@
 //! The operations on ensembles.
 
+use dml_net_protocol::view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, WithNotes};
 use serde_json::json;
 
 use super::{
     builder::DocumentBuilder,
     content::{input_formats, table_formats, wait},
 };
-use crate::protocol::view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, WithNotes};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let name_schema = json!({ "type": "string" });

@@ -1,12 +1,12 @@
 //! The operations on versioned files.
 
+use dml_net_protocol::view::{FileReplicas, FileView, NamedVersion, Page, StoredFile};
 use serde_json::json;
 
 use super::{
     builder::DocumentBuilder,
     content::{FILE, binary, expected_version, text, version_number},
 };
-use crate::protocol::view::{FileReplicas, FileView, NamedVersion, Page, StoredFile};
 
 const NAME: &str = "The file's name, which may contain slashes. `OWNER:NAME` selects another owner's file.";
 const NAME_AND_VERSION: &str = "The file's name, which may contain slashes, as `[OWNER:]NAME[@VERSION]`.";

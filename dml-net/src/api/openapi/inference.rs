@@ -1,14 +1,14 @@
 //! The operations for online inference on deployments.
 
+use dml_net_protocol::{
+    inference::{InferRequest, InferResponse, InferenceError, ModelConfig, ModelMetadata, ServerMetadata},
+    view::{PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+};
 use serde_json::{Value, json};
 
 use super::{
     builder::{DocumentBuilder, OperationBuilder},
     content::{CSV, Content, FILE, JSON, binary, input_formats, row_array, strings, table_formats, text},
-};
-use crate::protocol::{
-    inference::{InferRequest, InferResponse, InferenceError, ModelConfig, ModelMetadata, ServerMetadata},
-    view::{PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
 };
 
 /// The paths of a model in the Open Inference Protocol: metadata, readiness, configuration and inference.

@@ -1,12 +1,12 @@
 //! The operations on the ledger: its state, recovery and backups.
 
 use dml_core::ledger::ContentRef;
+use dml_net_protocol::view::{BackupItem, LedgerView, NamedVersion, NewRecovery, Page};
 
 use super::{
     builder::DocumentBuilder,
     content::{FILE, binary, text},
 };
-use crate::protocol::view::{BackupItem, LedgerView, NamedVersion, NewRecovery, Page};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let view = api.json_body::<LedgerView>();

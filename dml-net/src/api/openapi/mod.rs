@@ -23,16 +23,14 @@ mod workflows;
 
 use std::{borrow::Cow, sync::LazyLock};
 
+use dml_net_protocol::{json::Json, problem::Problem};
+use dml_net_transport::server::MountPath;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 use self::{
     builder::{DocumentBuilder, common_headers},
     content::text,
-};
-use crate::{
-    protocol::{json::Json, problem::Problem},
-    transport::server::MountPath,
 };
 
 pub(super) async fn document(MountPath(prefix): MountPath) -> Json<Cow<'static, Value>> {

@@ -1,14 +1,14 @@
 //! The operations on algorithms and models.
 
 use dml_compute::{Algorithm, metrics::Report};
+use dml_net_protocol::view::{
+    ModelDetails, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithModelVersion, WithNotes,
+};
 use serde_json::json;
 
 use super::{
     builder::DocumentBuilder,
     content::{FILE, JSON, binary, input_formats, table_formats},
-};
-use crate::protocol::view::{
-    ModelDetails, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithModelVersion, WithNotes,
 };
 
 pub(super) fn describe(api: &mut DocumentBuilder) {

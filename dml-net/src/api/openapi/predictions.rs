@@ -1,11 +1,12 @@
 //! The operations on batch predictions.
 
+use dml_net_protocol::view::{Created, NewPrediction, NoteList, PredictionDetails, WithRequirements};
+
 use super::{
     builder::DocumentBuilder,
     content::{download_formats, strings, wait},
     datasets::describe_rows,
 };
-use crate::protocol::view::{Created, NewPrediction, NoteList, PredictionDetails, WithRequirements};
 
 const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";
 

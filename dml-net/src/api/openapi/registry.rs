@@ -1,12 +1,13 @@
 //! The operations on the model registry.
 
+use dml_net_protocol::view::{
+    AliasView, AnnotationChange, ModelVersionView, NamedVersion, NewAlias, NewModelVersion, Page,
+    RegisteredModelView,
+};
+
 use super::{
     builder::{DocumentBuilder, OperationBuilder},
     content::{FILE, binary, expected_version, strings, text, version_number},
-};
-use crate::protocol::view::{
-    AliasView, AnnotationChange, ModelVersionView, NamedVersion, NewAlias, NewModelVersion, Page,
-    RegisteredModelView,
 };
 
 const CHANGED: &str = "The change was made.";

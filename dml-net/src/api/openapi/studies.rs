@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
+use dml_net_protocol::view::{Created, NewStudy, StudyDetails, TrialsView, WithRecipe, WithRequirements};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::{
     builder::DocumentBuilder,
     content::{CSV, text, wait},
 };
-use crate::protocol::view::{Created, NewStudy, StudyDetails, TrialsView, WithRecipe, WithRequirements};
 
 /// The body of a request for a study, which has every option of a recipe except the effort.
 struct StudyRequest;

@@ -1,7 +1,8 @@
 //! The operations on access tokens and revocations.
 
+use dml_net_protocol::view::{NewRevocation, NewToken, RevocationView, TokenView, WithOwner};
+
 use super::builder::DocumentBuilder;
-use crate::protocol::view::{NewRevocation, NewToken, RevocationView, TokenView, WithOwner};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let new = api.json_body::<WithOwner<NewToken>>();

@@ -1,7 +1,8 @@
 //! The operations on trainings.
 
+use dml_net_protocol::view::{Created, NewTraining, TrainingDetails, WithRecipe, WithRequirements};
+
 use super::{builder::DocumentBuilder, content::wait};
-use crate::protocol::view::{Created, NewTraining, TrainingDetails, WithRecipe, WithRequirements};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let new = api.json_body::<WithRequirements<WithRecipe<NewTraining>>>();

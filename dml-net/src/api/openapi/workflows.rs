@@ -1,14 +1,14 @@
 //! The operations on workflows and their runs.
 
+use dml_net_protocol::view::{
+    AttemptLog, BackfillView, NewBackfill, NewRun, NewWorkflow, Page, RunView, WorkflowCheck,
+    WorkflowVersionView, WorkflowView,
+};
 use serde_json::{Map, Value, json};
 
 use super::{
     builder::{DocumentBuilder, OperationBuilder},
     content::text,
-};
-use crate::protocol::view::{
-    AttemptLog, BackfillView, NewBackfill, NewRun, NewWorkflow, Page, RunView, WorkflowCheck,
-    WorkflowVersionView, WorkflowView,
 };
 
 pub(super) fn describe(api: &mut DocumentBuilder) {

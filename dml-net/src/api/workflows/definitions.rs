@@ -6,25 +6,23 @@ use dml_core::{
     ledger::{Key, Namespace, Operation, WorkflowChange},
     workflow::Definition,
 };
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{NameQuery, NewWorkflow, Page, WorkflowCheck, WorkflowVersionView, WorkflowView},
+    workflows::WorkflowQuery,
+};
+use dml_net_workflows::{self as workflows, WorkflowOptions};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::query;
-use crate::{
-    api::{
-        deployments::status::own_key,
-        extract::{JsonBody, NoParameters, PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        names::ledger::{UserLedger, limit},
-        pagination::{PageResponse, bad_cursor},
-    },
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{NameQuery, NewWorkflow, Page, WorkflowCheck, WorkflowVersionView, WorkflowView},
-        workflows::WorkflowQuery,
-    },
-    workflows::{self, WorkflowOptions},
+use crate::api::{
+    deployments::status::own_key,
+    extract::{JsonBody, NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    names::ledger::{UserLedger, limit},
+    pagination::{PageResponse, bad_cursor},
 };
 
 #[derive(Deserialize)]

@@ -1,15 +1,13 @@
 //! Reads of workflows and runs from the scheduler, on behalf of a user.
 
 use dml_core::{ErrorCode, ledger::Key};
-
-use crate::{
-    api::{deployments::status::not_found, names::ledger::UserLedger},
-    protocol::{
-        problem::Problem,
-        view::{RunView, WorkflowView},
-        workflows::{WorkflowQuery, WorkflowRequest, WorkflowResponse},
-    },
+use dml_net_protocol::{
+    problem::Problem,
+    view::{RunView, WorkflowView},
+    workflows::{WorkflowQuery, WorkflowRequest, WorkflowResponse},
 };
+
+use crate::api::{deployments::status::not_found, names::ledger::UserLedger};
 
 pub(super) async fn read(
     ledger: &UserLedger,

@@ -4,24 +4,23 @@ use dml_core::{
     Digest,
     ledger::{Namespace, Operation, RunChange},
 };
+use dml_net_client::link::Link;
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{AttemptLog, Page, Paging, RunQuery, RunView},
+    workflows::WorkflowQuery,
+};
 use serde::Deserialize;
 
 use super::query;
-use crate::{
-    api::{
-        deployments::status::{ShowQuery, own_key, poll},
-        extract::{NoParameters, PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        names::ledger::UserLedger,
-        pagination::{PageResponse, bad_cursor, check_limit},
-    },
-    link::Link,
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{AttemptLog, Page, Paging, RunQuery, RunView},
-        workflows::WorkflowQuery,
-    },
+use crate::api::{
+    deployments::status::{ShowQuery, own_key, poll},
+    extract::{NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    names::ledger::UserLedger,
+    pagination::{PageResponse, bad_cursor, check_limit},
 };
 
 /// The size of the logs in one response, above which further ones must be requested by step and item.
@@ -50,7 +49,7 @@ pub(super) async fn list(
     };
     let response = query::read(&ledger, list, false).await?;
     let page = Page { items: response.runs, next_cursor: response.next_cursor };
-    Ok(PageResponse::linked(page, |cursor| RunQuery { cursor: Some(cursor), ..runs }))
+    Ok(PageResponse::linked(page, |cursor| literal!(RunQuery { cursor: Some(cursor), ..runs })))
 }
 
 pub(super) async fn show(

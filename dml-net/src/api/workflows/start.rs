@@ -14,28 +14,27 @@ use dml_core::{
         Cause, Interval, MAX_INPUT_BYTES, MAX_NESTING, Parameter, RunRequest, nesting, resolve_parameters,
     },
 };
+use dml_net_protocol::{
+    calendar::{CronCalendar, format_time, parse_time},
+    clock::now,
+    json::Json,
+    literal,
+    problem::Problem,
+    routes::escape,
+    view::{BackfillRun, BackfillView, NewBackfill, NewRun, RunView},
+    workflows::{RunInputs, WorkflowQuery},
+};
 use serde_json::Value;
 
 use super::{
     definitions::{compile, no_version},
     query,
 };
-use crate::{
-    api::{
-        deployments::status::own_key,
-        extract::{JsonBody, NoParameters, PathParams, QueryParams},
-        idempotency::IdempotencyKey,
-        names::ledger::UserLedger,
-    },
-    protocol::{
-        calendar::{CronCalendar, format_time, parse_time},
-        clock::now,
-        json::Json,
-        problem::Problem,
-        routes::escape,
-        view::{BackfillRun, BackfillView, NewBackfill, NewRun, RunView},
-        workflows::{RunInputs, WorkflowQuery},
-    },
+use crate::api::{
+    deployments::status::own_key,
+    extract::{JsonBody, NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    names::ledger::UserLedger,
 };
 
 type Accepted = (StatusCode, [(header::HeaderName, String); 1], Json<RunView>);
@@ -200,10 +199,12 @@ pub(super) async fn backfill(
         let change = WorkflowChange::Backfill { version: inputs.version, params, intervals };
         ledger.write_for(&idempotency, Digest::of_value(&new), &key, Operation::Workflow(change)).await?;
     }
-    let runs = keys.iter().zip(times).map(|(key, time)| BackfillRun {
-        id: key.relative_to(ledger.own()),
-        time: format_time(schedule.zone(), time),
-        existed: existing.contains(key),
+    let runs = keys.iter().zip(times).map(|(key, time)| {
+        literal!(BackfillRun {
+            id: key.relative_to(ledger.own()),
+            time: format_time(schedule.zone(), time),
+            existed: existing.contains(key),
+        })
     });
-    Ok(Json(BackfillView { runs: runs.collect() }))
+    Ok(Json(literal!(BackfillView { runs: runs.collect() })))
 }

@@ -23,21 +23,19 @@ use std::{
 };
 
 use dml_core::{Digest, id::Digester, training::State};
+use dml_net_client::client::UploadChunk;
+use dml_net_protocol::view::{
+    Annotations, BackupItem, Collection, DatasetView, StudyView, TrainedView, TrainingView, WithNotes,
+};
 use futures_util::{Stream, stream};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 
-use crate::{
-    client::UploadChunk,
-    protocol::view::{
-        Annotations, BackupItem, Collection, DatasetView, StudyView, TrainedView, TrainingView, WithNotes,
-    },
-    snapshot::{
-        index::INDEX,
-        report::{Counts, SnapshotError},
-        store::{Store, if_present, with_file},
-    },
+use crate::snapshot::{
+    index::INDEX,
+    report::{Counts, SnapshotError},
+    store::{Store, if_present, with_file},
 };
 
 const BUFFER_BYTES: usize = 256 << 10;

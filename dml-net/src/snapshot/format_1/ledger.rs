@@ -3,17 +3,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dml_core::ledger::{Key, Version};
+use dml_net_client::Client;
+use dml_net_protocol::{
+    literal,
+    view::{BackupItem, NameQuery, NewDeployment, NewWorkflow},
+};
+use dml_net_workflows as workflows;
 
 use super::contents::{Contents, SavedDeployment, SavedWorkflow};
-use crate::{
-    client::Client,
-    protocol::view::{BackupItem, NameQuery, NewDeployment, NewWorkflow},
-    snapshot::{
-        index::has_diverged,
-        report::{Report, SnapshotError, found},
-        store::Store,
-    },
-    workflows,
+use crate::snapshot::{
+    index::has_diverged,
+    report::{Report, SnapshotError, found},
+    store::Store,
 };
 
 /// The duration of one request that waits for a rollout.
@@ -58,7 +59,7 @@ pub(super) async fn restore_versions(
 }
 
 async fn existing_versions(client: &Client) -> Result<BTreeMap<Key, Vec<Version>>, SnapshotError> {
-    let mut query = NameQuery { limit: Some(1000), ..NameQuery::default() };
+    let mut query = literal!(NameQuery { limit: Some(1000), ..NameQuery::default() });
     let mut versions: BTreeMap<Key, Vec<Version>> = BTreeMap::new();
     loop {
         let page = client.backup_items(&query).await?;
@@ -118,7 +119,11 @@ async fn restore_deployment(
     steps.extend(saved.follows.as_ref().map(|alias| (alias, None)));
     steps.extend(canary.map(|canary| (&canary.version.model, Some(canary.percent))));
     for (model, canary) in steps {
-        let new = NewDeployment { canary, min_workers: Some(saved.min_workers), ..NewDeployment::new(model) };
+        let new = literal!(NewDeployment {
+            canary,
+            min_workers: Some(saved.min_workers),
+            ..NewDeployment::new(model)
+        });
         let mut deployment = client.deploy(name, &new).await?;
         while deployment.loading.is_some() {
             deployment = client.deployment(name, ROLLOUT_WAIT).await?;
@@ -170,11 +175,11 @@ async fn restore_workflow(
     for source in sources {
         // The pause keeps the triggers of earlier versions from firing.
         client
-            .apply_workflow(&NewWorkflow {
+            .apply_workflow(&literal!(NewWorkflow {
                 owner: Some(owner.into()),
                 paused: true,
                 ..NewWorkflow::new(source)
-            })
+            }))
             .await?;
     }
     if !saved.paused && !paused {

@@ -6,12 +6,13 @@ mod resources;
 
 use std::fs;
 
+use dml_net_client::Client;
+
 use self::contents::Contents;
 use super::{
     report::{Report, SnapshotError},
     store::{Store, if_present, with_file},
 };
-use crate::client::Client;
 
 /// The directory to which a snapshot of this format moves when a later one is saved in its place.
 const ASIDE: &str = "format-1";

@@ -6,17 +6,15 @@ use std::{
 };
 
 use dml_core::{Digest, Effort, Recipe, RecordKind, training::State};
+use dml_net_client::Client;
+use dml_net_protocol::view::{AnnotationChange, DatasetView, NewModelVersion, TrainingView, WithNotes};
+use dml_net_transport::rpc::OCTET_STREAM;
 
 use super::contents::{Contents, finished_models};
-use crate::{
-    client::Client,
-    protocol::view::{AnnotationChange, DatasetView, NewModelVersion, TrainingView, WithNotes},
-    snapshot::{
-        index::substitute,
-        report::{Report, SnapshotError, found},
-        store::Store,
-    },
-    transport::rpc::OCTET_STREAM,
+use crate::snapshot::{
+    index::substitute,
+    report::{Report, SnapshotError, found},
+    store::Store,
 };
 
 /// The restored ID of each saved one. They can differ, because tables with long strings may be chunked differently.

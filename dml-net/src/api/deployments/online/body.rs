@@ -5,22 +5,19 @@ use std::{io::Read, sync::Arc};
 use axum::{
     body::Bytes,
     extract::Request,
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, header},
 };
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
+use dml_net_transport::telemetry::trace::propagate;
 use flate2::read::ZlibDecoder;
 use tokio::sync::SemaphorePermit;
 
-use crate::{
-    api::{
-        extract::MAX_BODY_BYTES,
-        rows_body::{
-            LARGE_BODY_BYTES, LARGE_REQUEST_PERMITS, RowsBody, SMALL_BODY_BYTES, decompress,
-            read_limited_body,
-        },
+use crate::api::{
+    extract::MAX_BODY_BYTES,
+    rows_body::{
+        LARGE_BODY_BYTES, LARGE_REQUEST_PERMITS, RowsBody, SMALL_BODY_BYTES, decompress, read_limited_body,
     },
-    protocol::problem::Problem,
-    telemetry::trace::propagate,
 };
 
 /// The size in bytes up to which a model's output is encoded without moving to a blocking thread.

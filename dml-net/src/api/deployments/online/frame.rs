@@ -13,12 +13,13 @@ use dml_compute::{
     table::{Limits, find_columns},
 };
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
+use dml_net_sql::FeatureTransform;
 
 use super::{
     body::too_large,
     json::{Datum, MAX_VALUES, quote},
 };
-use crate::{protocol::problem::Problem, sql::FeatureTransform};
 
 /// The strings to which Python converts a missing value in an array of objects.
 const PYTHON_MISSING: [&str; 4] = ["nan", "None", "<NA>", "NaT"];

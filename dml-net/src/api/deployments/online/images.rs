@@ -3,9 +3,9 @@
 use axum::body::Bytes;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
 
 use super::json::Datum;
-use crate::protocol::problem::Problem;
 
 /// Decodes a list of images. See [`decode`].
 pub(super) fn decode_all(images: &[Datum<'_>]) -> Result<Vec<Bytes>, Problem> {

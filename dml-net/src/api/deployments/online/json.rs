@@ -2,13 +2,14 @@
 
 use std::{borrow::Cow, fmt};
 
+use dml_net_protocol::problem::Problem;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, SeqAccess, Visitor},
 };
 
 use super::body::too_large;
-use crate::{api::rows_body::json_problem, protocol::problem::Problem};
+use crate::api::rows_body::json_problem;
 
 /// Maximum number of values in a JSON body, and of cells in a table. A [`Datum`] takes 32 bytes.
 pub(super) const MAX_VALUES: usize = 4_000_000;

@@ -1,8 +1,9 @@
 //! The type of a classifier's labels. DML stores them as strings, but clients of other servers expect the type that
 //! the target column had.
 
+use dml_net_protocol::tensor::ElementType;
+
 use super::json::Datum;
-use crate::protocol::tensor::ElementType;
 
 /// The type that all labels of a classifier have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,11 +2,12 @@
 
 use axum::{
     extract::{Request, State},
-    http::StatusCode,
     response::Response,
 };
 use dml_compute::table::OutputFormat;
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::{ServedModel, onnx::OnnxModel};
 use serde::Deserialize;
 
 use super::{
@@ -15,18 +16,14 @@ use super::{
     json::{Datum, JsonText},
     tables::{self, ImportedColumns},
 };
-use crate::{
-    api::{
-        deployments::target::Target,
-        download::negotiate_format,
-        extract::PathParams,
-        rows_body::{RequestRows, RowsBody, request_format},
-        state::ApiState,
-        table_query::TableQuery,
-        upload::media_type,
-    },
-    protocol::problem::Problem,
-    serving::{ServedModel, onnx::OnnxModel},
+use crate::api::{
+    deployments::target::Target,
+    download::negotiate_format,
+    extract::PathParams,
+    rows_body::{RequestRows, RowsBody, request_format},
+    state::ApiState,
+    table_query::TableQuery,
+    upload::media_type,
 };
 
 /// The shape of a JSON body for an image model, for error messages.

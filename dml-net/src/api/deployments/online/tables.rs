@@ -6,19 +6,17 @@ use dml_compute::{
     Model,
     table::{Limits, ReadOptions, TableReader},
 };
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::onnx::OnnxModel;
 
 use super::{
     body::too_large,
     frame::{Frame, bad_field},
     json::{Datum, JsonText},
 };
-use crate::{
-    api::{
-        deployments::target::Target,
-        rows_body::{ROWS_SHAPE, RequestRows, RowsBody},
-    },
-    protocol::problem::Problem,
-    serving::onnx::OnnxModel,
+use crate::api::{
+    deployments::target::Target,
+    rows_body::{ROWS_SHAPE, RequestRows, RowsBody},
 };
 
 /// Maximum number of predictions and probabilities in a response. A classifier multiplies the size of a request.

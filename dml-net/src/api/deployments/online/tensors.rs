@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 use dml_core::ErrorCode;
+use dml_net_protocol::{
+    problem::Problem,
+    tensor::{ElementType, Tensor},
+};
 
 use super::{
     images,
     json::{Datum, quote},
-};
-use crate::protocol::{
-    problem::Problem,
-    tensor::{ElementType, Tensor, TensorError},
 };
 
 /// Maximum number of dimensions of a tensor.
@@ -26,12 +26,6 @@ pub(super) enum Strings {
 /// Returns the error for a tensor whose name, type, shape or data is wrong.
 pub(super) fn bad_tensor(detail: impl Into<String>) -> Problem {
     Problem::of(ErrorCode::BadTensor, detail)
-}
-
-impl From<TensorError> for Problem {
-    fn from(error: TensorError) -> Self {
-        bad_tensor(error.to_string())
-    }
 }
 
 /// Returns the number of elements of the tensor `name`.
@@ -118,6 +112,7 @@ fn push_element(bytes: &mut Vec<u8>, datatype: ElementType, element: &Datum<'_>)
             }
             Datum::Array(_) | Datum::Object(_) => return None,
         },
+        _ => unreachable!("every element type is listed"),
     }
     Some(())
 }
@@ -180,6 +175,7 @@ pub(super) fn elements(tensor: &Tensor) -> Result<Vec<Datum<'_>>, Problem> {
             };
             tensor.strings().enumerate().map(text).collect::<Result<_, _>>()?
         }
+        _ => unreachable!("every element type is listed"),
     })
 }
 

@@ -5,11 +5,13 @@ mod response;
 
 use axum::{
     extract::{Request, State},
-    http::{HeaderMap, StatusCode, header},
+    http::{HeaderMap, header},
     response::Response,
 };
 use dml_compute::table::OutputFormat;
 use dml_core::ErrorCode;
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::ServedModel;
 
 use self::{
     request::{ImportedInput, ImportedSignature},
@@ -21,17 +23,13 @@ use super::{
     tables::{self, ImportedColumns},
     tensors::query_count,
 };
-use crate::{
-    api::{
-        deployments::target::Target,
-        extract::PathParams,
-        rows_body::{JsonShapes, RowsBody, request_format},
-        state::ApiState,
-        table_query::TableQuery,
-        upload::media_type,
-    },
-    protocol::problem::Problem,
-    serving::ServedModel,
+use crate::api::{
+    deployments::target::Target,
+    extract::PathParams,
+    rows_body::{JsonShapes, RowsBody, request_format},
+    state::ApiState,
+    table_query::TableQuery,
+    upload::media_type,
 };
 
 /// Responds with 200 if the deployment is serving.

@@ -3,23 +3,21 @@
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::Model;
+use dml_net_protocol::{
+    problem::Problem,
+    tensor::{Tensor, TensorSpec},
+};
+use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::onnx::OnnxModel;
 use serde::Deserialize;
 
 use super::response::PredictMethod;
-use crate::{
-    api::deployments::online::{
-        frame::{Frame, bad_field},
-        images,
-        json::{Datum, JsonText},
-        tables::ImportedColumns,
-        tensors::{self, Strings, bad_tensor},
-    },
-    protocol::{
-        problem::Problem,
-        tensor::{Tensor, TensorSpec},
-    },
-    serving::onnx::OnnxModel,
-    sql::FeatureTransform,
+use crate::api::deployments::online::{
+    frame::{Frame, bad_field},
+    images,
+    json::{Datum, JsonText},
+    tables::ImportedColumns,
+    tensors::{self, Strings, bad_tensor},
 };
 
 const FORMS: &str = "an object with exactly one of dataframe_split, dataframe_records, instances and inputs";

@@ -6,16 +6,14 @@ use arrow_array::{
     types::{Float64Type, Int64Type},
 };
 use axum::response::{IntoResponse, Response};
+use dml_net_protocol::{json::Json, problem::Problem, tensor::Tensor};
 use serde::Serialize;
 
-use crate::{
-    api::deployments::online::{
-        frame::bad_field,
-        json::{Datum, quote},
-        labels::LabelType,
-        tensors,
-    },
-    protocol::{json::Json, problem::Problem, tensor::Tensor},
+use crate::api::deployments::online::{
+    frame::bad_field,
+    json::{Datum, quote},
+    labels::LabelType,
+    tensors,
 };
 
 /// The scikit-learn method whose result a response has.

@@ -5,8 +5,7 @@ use axum::{
     http::{HeaderValue, header},
     response::Response,
 };
-
-use crate::protocol::{inference::InferenceError, problem::Problem};
+use dml_net_protocol::{inference::InferenceError, problem::Problem};
 
 /// Returns `true` for the paths of the Open Inference Protocol.
 pub(in crate::api) fn is_protocol_path(path: &str) -> bool {

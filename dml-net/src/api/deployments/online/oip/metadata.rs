@@ -1,17 +1,17 @@
 //! The protocol's health and metadata routes. Health responses have the fields that KServe's client reads.
 
 use axum::extract::State;
+use dml_net_protocol::{
+    inference::{ModelConfig, ModelMetadata, ServerMetadata},
+    json::Json,
+    problem::Problem,
+};
+use dml_net_worker::serving::ServedModel;
 use serde_json::{Value, json};
 
 use super::{native, path::ModelPath};
-use crate::{
-    api::{deployments::target::Target, extract::PathParams, lookup::is_disconnected, state::ApiState},
-    protocol::{
-        inference::{ModelConfig, ModelMetadata, ServerMetadata},
-        json::Json,
-        problem::Problem,
-    },
-    serving::ServedModel,
+use crate::api::{
+    deployments::target::Target, extract::PathParams, lookup::is_disconnected, state::ApiState,
 };
 
 pub(super) async fn server() -> Json<ServerMetadata> {

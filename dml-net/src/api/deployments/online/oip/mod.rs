@@ -14,16 +14,16 @@ use axum::{
     response::Response,
     routing::{get, post},
 };
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::ServedModel;
 
 use self::{path::ModelPath, request::json_length};
 use super::{
     body,
     tensors::{Strings, query_count},
 };
-use crate::{
-    api::{deployments::target::Target, extract::PathParams, state::ApiState, table_query::TableQuery},
-    protocol::problem::Problem,
-    serving::ServedModel,
+use crate::api::{
+    deployments::target::Target, extract::PathParams, state::ApiState, table_query::TableQuery,
 };
 
 pub(super) fn router() -> Router<ApiState> {

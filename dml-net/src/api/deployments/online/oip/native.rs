@@ -5,22 +5,20 @@ use std::{borrow::Cow, collections::BTreeSet};
 use arrow_array::{Float64Array, RecordBatch, cast::AsArray};
 use dml_compute::Model;
 use dml_core::ColumnType;
+use dml_net_protocol::{
+    problem::Problem,
+    tensor::{ElementType, Tensor, TensorSpec},
+};
 
-use crate::{
-    api::deployments::{
-        online::{
-            frame::{Frame, check_size},
-            json::{Datum, quote},
-            labels::LabelType,
-            tables::predict_native,
-            tensors::{self, Strings, bad_tensor},
-        },
-        target::Target,
+use crate::api::deployments::{
+    online::{
+        frame::{Frame, check_size},
+        json::{Datum, quote},
+        labels::LabelType,
+        tables::predict_native,
+        tensors::{self, Strings, bad_tensor},
     },
-    protocol::{
-        problem::Problem,
-        tensor::{ElementType, Tensor, TensorSpec},
-    },
+    target::Target,
 };
 
 const PREDICTION: &str = "prediction";

@@ -1,13 +1,11 @@
 //! The deployment and the version that a path names.
 
+use dml_net_protocol::problem::Problem;
 use serde::Deserialize;
 
-use crate::{
-    api::{
-        deployments::{online::json::quote, target::Target},
-        state::ApiState,
-    },
-    protocol::problem::Problem,
+use crate::api::{
+    deployments::{online::json::quote, target::Target},
+    state::ApiState,
 };
 
 /// The parameters of `/v2/models/{name}[/versions/{version}]`.

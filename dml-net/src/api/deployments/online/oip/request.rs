@@ -2,19 +2,17 @@
 
 use axum::{body::Bytes, http::HeaderMap};
 use dml_core::ErrorCode;
+use dml_net_protocol::{
+    inference::{InferRequest, InputTensor, JSON_LENGTH_HEADER},
+    problem::Problem,
+    tensor::Tensor,
+};
 
 use super::response::ResponseForm;
-use crate::{
-    api::deployments::online::{
-        frame::check_size,
-        json::{Datum, JsonText, quote},
-        tensors::{self, Strings, bad_tensor, element_count},
-    },
-    protocol::{
-        inference::{InferRequest, InputTensor, JSON_LENGTH_HEADER},
-        problem::Problem,
-        tensor::Tensor,
-    },
+use crate::api::deployments::online::{
+    frame::check_size,
+    json::{Datum, JsonText, quote},
+    tensors::{self, Strings, bad_tensor, element_count},
 };
 
 /// The shape of a body, for error messages.

@@ -6,18 +6,16 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
+use dml_net_protocol::{
+    inference::{InferResponse, JSON_LENGTH_HEADER, OutputTensor, RequestedOutput, TensorParameters},
+    json::Json,
+    problem::Problem,
+    tensor::{ElementType, Tensor, TensorSpec},
+};
 
-use crate::{
-    api::deployments::online::{
-        json::quote,
-        tensors::{self, bad_tensor},
-    },
-    protocol::{
-        inference::{InferResponse, JSON_LENGTH_HEADER, OutputTensor, RequestedOutput, TensorParameters},
-        json::Json,
-        problem::Problem,
-        tensor::{ElementType, Tensor, TensorSpec},
-    },
+use crate::api::deployments::online::{
+    json::quote,
+    tensors::{self, bad_tensor},
 };
 
 /// The parts of a request that determine the form of its response.

@@ -1,0 +1,84 @@
+//! Detection of the total memory available to the process. Db nodes need it without the rest of `dml-compute`.
+
+mod cgroup;
+
+use std::path::Path;
+
+use sysinfo::{MemoryRefreshKind, System};
+
+/// Returns the memory that this process can use, in bytes, or `None` if the system reports no limit at all.
+///
+/// This is the lowest of the machine's memory, the limits of the process's cgroup and its ancestors, and the
+/// usable parts of `RLIMIT_AS` and `RLIMIT_DATA`.
+pub fn process_limit() -> Option<u64> {
+    [machine_total(), cgroup::limit(Path::new("/")), rlimit::limit()].into_iter().flatten().min()
+}
+
+fn machine_total() -> Option<u64> {
+    let mut system = System::new().ok()?;
+    system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
+    Some(system.total_memory()).filter(|bytes| *bytes > 0)
+}
+
+#[cfg(not(all(unix, not(target_os = "openbsd"))))]
+mod rlimit {
+    pub(super) fn limit() -> Option<u64> {
+        None
+    }
+}
+
+/// Resource limits. They count address space, including what is reserved and never used.
+#[cfg(all(unix, not(target_os = "openbsd")))]
+mod rlimit {
+    use rustix::process::{Resource, getrlimit};
+
+    /// Address space of the program's code and libraries. `RLIMIT_DATA` does not count it.
+    const CODE_BYTES: u64 = 64 << 20;
+
+    /// Rust's default stack size.
+    const STACK_BYTES: u64 = 2 << 20;
+
+    /// A worker has a thread per CPU in each of the rayon pool, the async runtime and its slots, and some more
+    /// for blocking I/O.
+    const THREADS_PER_CPU: u64 = 3;
+    const OTHER_THREADS: u64 = 10;
+
+    /// Allocators reserve arenas in large steps and fragment them. One part in this many is left for that.
+    const ALLOCATOR_DIVISOR: u64 = 4;
+
+    pub(super) fn limit() -> Option<u64> {
+        let cpus = std::thread::available_parallelism().map_or(1, |cpus| cpus.get() as u64);
+        let limits = [(Resource::As, CODE_BYTES), (Resource::Data, 0)].into_iter();
+        limits.filter_map(|(resource, code)| Some(usable(getrlimit(resource).current?, code, cpus))).min()
+    }
+
+    /// Returns the part of an address space limit that allocations can fill.
+    fn usable(limit: u64, code_bytes: u64, cpus: u64) -> u64 {
+        let stacks = (THREADS_PER_CPU * cpus + OTHER_THREADS) * STACK_BYTES;
+        let heap = limit.saturating_sub(code_bytes + stacks);
+        heap - heap / ALLOCATOR_DIVISOR
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        #[test]
+        fn reserved_address_space_is_not_usable() {
+            assert_eq!(usable(400 << 20, CODE_BYTES, 2), 228 << 20);
+            assert!(usable(400 << 20, CODE_BYTES, 16) < usable(400 << 20, 0, 16));
+            assert_eq!(usable(1 << 20, CODE_BYTES, 2), 0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_is_at_most_the_machines_memory() {
+        let total = machine_total().unwrap();
+        assert!((1 << 20..=total).contains(&process_limit().unwrap()));
+    }
+}

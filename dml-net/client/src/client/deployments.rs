@@ -1,0 +1,105 @@
+//! The [`Client`] calls for deployments and their tasks. A name or an ID may be preceded by `OWNER:`.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use dml_net_protocol::{
+    routes::escape,
+    view::{
+        DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, Page, PredictedRows, RowsToPredict,
+        TaskQuery, TaskView, WithModelVersion,
+    },
+};
+use hyper::Method;
+
+use super::request::{error_for_status, json};
+use crate::{Client, ClientError};
+
+fn deployment_path(name: &str) -> String {
+    format!("/v1/deployments/{}", escape(name))
+}
+
+fn task_path(id: &str) -> String {
+    format!("/v1/tasks/{}", escape(id))
+}
+
+impl Client {
+    /// Creates a deployment, or starts a rollout to it. Use [`Self::deployment`] to wait for the outcome.
+    pub async fn deploy(&self, name: &str, new: &NewDeployment) -> Result<DeploymentView, ClientError> {
+        json(self.send_json(Method::PUT, &deployment_path(name), new).await?).await
+    }
+
+    /// Returns a page of deployments in name order.
+    pub async fn deployments(&self, query: &NameQuery) -> Result<Page<DeploymentView>, ClientError> {
+        self.get(&format!("/v1/deployments{query}")).await
+    }
+
+    /// Returns a deployment as soon as no rollout is in progress, or after `wait`.
+    pub async fn deployment(&self, name: &str, wait: Duration) -> Result<DeploymentView, ClientError> {
+        self.get(&format!("{}?wait={}ms", deployment_path(name), wait.as_millis())).await
+    }
+
+    /// Undoes the latest step: stops a rollout in progress, or else removes the canary, or else starts a rollout of
+    /// the previous version.
+    pub async fn roll_back_deployment(&self, name: &str) -> Result<DeploymentView, ClientError> {
+        json(self.send_empty(Method::POST, &format!("{}/rollback", deployment_path(name))).await?).await
+    }
+
+    /// Removes a deployment that has no unfinished tasks. Its models and its tasks' outputs stay.
+    pub async fn remove_deployment(&self, name: &str) -> Result<(), ClientError> {
+        self.send_empty(Method::DELETE, &deployment_path(name)).await.map(drop)
+    }
+
+    /// Returns the drift of a deployment's serving version, followed by that of its canary.
+    pub async fn drift(&self, name: &str) -> Result<Vec<DriftView>, ClientError> {
+        Ok(self.get::<Page<DriftView>>(&format!("{}/drift", deployment_path(name))).await?.items)
+    }
+
+    /// Predicts rows with a deployment. The columns are sent in name order, so use [`Self::query_file`] for an ONNX
+    /// model that takes its features by position.
+    pub async fn query(
+        &self,
+        name: &str,
+        rows: &RowsToPredict,
+    ) -> Result<WithModelVersion<PredictedRows>, ClientError> {
+        self.post(&format!("{}/predict", deployment_path(name)), rows).await
+    }
+
+    /// Like [`Self::query`], for the content of a file, such as `text/csv` or `image/png`.
+    pub async fn query_file(
+        &self,
+        name: &str,
+        media_type: &'static str,
+        content: impl Into<Bytes>,
+    ) -> Result<WithModelVersion<PredictedRows>, ClientError> {
+        let path = format!("{}/predict", deployment_path(name));
+        let response =
+            self.send(Method::POST, &path, content.into(), Some(media_type), "application/json").await?;
+        json(error_for_status(response).await?).await
+    }
+
+    /// Submits a batch of queries to a deployment.
+    pub async fn submit_task(&self, deployment: &str, new: &NewTask) -> Result<TaskView, ClientError> {
+        self.post(&format!("{}/tasks", deployment_path(deployment)), new).await
+    }
+
+    /// Returns a page of the user's tasks, newest first.
+    pub async fn tasks(&self, query: &TaskQuery) -> Result<Page<TaskView>, ClientError> {
+        self.get(&format!("/v1/tasks{query}")).await
+    }
+
+    /// Returns a task as soon as it has ended, or after `wait`. Fetch its outputs with [`Self::get_file`].
+    pub async fn task(&self, id: &str, wait: Duration) -> Result<TaskView, ClientError> {
+        self.get(&format!("{}?wait={}ms", task_path(id), wait.as_millis())).await
+    }
+
+    /// Cancels a task. One that has already ended stays as it is.
+    pub async fn cancel_task(&self, id: &str) -> Result<TaskView, ClientError> {
+        json(self.send_empty(Method::POST, &format!("{}/cancel", task_path(id))).await?).await
+    }
+
+    /// Removes a task that has ended. Its output stays.
+    pub async fn remove_task(&self, id: &str) -> Result<(), ClientError> {
+        self.send_empty(Method::DELETE, &task_path(id)).await.map(drop)
+    }
+}

@@ -1,0 +1,160 @@
+//! The [`Client`] calls for the model registry. A name may be preceded by `OWNER:`.
+
+use axum::body::Body;
+use dml_net_protocol::{
+    literal,
+    routes::{escape, query},
+    view::{
+        AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion,
+        Page, PredictedRows, RegisteredModelView, RowsToPredict, WithModelVersion,
+    },
+};
+use dml_net_transport::rpc::OCTET_STREAM;
+use futures_util::Stream;
+use hyper::Method;
+use serde::de::DeserializeOwned;
+
+use super::{UploadChunk, request::json};
+use crate::{Client, ClientError};
+
+/// Returns the path of a name, or of one of its versions.
+fn path(name: &str, version: Option<u64>) -> String {
+    format!(
+        "/v1/registry/{}{}",
+        escape(name),
+        version.map(|version| format!("/versions/{version}")).unwrap_or_default()
+    )
+}
+
+fn alias_path(name: &str, alias: &str) -> String {
+    format!("{}/aliases/{}", path(name, None), escape(alias))
+}
+
+impl Client {
+    /// Registers a model as the next version of `name`.
+    pub async fn register(&self, name: &str, new: &NewModelVersion) -> Result<NamedVersion, ClientError> {
+        self.post(&format!("{}/versions", path(name, None)), new).await
+    }
+
+    /// Like [`Self::register`], for a native or an ONNX model file. The field `model` of `new` is ignored.
+    pub async fn register_file(
+        &self,
+        name: &str,
+        new: &NewModelVersion,
+        chunks: impl Stream<Item = UploadChunk> + Send + 'static,
+    ) -> Result<NamedVersion, ClientError> {
+        let mut pairs = vec![("description", new.description.clone())];
+        pairs.extend(new.tags.iter().map(|(key, value)| ("tag", format!("{key}={value}"))));
+        pairs.extend(new.expect.map(|version| ("expect", version.to_string())));
+        let uri = format!(
+            "{}/versions{}",
+            path(name, None),
+            query(pairs.iter().map(|(name, value)| (*name, value.as_str())))
+        );
+        self.send_stream(Method::POST, &uri, OCTET_STREAM, Body::from_stream(chunks)).await
+    }
+
+    /// Returns a page of registered models in name order.
+    pub async fn registered_models(
+        &self,
+        query: &NameQuery,
+    ) -> Result<Page<RegisteredModelView>, ClientError> {
+        self.get(&format!("/v1/registry{query}")).await
+    }
+
+    /// Returns a registered model with its aliases and its newest version.
+    pub async fn registered_model(&self, name: &str) -> Result<RegisteredModelView, ClientError> {
+        self.get(&path(name, None)).await
+    }
+
+    /// Returns a page of a registered model's versions, newest first.
+    pub async fn model_versions(
+        &self,
+        name: &str,
+        query: &NameQuery,
+    ) -> Result<Page<ModelVersionView>, ClientError> {
+        self.get(&format!("{}/versions{query}", path(name, None))).await
+    }
+
+    /// Returns a version by number, by alias, or as `latest`.
+    pub async fn model_version(&self, name: &str, version: &str) -> Result<ModelVersionView, ClientError> {
+        self.get(&format!("{}/versions/{}", path(name, None), escape(version))).await
+    }
+
+    /// Reads a registered model, or the resource at `suffix` below it. This needs no majority if `stale` is set.
+    #[doc(hidden)]
+    pub async fn read_registry<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        suffix: &str,
+        stale: bool,
+    ) -> Result<T, ClientError> {
+        self.get(&format!("{}{suffix}?stale={stale}", path(name, None))).await
+    }
+
+    /// Changes the description and tags of a version, or of the name if `version` is `None`.
+    pub async fn annotate_model(
+        &self,
+        name: &str,
+        version: Option<u64>,
+        change: &AnnotationChange,
+    ) -> Result<(), ClientError> {
+        self.send_json(Method::PATCH, &path(name, version), change).await.map(drop)
+    }
+
+    /// Permanently removes one version, or the name with all of them. Fails if an alias points to one.
+    pub async fn purge_model(&self, name: &str, version: Option<u64>) -> Result<(), ClientError> {
+        self.send_empty(Method::DELETE, &path(name, version)).await.map(drop)
+    }
+
+    /// Points an alias to a version. If `expect` is set, the alias must point to that version, or must not exist if
+    /// it is 0.
+    pub async fn set_alias(
+        &self,
+        name: &str,
+        alias: &str,
+        version: u64,
+        expect: Option<u64>,
+    ) -> Result<NamedVersion, ClientError> {
+        json(
+            self.send_json(Method::PUT, &alias_path(name, alias), &literal!(NewAlias { version, expect }))
+                .await?,
+        )
+        .await
+    }
+
+    /// Removes an alias. Its history remains.
+    pub async fn remove_alias(&self, name: &str, alias: &str) -> Result<(), ClientError> {
+        self.send_empty(Method::DELETE, &alias_path(name, alias)).await.map(drop)
+    }
+
+    /// Moves an alias back to its previous version. Calling it again goes further back.
+    pub async fn roll_back_alias(&self, name: &str, alias: &str) -> Result<NamedVersion, ClientError> {
+        json(self.send_empty(Method::POST, &format!("{}/rollback", alias_path(name, alias))).await?).await
+    }
+
+    /// Returns an alias with its history.
+    pub async fn alias(&self, name: &str, alias: &str) -> Result<AliasView, ClientError> {
+        self.get(&alias_path(name, alias)).await
+    }
+
+    /// Returns all aliases of a registered model with their histories, including removed ones.
+    pub async fn aliases(&self, name: &str) -> Result<Vec<AliasView>, ClientError> {
+        Ok(self.get::<Page<AliasView>>(&format!("{}/aliases", path(name, None))).await?.items)
+    }
+
+    /// Grants or revokes the use of a registered model for another owner, or for everyone if `reader` is `*`.
+    pub async fn share_model(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
+        let path = format!("{}/readers/{}", path(name, None), escape(reader));
+        self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await.map(drop)
+    }
+
+    /// Like [`Self::predict_rows`], and also returns the registered version that made the predictions.
+    pub async fn predict_rows_with_version(
+        &self,
+        model: &str,
+        rows: &RowsToPredict,
+    ) -> Result<WithModelVersion<PredictedRows>, ClientError> {
+        self.post(&format!("/v1/models/{}/predict", escape(model)), rows).await
+    }
+}

@@ -1,0 +1,85 @@
+//! The [`Client`] calls that create a dataset from a table at a URL.
+
+use std::{
+    io,
+    sync::{Arc, OnceLock},
+};
+
+use axum::body::Bytes;
+use dml_net_protocol::view::{DatasetView, UploadOptions, WithNotes};
+use dml_net_transport::rpc::OCTET_STREAM;
+use futures_util::{Stream, TryStreamExt};
+
+use crate::{
+    Client, ClientError,
+    source::{SourceError, TableSource, TableUrl},
+};
+
+/// Maximum number of times that a table is downloaded from its start.
+const MAX_TRANSFERS: u32 = 3;
+
+/// A failure to create a dataset from a URL. No dataset is created from an incomplete download.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum UrlUploadError {
+    /// The table could not be downloaded.
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    /// The cluster did not accept it.
+    #[error(transparent)]
+    Cluster(#[from] ClientError),
+}
+
+impl Client {
+    /// Creates a dataset from a file or a prefix of parts at an `s3://`, `https://` or `http://` URL. This process
+    /// downloads the table, with the credentials and proxies of its environment, and streams it to the cluster.
+    pub async fn upload_url(
+        &self,
+        url: &str,
+        options: &UploadOptions,
+    ) -> Result<WithNotes<DatasetView>, UrlUploadError> {
+        let url = TableUrl::parse(url)?;
+        self.upload_source(options, OCTET_STREAM, || TableSource::open(&url, &options.read)).await
+    }
+
+    /// Like [`Self::upload_url`], with a function that opens a [`TableSource`] or an adapter of one, such as one that
+    /// reports progress. If the source stalls for longer than a worker waits, it is opened again.
+    pub async fn upload_source<S, F>(
+        &self,
+        options: &UploadOptions,
+        content_type: &str,
+        mut open: impl FnMut() -> F,
+    ) -> Result<WithNotes<DatasetView>, UrlUploadError>
+    where
+        F: Future<Output = Result<S, SourceError>>,
+        S: Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
+    {
+        for _ in 1..MAX_TRANSFERS {
+            match self.transfer(options, content_type, open().await?).await {
+                Err(UrlUploadError::Cluster(ClientError::Problem(problem))) if problem.status == 408 => {
+                    tracing::warn!("the table's source stalled, so its download starts again");
+                }
+                result => return result,
+            }
+        }
+        self.transfer(options, content_type, open().await?).await
+    }
+
+    async fn transfer(
+        &self,
+        options: &UploadOptions,
+        content_type: &str,
+        source: impl Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
+    ) -> Result<WithNotes<DatasetView>, UrlUploadError> {
+        let failure = Arc::new(OnceLock::new());
+        let recorder = Arc::clone(&failure);
+        let chunks =
+            source.map_err(move |error| io::Error::other(recorder.get_or_init(|| error).to_string()));
+        let uploaded = self.upload_with(options, content_type, chunks).await;
+        // The cluster sees a failed download only as a truncated upload.
+        match failure.get() {
+            Some(error) => Err(SourceError::clone(error).into()),
+            None => Ok(uploaded?),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! The [`Client`] calls that upload and download tables with options, and read their notes.
+
+use axum::body::{Body, Bytes};
+use dml_net_protocol::{
+    literal,
+    routes::{escape, query},
+    view::{DatasetView, DownloadOptions, Note, NoteList, UploadOptions, WithNotes},
+};
+use futures_util::Stream;
+use hyper::Method;
+
+use super::{UploadChunk, request::error_for_status};
+use crate::{Client, ClientError};
+
+impl Client {
+    /// Like [`Self::upload`], with options. Also returns notes on how the table was read.
+    pub async fn upload_with(
+        &self,
+        options: &UploadOptions,
+        content_type: &str,
+        chunks: impl Stream<Item = UploadChunk> + Send + 'static,
+    ) -> Result<WithNotes<DatasetView>, ClientError> {
+        self.send_stream(
+            Method::POST,
+            &format!("/v1/datasets{}", options.query()),
+            content_type,
+            Body::from_stream(chunks),
+        )
+        .await
+    }
+
+    /// Returns a dataset by ID or name, with the notes of its latest upload.
+    pub async fn dataset_with_notes(&self, id: &str) -> Result<WithNotes<DatasetView>, ClientError> {
+        self.get(&format!("/v1/datasets/{}", escape(id))).await
+    }
+
+    /// Replaces the notes of a dataset.
+    pub async fn set_dataset_notes(&self, id: &str, notes: &[Note]) -> Result<(), ClientError> {
+        const JSON: &str = "application/json";
+        let body =
+            serde_json::to_vec(&literal!(NoteList { notes: notes.to_vec() })).expect("notes are plain data");
+        let path = format!("/v1/datasets/{}/notes", escape(id));
+        error_for_status(self.send(Method::PUT, &path, body.into(), Some(JSON), JSON).await?).await.map(drop)
+    }
+
+    /// Returns notes that count, by column, the values of a dataset that are not among a model's categories.
+    pub async fn check_categories(&self, model: &str, dataset: &str) -> Result<Vec<Note>, ClientError> {
+        let path = format!("/v1/models/{}/check?dataset={}", escape(model), escape(dataset));
+        Ok(self.get::<NoteList>(&path).await?.notes)
+    }
+
+    /// Like [`Self::check_categories`], for the model and the dataset of a batch prediction.
+    pub async fn prediction_notes(&self, id: &str) -> Result<Vec<Note>, ClientError> {
+        Ok(self.get::<NoteList>(&format!("/v1/predictions/{}/notes", escape(id))).await?.notes)
+    }
+
+    /// Like [`Self::results`], with options.
+    pub async fn results_with(
+        &self,
+        id: &str,
+        media_type: &str,
+        options: &DownloadOptions,
+    ) -> Result<Body, ClientError> {
+        let path = format!("/v1/predictions/{}/results{}", escape(id), query(options.pairs()));
+        let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
+        Ok(error_for_status(response).await?.into_body())
+    }
+
+    /// Like [`Self::predict_dataset_with_ensemble`], with options.
+    pub async fn ensemble_results_with(
+        &self,
+        name: &str,
+        dataset: &str,
+        media_type: &str,
+        options: &DownloadOptions,
+    ) -> Result<(Body, Option<String>), ClientError> {
+        let pairs = [("name", name), ("dataset", dataset)].into_iter().chain(options.pairs());
+        let path = format!("/v1/ml-distributed/predict{}", query(pairs));
+        let response =
+            error_for_status(self.send(Method::POST, &path, Bytes::new(), None, media_type).await?).await?;
+        let degraded = response.headers().get("dml-degraded").and_then(|degraded| degraded.to_str().ok());
+        let degraded = degraded.map(Into::into);
+        Ok((response.into_body(), degraded))
+    }
+}

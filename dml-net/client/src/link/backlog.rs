@@ -1,0 +1,28 @@
+//! Asks a db node for the cluster's backlog.
+
+use dml_net_protocol::{
+    backlog::CLUSTER_BACKLOG,
+    problem::Problem,
+    view::{BacklogQuery, BacklogView},
+};
+use dml_net_transport::rpc::{JSON, RpcRequest};
+
+use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
+
+impl Link {
+    #[doc(hidden)]
+    pub async fn backlog(&self, pool: &BacklogQuery) -> Result<BacklogView, LinkError> {
+        let body = serde_json::to_vec(pool).expect("a query has string keys");
+        match self.call(&RpcRequest::post(CLUSTER_BACKLOG, JSON, body.into()), FAST_RETRY_TIMEOUT).await {
+            Ok(bytes) => {
+                serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed backlog"))
+            }
+            // A db node without the route responds with an empty 404.
+            Err(LinkError::Garbled(_)) => {
+                Err(Problem::unavailable("no reachable db node reports a backlog: upgrade the db nodes")
+                    .into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

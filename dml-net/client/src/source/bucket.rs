@@ -1,0 +1,110 @@
+//! Reads an object, or the objects below a prefix, from an S3-compatible store.
+
+use async_trait::async_trait;
+use dml_compute::table::ReadOptions;
+use dml_net_transport::s3::{S3Failure, S3Settings, S3Url};
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::{Error, GetOptions, GetRange, ObjectStore, aws::AmazonS3};
+
+use super::{
+    error::SourceError,
+    parts::{Content, Part, check_count, pack},
+    resume::{Chunks, RemoteFile, download},
+};
+
+/// Opens an object. If there is none, or if `is_prefix` is set, opens the objects below `url`.
+pub(super) async fn open(
+    url: &S3Url,
+    is_prefix: bool,
+    settings: &S3Settings,
+    options: &ReadOptions,
+) -> Result<Content, SourceError> {
+    let place = Place { url: url.clone(), endpoint: settings.endpoint.clone() };
+    let store = settings.open(&url.bucket).map_err(|failure| place.error(failure))?;
+    let mut empty = None;
+    if !is_prefix {
+        let mut object = Object { store: store.clone(), place: place.clone(), e_tag: None, bytes: 0 };
+        match object.read_from(0).await {
+            // Some stores present a prefix as an empty object.
+            Ok(chunks) if object.bytes == 0 => empty = Some(Content { bytes: Some(0), chunks }),
+            Ok(chunks) => {
+                return Ok(Content { bytes: Some(object.bytes), chunks: download(object, Some(chunks)) });
+            }
+            Err(SourceError::Store { failure: S3Failure::NotFound, .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let parts = list(&store, &place).await?;
+    if parts.is_empty() {
+        return empty.ok_or_else(|| place.error(S3Failure::NotFound));
+    }
+    pack(&url.to_string(), parts, options)
+}
+
+async fn list(store: &AmazonS3, prefix: &Place) -> Result<Vec<Part>, SourceError> {
+    let url = &prefix.url;
+    let mut objects = store.list(Some(&url.path));
+    let mut parts = Vec::new();
+    while let Some(meta) = objects.try_next().await.map_err(|error| prefix.failed(&error))? {
+        // An empty object has no rows. Most are markers of directories, which look like files in a listing.
+        if meta.size == 0 {
+            continue;
+        }
+        let path = meta.location.as_ref().strip_prefix(url.path.as_ref()).unwrap_or_default();
+        let path = path.trim_start_matches('/').to_string();
+        let mut place = prefix.clone();
+        place.url.path = meta.location;
+        let object = Object { store: store.clone(), place, e_tag: meta.e_tag, bytes: meta.size };
+        parts
+            .push(Part { path, content: Content { bytes: Some(meta.size), chunks: download(object, None) } });
+        check_count(&url.to_string(), parts.len())?;
+    }
+    Ok(parts)
+}
+
+/// A key in a store.
+#[derive(Clone)]
+struct Place {
+    url: S3Url,
+    endpoint: String,
+}
+
+impl Place {
+    fn error(&self, failure: S3Failure) -> SourceError {
+        SourceError::Store { url: self.url.to_string(), endpoint: self.endpoint.clone(), failure }
+    }
+
+    fn failed(&self, error: &Error) -> SourceError {
+        self.error(S3Failure::of(error))
+    }
+}
+
+struct Object {
+    store: AmazonS3,
+    place: Place,
+    /// From the listing or the first response.
+    e_tag: Option<String>,
+    bytes: u64,
+}
+
+#[async_trait]
+impl RemoteFile for Object {
+    async fn read_from(&mut self, offset: u64) -> Result<Chunks, SourceError> {
+        let range = (offset > 0).then_some(GetRange::Offset(offset));
+        let options = GetOptions { if_match: self.e_tag.clone(), range, ..GetOptions::default() };
+        let place = self.place.clone();
+        let response = match self.store.get_opts(&place.url.path, options).await {
+            Ok(response) => response,
+            Err(Error::Precondition { .. }) => return Err(SourceError::Changed(place.url.to_string())),
+            Err(error) => return Err(place.failed(&error)),
+        };
+        self.e_tag.clone_from(&response.meta.e_tag);
+        self.bytes = response.meta.size;
+        Ok(response.into_stream().map_err(move |error| place.failed(&error)).boxed())
+    }
+
+    // `object_store` also resumes a response, but only during its first minute.
+    fn is_resumable(&self) -> bool {
+        self.e_tag.is_some()
+    }
+}

@@ -1,0 +1,198 @@
+//! The page of one deployment: its versions, statistics, drift and tasks, and how to call it.
+
+use std::{slice, time::Duration};
+
+use axum::extract::{Path, State as Extract};
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    routes::escape,
+    view::{Collection, DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
+};
+use maud::{Markup, html};
+
+use super::{charts, drift, errors_per_second, forms, lagging_notice, status};
+use crate::{
+    annotations, format,
+    layout::{Layout, PageResult},
+    list::List,
+    names::{self, model_link},
+    tasks,
+};
+
+const RECENT_TASKS: usize = 5;
+
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+) -> PageResult {
+    let read = |stale| read(&client, &name, stale);
+    let (deployment, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
+    let name = &deployment.name;
+    if is_stale {
+        // Statistics and tasks need the ledger's leader.
+        let main = html! {
+            h1 { (name) }
+            (names::stale_notice(true))
+            (rollout(&deployment))
+            h2 { "Call it" }
+            (usage(&deployment))
+        };
+        return Ok(layout.page(name, main));
+    }
+    let task_query =
+        literal!(TaskQuery { limit: Some(RECENT_TASKS), deployment: Some(name.clone()), cursor: None });
+    let dataset_query = Paging::newest(100);
+    // The page is still useful if any of these fail.
+    let (drift, recent, datasets, suggestions) = tokio::join!(
+        client.drift(name),
+        client.tasks(&task_query),
+        client.datasets(&dataset_query),
+        forms::model_suggestions(&client),
+    );
+    let datasets = datasets.map(|page| page.items).unwrap_or_default();
+    // Each section changes at its own pace, and one that has the focus is not replaced.
+    let main = html! {
+        h1 { (name) }
+        (annotations::editable(Collection::Deployments, name, &deployment.annotations))
+        div #rollout data-live {
+            (rollout(&deployment))
+        }
+        div #controls data-live { (forms::controls(&deployment)) }
+        div #live data-live {
+            (summary(&deployment))
+            (lagging_notice(&deployment))
+            div.panels {
+                (charts::rates(slice::from_ref(&deployment)))
+                (charts::assignments(slice::from_ref(&deployment)))
+            }
+            h2 { "Versions" }
+            (versions(&deployment))
+        }
+        h2 { "Roll out a version" }
+        (forms::rollout(&deployment, &suggestions))
+        h2 { "Drift" }
+        div #drift data-live {
+            @match &drift {
+                Ok(versions) => (drift::preview(name, versions)),
+                Err(error) => p.bad { (error) },
+            }
+        }
+        h2 { "Tasks" }
+        div #tasks data-live {
+            @match &recent {
+                Ok(page) if page.items.is_empty() => p.muted { "No tasks yet. A task predicts a batch of queries into a file." },
+                Ok(page) => {
+                    (List::preview(page.items.iter().map(tasks::row).collect()))
+                    @if page.next_cursor.is_some() { p { a href={ "tasks?deployment=" (escape(name)) } { "All tasks of " (name) } } }
+                }
+                Err(error) => p.bad { (error) },
+            }
+        }
+        (tasks::form(name, &datasets))
+        h2 { "Call it" }
+        (usage(&deployment))
+    };
+    Ok(layout.page(name, main))
+}
+
+async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView, ClientError> {
+    if !stale {
+        return client.deployment(name, Duration::ZERO).await;
+    }
+    let query =
+        literal!(NameQuery { prefix: Some(name.into()), limit: Some(1), stale, ..NameQuery::default() });
+    let found = client.deployments(&query).await?.items.pop().filter(|first| first.name == name);
+    found.ok_or_else(|| Problem::not_found(format!("there is no deployment '{name}'")).into())
+}
+
+fn rollout(deployment: &DeploymentView) -> Markup {
+    let loaded = deployment.assignments.iter().filter(|assignment| assignment.loaded).count();
+    html! {
+        p { (status(deployment)) " "
+            @match &deployment.serving {
+                Some(serving) => { "Serves " (model_link(serving)) }
+                None => { "Refuses queries until a version has loaded" }
+            }
+            @if let Some(alias) = &deployment.follows { ", and follows " code { (alias) } }
+            ". " span.muted { "Changed " (format::ago(deployment.updated_ms)) " by " (deployment.author) "." }
+        }
+        @if let Some(model) = &deployment.loading {
+            p.notice role="status" { "Rolling out " (model_link(model)) ": loaded on " (loaded) " of "
+                (format::counted(deployment.assignments.len() as u64, "worker")) "." }
+        }
+        @if let Some(failure) = &deployment.failure {
+            div.alert role="alert" { strong { (failure.model) " failed to load, and never served" } p.text { (failure.reason) } }
+        }
+    }
+}
+
+fn summary(deployment: &DeploymentView) -> Markup {
+    html! {
+        ul.summary {
+            li { strong { (format::rate(deployment.queries_per_second)) } " queries/s" }
+            li { strong { (format::rate(deployment.task_queries_per_second)) } " in tasks" }
+            li { strong { (format::count(deployment.backlog)) } " in the backlog" }
+            li { strong { (format::rate(errors_per_second(deployment))) } " errors/s" }
+        }
+    }
+}
+
+fn versions(deployment: &DeploymentView) -> Markup {
+    html! {
+        @if deployment.versions.is_empty() { p.muted { "No version has served yet." } } @else {
+            div.wide { table.full {
+                thead { tr {
+                    th { "Version" } th { "Role" }
+                    @for heading in ["Queries/s", "Requests/s", "Errors/s", "p50", "p90", "p99"] { th.number { (heading) } }
+                } }
+                tbody {
+                    @for version in &deployment.versions {
+                        tr {
+                            th scope="row" { (model_link(&version.model)) }
+                            td { (role(deployment, version)) }
+                            @for rate in [version.queries_per_second, version.requests_per_second, version.errors_per_second] {
+                                td.number { (format::rate(rate)) }
+                            }
+                            @match version.latency_ms {
+                                Some(latency) => @for ms in [latency.p50, latency.p90, latency.p99] { td.number { (format::rate(ms)) " ms" } },
+                                None => td.number.muted colspan="3" { "no online requests" },
+                            }
+                        }
+                    }
+                }
+            } }
+            p.muted { "Rates and latencies cover the last 10 s." }
+        }
+    }
+}
+
+fn role(deployment: &DeploymentView, version: &VersionStats) -> Markup {
+    match &deployment.canary {
+        Some(canary) if canary.model == version.model => {
+            format::badge(&format!("canary, {}%", canary.percent), "busy")
+        }
+        _ if deployment.serving.as_ref() == Some(&version.model) => format::badge("serving", "good"),
+        _ => format::badge("earlier", "idle"),
+    }
+}
+
+/// Renders the ways to query a deployment. The name appears only percent-encoded, so it is safe to paste in a shell.
+fn usage(deployment: &DeploymentView) -> Markup {
+    let name = escape(&deployment.name);
+    let routes = [
+        ("DML", deployment.predict_path(), "JSON rows, a table file or an image"),
+        ("Open Inference Protocol", format!("/v2/models/{name}/infer"), "Triton and KServe clients"),
+        ("MLflow", format!("/v1/deployments/{name}/invocations"), "MLflow's scoring requests"),
+    ];
+    html! {
+        div.wide { table.full {
+            thead { tr { th { "Protocol" } th { "Route" } th { "For" } } }
+            tbody { @for (protocol, path, clients) in &routes { tr { th scope="row" { (protocol) } td { code { "POST " (path) } } td { (clients) } } } }
+        } }
+        p.muted { "Any worker answers. With a worker's address in " code { "URL" } ":" }
+        pre tabindex="0" { code { "curl \"$URL" (deployment.predict_path()) "\" -H 'content-type: text/csv' --data-binary @rows.csv" } }
+    }
+}

@@ -1,0 +1,156 @@
+//! The forms that deploy, promote, roll back and remove, and their handlers.
+
+use std::str::FromStr;
+
+use axum::{
+    Form,
+    extract::{Path, State as Extract},
+};
+use dml_core::ErrorCode;
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    view::{DeploymentView, NameQuery, NewDeployment},
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use crate::{
+    layout::{Layout, PageResult, confirm_button, redirect},
+    names::deployment_path,
+};
+
+/// Returns the aliases and the newest version of each registered model, for completion in a form.
+pub(super) async fn model_suggestions(client: &Client) -> Vec<String> {
+    let query = literal!(NameQuery { stale: true, limit: Some(100), ..NameQuery::default() });
+    let mut suggestions = Vec::new();
+    for model in client.registered_models(&query).await.map(|page| page.items).unwrap_or_default() {
+        suggestions.push(format!("{}@{}", model.name, model.latest.version));
+        suggestions.extend(model.aliases.keys().map(|alias| format!("{}@{alias}", model.name)));
+    }
+    suggestions
+}
+
+fn model_field(suggestions: &[String]) -> Markup {
+    html! {
+        label { "Model " input type="text" name="model" list="models" placeholder="NAME@VERSION" required; }
+        datalist #models { @for model in suggestions { option value=(model) {} } }
+    }
+}
+
+/// Renders the form that deploys any model under any name.
+pub(super) fn new_deployment(suggestions: &[String]) -> Markup {
+    html! {
+        p.muted { "Give a registered version, an alias to follow, or a training. An existing name rolls out a new version." }
+        form #deploy.inline method="post" action="deployments" {
+            (model_field(suggestions))
+            label { "Name " input type="text" name="name" required; }
+            button { "Deploy" }
+        }
+    }
+}
+
+/// Renders the form that deploys `model`, which it calls a `noun`, with `name` as the suggested name.
+pub(crate) fn deploy_this(model: &str, name: &str, noun: &str) -> Markup {
+    // The name of a training may contain `@`, and that of a shared model has an owner.
+    let name = name.rsplit(':').next().unwrap_or_default().replace('@', "-");
+    html! {
+        h2 { "Deploy this " (noun) }
+        p.muted { "Serves it under a name, online and in batch tasks. If the deployment exists, this rolls out a new version." }
+        form #deploy.inline method="post" action="deployments" {
+            input type="hidden" name="model" value=(model);
+            label { "Deployment " input type="text" name="name" value=(name) required; }
+            button { "Deploy" }
+        }
+    }
+}
+
+/// Renders the form that rolls out another version to a deployment.
+pub(super) fn rollout(deployment: &DeploymentView, suggestions: &[String]) -> Markup {
+    html! {
+        p.muted { "The current version serves until the new one has loaded. A canary gets only a percentage of the online requests." }
+        form #deploy.inline method="post" action="deployments" {
+            input type="hidden" name="name" value=(deployment.name);
+            (model_field(suggestions))
+            label { "Canary " input type="number" name="canary" min="1" max="99" placeholder="none"; " %" }
+            label { "Minimum workers " input type="number" name="min_workers" min="1" max="65535" value=(deployment.min_workers); }
+            button { "Roll out" }
+        }
+    }
+}
+
+/// Renders the buttons that apply to a deployment in its current state.
+pub(super) fn controls(deployment: &DeploymentView) -> Markup {
+    let path = deployment_path(&deployment.name);
+    let rollback = match (&deployment.loading, &deployment.canary, &deployment.previous) {
+        _ if deployment.serving.is_none() => None,
+        (Some(model), _, _) => Some(("Stop rollout", format!("Stop the rollout of {model}?"))),
+        (None, Some(canary), _) => {
+            Some(("Remove canary", format!("Stop sending requests to {}?", canary.model)))
+        }
+        (None, None, Some(previous)) => Some(("Roll back", format!("Return to {previous}?"))),
+        (None, None, None) => None,
+    };
+    html! {
+        div.actions {
+            @if let Some(canary) = &deployment.canary {
+                form method="post" action="deployments" {
+                    input type="hidden" name="name" value=(deployment.name);
+                    button name="model" value=(canary.model) { "Promote " (canary.model) }
+                }
+            }
+            @if let Some((label, prompt)) = rollback { (confirm_button(&format!("{path}/rollback"), label, &prompt)) }
+            (confirm_button(&format!("{path}/remove"), "Remove deployment", "Remove this deployment? Its queries will fail. Its models and its tasks' outputs are kept."))
+        }
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct DeployForm {
+    name: String,
+    model: String,
+    #[serde(default)]
+    canary: String,
+    #[serde(default)]
+    min_workers: String,
+}
+
+/// Parses a field that a browser submits as an empty string if it is unset.
+fn optional_number<T: FromStr>(text: &str, expected: &str) -> Result<Option<T>, ClientError> {
+    let number = Some(text.trim()).filter(|text| !text.is_empty()).map(str::parse).transpose();
+    number.map_err(|_| Problem::of(ErrorCode::BadForm, format!("'{text}' is not {expected}")).into())
+}
+
+pub(super) async fn deploy(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(form): Form<DeployForm>,
+) -> PageResult {
+    let new = literal!(NewDeployment {
+        canary: optional_number(&form.canary, "a percentage from 1 to 99").map_err(layout.error_page())?,
+        min_workers: optional_number(&form.min_workers, "a number of workers")
+            .map_err(layout.error_page())?,
+        ..NewDeployment::new(form.model.trim())
+    });
+    let deployment = client.deploy(form.name.trim(), &new).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &deployment_path(&deployment.name)))
+}
+
+pub(super) async fn roll_back(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+) -> PageResult {
+    client.roll_back_deployment(&name).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &deployment_path(&name)))
+}
+
+pub(super) async fn remove(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+) -> PageResult {
+    client.remove_deployment(&name).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, "deployments"))
+}

@@ -1,0 +1,108 @@
+//! The list of deployments, with their rates and workers, and the routes of all pages about deployments.
+
+mod charts;
+mod detail;
+mod drift;
+pub(super) mod forms;
+
+use axum::{
+    Router,
+    extract::State as Extract,
+    routing::{get, post},
+};
+use dml_net_client::Client;
+use dml_net_protocol::view::{Collection, DeploymentState, DeploymentView};
+use maud::{Markup, html};
+
+use crate::{
+    format,
+    layout::{Layout, PageResult},
+    list::{List, ListQuery, Row},
+    names::{deployment_path, model_link},
+    tasks,
+};
+
+pub(super) fn router() -> Router<Client> {
+    Router::new()
+        .route("/deployments", get(list).post(forms::deploy))
+        .route("/deployments/{name}", get(detail::page))
+        .route("/deployments/{name}/drift", get(drift::page))
+        .route("/deployments/{name}/rollback", post(forms::roll_back))
+        .route("/deployments/{name}/remove", post(forms::remove))
+        .route("/deployments/{name}/tasks", post(tasks::submit))
+}
+
+async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let mut deployments = Vec::new();
+    let to_row = |deployment: &DeploymentView| {
+        deployments.push(deployment.clone());
+        row(deployment, deployments.len() - 1)
+    };
+    let list =
+        List::records(&client, &query, Collection::Deployments, to_row).await.map_err(layout.error_page())?;
+    let suggestions = forms::model_suggestions(&client).await;
+    let main = html! {
+        h1 { "Deployments" }
+        (list.render(html! {
+            "A deployment serves a " a href="models" { "model" } " under a stable name, online and in batch tasks."
+        }))
+        div #live data-live[list.is_live()] {
+            @for deployment in &deployments { (lagging_notice(deployment)) }
+            @if list.is_stale {
+                p.muted { "Deployments keep serving, but their statistics are unavailable." }
+            } @else if !deployments.is_empty() {
+                div.panels { (charts::rates(&deployments)) (charts::assignments(&deployments)) }
+            }
+        }
+        h2 { "Deploy a model" }
+        (forms::new_deployment(&suggestions))
+    };
+    Ok(layout.page("Deployments", main))
+}
+
+/// Returns the row of a deployment that is this `series` in the charts.
+fn row(deployment: &DeploymentView, series: usize) -> Row {
+    let rate = |row: Row, (column, rate): (&str, f64)| row.number(column, rate, format::rate(rate));
+    let serving = html! {
+        @if let Some(serving) = &deployment.serving { (model_link(serving)) }
+        @if let Some(canary) = &deployment.canary { ", " (canary.percent) "% " (model_link(&canary.model)) }
+    };
+    let row = Row::new(&deployment.name, &deployment.name, deployment_path(&deployment.name))
+        .decorate_name(|link| html! { (charts::swatch(series)) (link) })
+        .cell("Status", deployment.state.name(), status(deployment))
+        .cell("Serving", deployment.serving.as_deref().unwrap_or_default(), serving);
+    let rates = [
+        ("Queries/s", deployment.queries_per_second),
+        ("In tasks", deployment.task_queries_per_second),
+        ("Errors/s", errors_per_second(deployment)),
+    ];
+    rates
+        .into_iter()
+        .fold(row, rate)
+        .count("Backlog", deployment.backlog)
+        .count("Workers", deployment.workers.len() as u64)
+        .optional(|row| row.text("Author", &deployment.author).time("Changed", deployment.updated_ms))
+}
+
+fn errors_per_second(deployment: &DeploymentView) -> f64 {
+    deployment.versions.iter().map(|version| version.errors_per_second).sum()
+}
+
+/// Renders the badges for a deployment's state and for its latest rollout.
+fn status(deployment: &DeploymentView) -> Markup {
+    let class = match deployment.state {
+        DeploymentState::Deployed => "good",
+        DeploymentState::Undeployed | _ => "idle",
+    };
+    html! {
+        (format::badge(deployment.state.name(), class))
+        @if deployment.loading.is_some() { " " (format::badge("rolling out", "busy")) }
+        @if deployment.failure.is_some() { " " (format::badge("rollout failed", "bad")) }
+    }
+}
+
+fn lagging_notice(deployment: &DeploymentView) -> Markup {
+    html! {
+        @if let Some(reason) = &deployment.lagging { p.notice { strong { (deployment.name) " is lagging: " } (reason) } }
+    }
+}

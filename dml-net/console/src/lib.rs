@@ -1,0 +1,105 @@
+//! The web console, served by every worker. It is an in-process client of the REST API, so it can show and do only
+//! what the API allows.
+//!
+//! Pages are rendered on the worker and work without JavaScript. One small script adds live updates ([`live`]) and
+//! upload progress. No assets come from other origins, and the Content Security Policy enforces this ([`layout`]).
+
+mod annotations;
+mod bulk;
+mod cluster;
+mod compare;
+mod contributions;
+mod dataset_detail;
+mod datasets;
+mod deployments;
+mod extract;
+mod file_upload;
+mod files;
+mod format;
+mod jobs;
+mod layout;
+mod leaderboard;
+mod ledger;
+mod list;
+mod live;
+mod logs;
+mod model_version;
+mod models;
+mod names;
+mod navigation;
+mod overview;
+mod pager;
+mod prediction_results;
+mod predictions;
+mod reference;
+mod registration;
+mod registry;
+mod studies;
+mod tasks;
+mod training_form;
+mod trainings;
+mod try_it;
+mod upload;
+mod usage;
+mod workflows;
+
+use axum::{
+    Router,
+    http::header,
+    middleware,
+    response::{IntoResponse, Response},
+    routing::{get, post},
+};
+use dml_net_client::Client;
+
+/// Returns the console's routes. Pages get their data through `client`, and stream live updates until the worker
+/// stops.
+pub fn router(client: Client, stopping: live::Stopping) -> Router {
+    Router::new()
+        .route("/", get(overview::page))
+        .route("/datasets", get(datasets::list).post(upload::submit))
+        .route("/datasets/{id}", get(dataset_detail::page))
+        .route("/datasets/{id}/delete", post(datasets::delete))
+        .route("/train", get(training_form::page).post(training_form::submit_training))
+        .route("/train/features", post(training_form::apply_feature_set))
+        .route("/tune", get(training_form::tuning_page).post(training_form::submit_study))
+        .route("/studies", get(studies::list))
+        .route("/studies/{id}", get(studies::page))
+        .route("/studies/{id}/plot.svg", get(studies::plot))
+        .route("/studies/{id}/cancel", post(studies::cancel))
+        .route("/studies/{id}/delete", post(studies::delete))
+        .route("/trainings", get(trainings::list))
+        .route("/compare", get(compare::page))
+        .route("/compare/plot.svg", get(compare::plot_svg))
+        .route("/trainings/{id}", get(trainings::page))
+        .route("/trainings/{id}/cancel", post(trainings::cancel))
+        .route("/trainings/{id}/delete", post(trainings::delete))
+        .route("/models", get(models::list))
+        .route("/models/{id}", get(models::page).post(models::predict_row))
+        .route("/models/{id}/plot.svg", get(models::plot))
+        .route("/predictions", get(predictions::list).post(predictions::create))
+        .route("/predictions/{id}", get(predictions::page))
+        .route("/predictions/{id}/delete", post(predictions::delete))
+        .route("/bulk/{collection}", post(bulk::submit))
+        .route("/annotations/{collection}/{id}", post(annotations::submit))
+        .merge(files::router())
+        .merge(registry::router())
+        .merge(deployments::router())
+        .merge(tasks::router())
+        .merge(workflows::router())
+        .route("/jobs", get(jobs::page))
+        .route("/jobs/{id}", get(jobs::timeline::page))
+        .route("/cluster", get(cluster::page))
+        .route("/logs", get(logs::page))
+        .route("/docs", get(reference::page))
+        .route("/console.css", get(async || static_asset("text/css", include_str!("console.css"))))
+        .route("/pages.css", get(async || static_asset("text/css", include_str!("pages.css"))))
+        .route("/console.js", get(async || static_asset("text/javascript", include_str!("console.js"))))
+        .route("/console.svg", get(async || static_asset("image/svg+xml", include_str!("console.svg"))))
+        .layer(middleware::from_fn_with_state(stopping, live::follow))
+        .with_state(client)
+}
+
+fn static_asset(content_type: &'static str, text: &'static str) -> Response {
+    ([(header::CONTENT_TYPE, content_type), (header::CACHE_CONTROL, "no-cache")], text).into_response()
+}

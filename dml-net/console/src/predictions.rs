@@ -1,0 +1,125 @@
+//! Batch prediction pages: the list, and the details with the results.
+
+use axum::{
+    Form,
+    extract::{Path, State as Extract},
+};
+use dml_core::{RecordKind, training::State};
+use dml_net_client::Client;
+use dml_net_protocol::{
+    routes::escape,
+    view::{Collection, NewPrediction, PredictionDetails},
+};
+use maud::{Markup, html};
+
+use crate::{
+    annotations, format,
+    layout::{self, Layout, PageResult, redirect},
+    list::{List, ListQuery, Row},
+    names,
+    prediction_results::{self, InputColumns},
+    upload,
+};
+
+pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list =
+        List::records(&client, &query, Collection::Predictions, row).await.map_err(layout.error_page())?;
+    let hint = html! { "Open a " a href="models" { "model" } " to run a batch prediction." };
+    Ok(layout.page("Predictions", html! { h1 { "Predictions" } (list.render(hint)) }))
+}
+
+fn row(prediction: &PredictionDetails) -> Row {
+    let name = format::name(prediction.name.as_deref(), &prediction.id);
+    let model = format::name(prediction.inputs.model_name.as_deref(), &prediction.model);
+    let dataset = format::name(prediction.inputs.dataset_name.as_deref(), &prediction.dataset);
+    Row::new(prediction.id.to_string(), name, format!("predictions/{}", prediction.id))
+        .cell("Model", model, model_link(prediction))
+        .cell("Dataset", &dataset, html! { a href={ "datasets/" (prediction.dataset) } { (dataset) } })
+        .status(prediction.state, prediction.progress)
+        .time("Created", prediction.created_ms)
+        .id(&prediction.id)
+}
+
+fn model_link(prediction: &PredictionDetails) -> Markup {
+    match (&prediction.inputs.model_name, prediction.inputs.model_id) {
+        (Some(name), Some(id)) => html! { a href={ "models/" (id) } { (name) } },
+        (Some(version), None) => names::model_link(version),
+        (None, _) => format::id(&prediction.model),
+    }
+}
+
+fn status(prediction: &PredictionDetails) -> Markup {
+    html! { (format::state(prediction.state)) @if !prediction.state.is_final() { " " (format::progress(prediction.progress)) } }
+}
+
+pub(super) async fn create(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(request): Form<NewPrediction>,
+) -> PageResult {
+    let prediction = client.predict(&request).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &format!("predictions/{}", prediction.id)))
+}
+
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+    query: ListQuery,
+) -> PageResult {
+    let prediction = client.prediction_details(&id).await.map_err(layout.error_page())?;
+    let name = format::name(prediction.name.as_deref(), &prediction.id);
+    let id = prediction.id.to_string();
+    // The dataset may have been deleted since.
+    let dataset = client.dataset(&prediction.dataset.to_string()).await.ok();
+    let dataset_name = dataset.as_ref().map_or(&prediction.inputs.dataset_name, |dataset| &dataset.name);
+    let dataset_name = format::name(dataset_name.as_deref(), &prediction.dataset);
+    let inputs = dataset.as_ref().map(|dataset| InputColumns::new(dataset, &query));
+    let results = match &prediction.error {
+        Some(error) => html! { p.bad { (error) } },
+        None => prediction_results::table(&client, &prediction, inputs.as_ref(), &query)
+            .await
+            .map_err(layout.error_page())?,
+    };
+    // The notes take a pass over the dataset, so live updates and further pages skip them.
+    let notes = match prediction.state == State::Succeeded && query.get("page").is_none() {
+        true => client.prediction_notes(&id).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    let download = format!("v1/predictions/{id}/results");
+    let is_live = !prediction.state.is_final();
+    let main = html! {
+        h1 { (name) }
+        div #live data-live[is_live] {
+            p { (status(&prediction)) " Model " (model_link(&prediction)) ", dataset "
+                @if dataset.is_some() { a href={ "datasets/" (prediction.dataset) } { (dataset_name) } } @else { (dataset_name) " (unavailable)" }
+                ", created " (format::ago(prediction.created_ms)) ", ID " (format::id(&prediction.id))
+                ", " a href={ "jobs/" (id) } { "timeline" } }
+            div.actions {
+                // A download before the end would silently lack rows.
+                @if prediction.state == State::Succeeded {
+                    @if let Some(key) = inputs.as_ref().and_then(|inputs| inputs.key) {
+                        a.button href={ (download) "?escape=formulas&keep=" (escape(key)) } download={ (name) ".csv" } { "Download CSV with " (key) }
+                    }
+                    (format::csv_links(&download, &name))
+                }
+                (layout::confirm_button(&format!("predictions/{id}/delete"), "Delete", "Delete this prediction and all its names from every node?"))
+            }
+            (upload::notes("Categories", &notes))
+        }
+        (annotations::panel(&client, Collection::Predictions, &id).await)
+        h2 { "Results" }
+        @if let Some(inputs) = &inputs { (inputs.form(&format!("predictions/{id}"))) }
+        div #rows data-live[is_live] { (results) }
+    };
+    Ok(layout.page(&name, main))
+}
+
+pub(super) async fn delete(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    client.delete(RecordKind::Prediction, &id).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, "predictions"))
+}

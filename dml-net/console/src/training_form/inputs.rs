@@ -1,0 +1,273 @@
+//! Renders the form. Each field names the option of `dml train` or `dml tune` that it stands for.
+
+use dml_compute::metrics::{THRESHOLD_METRICS, heading, ranking_metrics};
+use dml_core::{Column, Effort, Method, Summary, Task, dataset::Count, recipe};
+use dml_net_protocol::{routes::escape, view::DatasetView};
+use maud::{Markup, html};
+use serde_json::Value as Json;
+
+use super::{FormMode, request::FormFields};
+use crate::{format, trainings::task_name};
+
+/// Maximum number of columns for which the form offers a choice among them.
+const MAX_LISTED_COLUMNS: usize = 200;
+
+/// The form for one target.
+pub(super) struct TrainingForm<'a> {
+    pub(super) mode: FormMode,
+    pub(super) dataset: &'a DatasetView,
+    pub(super) target: &'a Column,
+    pub(super) task: Task,
+    /// The user's input, after a rejected submission.
+    pub(super) submitted: FormFields<'a>,
+}
+
+impl TrainingForm<'_> {
+    /// Renders the form. `algorithms` is the response of `GET /v1/kinds`.
+    pub(super) fn render(&self, algorithms: &Json) -> Markup {
+        let Self { mode, dataset, target, task, .. } = *self;
+        let other_task = if task == Task::Regression { Task::Classification } else { Task::Regression };
+        let other_mode = if mode == FormMode::Train { FormMode::Tune } else { FormMode::Train };
+        let id = dataset.id.to_string();
+        let form_url = |mode: FormMode, task| {
+            format!("{}?dataset={id}&target={}&task={}", mode.path(), escape(&target.name), task_name(task))
+        };
+        html! {
+            p { "Dataset: " a href={ "datasets/" (id) } { (format::name(dataset.name.as_deref(), &dataset.id)) }
+                ". Task: " strong { (task_name(task)) } ". "
+                a href=(form_url(mode, other_task)) { "Switch to " (task_name(other_task)) } " (" code { "--task" } "), or "
+                a href=(form_url(other_mode, task)) { @match mode {
+                    FormMode::Train => "tune hyperparameters",
+                    FormMode::Tune => "train with fixed hyperparameters",
+                } } "." }
+            details {
+                summary { "Apply a feature set first" }
+                form.inline method="post" action="train/features" {
+                    (self.problem_fields())
+                    input type="hidden" name="mode" value=(mode.path());
+                    label { "Feature set " code { "--feature-set" } " " input type="text" name="feature_set" placeholder="NAME or NAME@VERSION" required; }
+                    button.secondary { "Apply" }
+                }
+                p.muted { "Derives a dataset and opens this form for it. The models then apply the feature set to the rows that they predict." }
+            }
+            form.training-form method="post" action=(mode.path()) {
+                (self.problem_fields())
+                div.actions { button { (mode.button()) } }
+                @match mode {
+                    FormMode::Train => (self.effort_fieldset()),
+                    FormMode::Tune => (self.search_fieldset()),
+                }
+                (self.algorithms_fieldset(algorithms))
+                (self.columns_fieldset())
+                (self.evaluation_fieldset())
+                (self.run_fieldset())
+                div.actions { button { (mode.button()) } }
+            }
+        }
+    }
+
+    fn problem_fields(&self) -> Markup {
+        html! {
+            input type="hidden" name="dataset" value=(self.dataset.id);
+            input type="hidden" name="target" value=(self.target.name);
+            input type="hidden" name="task" value=(task_name(self.task));
+        }
+    }
+
+    fn text(&self, name: &str, placeholder: &str) -> Markup {
+        html! { input type="text" name=(name) value=[self.submitted.get(name)] placeholder=(placeholder); }
+    }
+
+    fn integer(&self, name: &str, placeholder: &str) -> Markup {
+        html! { input type="number" name=(name) value=[self.submitted.get(name)] placeholder=(placeholder); }
+    }
+
+    /// Renders a text input with a list of suggested values.
+    fn suggesting(&self, name: &str, placeholder: &str, suggestions: &[&str]) -> Markup {
+        html! {
+            input type="text" name=(name) value=[self.submitted.get(name)] placeholder=(placeholder) list={ (name) "-values" };
+            datalist id={ (name) "-values" } { @for value in suggestions { option value=(value) {} } }
+        }
+    }
+
+    pub(super) fn textarea(&self, name: &str, placeholder: &str) -> Markup {
+        html! { textarea name=(name) rows="3" placeholder=(placeholder) { (self.submitted.get(name).unwrap_or_default()) } }
+    }
+
+    /// Renders a drop-down list of values with their labels. The first entry, `default`, leaves the field unset.
+    fn select<'v>(
+        &self,
+        name: &str,
+        default: &str,
+        options: impl IntoIterator<Item = (&'v str, &'v str)>,
+    ) -> Markup {
+        html! {
+            select name=(name) {
+                option value="" { (default) }
+                @for (value, label) in options { option value=(value) selected[self.submitted.is_selected(name, value, false)] { (label) } }
+            }
+        }
+    }
+
+    /// Returns the columns other than the target, or none if there are too many to list.
+    pub(super) fn listed_columns(&self) -> Vec<&Column> {
+        let others = self.dataset.columns.iter().filter(|column| column.name != self.target.name);
+        if self.dataset.columns.len() > MAX_LISTED_COLUMNS + 1 { Vec::new() } else { others.collect() }
+    }
+
+    /// Returns the most frequent classes of the target, which are all of them if there are few.
+    fn classes(&self) -> &[Count] {
+        match (&self.target.summary, self.task) {
+            (
+                Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. },
+                Task::Classification,
+            ) => counts,
+            (Summary::Blank, _) | (_, Task::Regression) => &[],
+        }
+    }
+
+    /// Renders the inputs for the features and for the columns with a special role. A wide table's are typed.
+    fn columns_fieldset(&self) -> Markup {
+        let columns = self.listed_columns();
+        let choice = |name: &str, is_eligible: fn(&Column) -> bool| {
+            let eligible = columns.iter().filter(|column| is_eligible(column));
+            match columns.is_empty() {
+                true => self.text(name, "Column name"),
+                false => self.select(
+                    name,
+                    "None",
+                    eligible.map(|column| (column.name.as_str(), column.name.as_str())),
+                ),
+            }
+        };
+        html! {
+            fieldset {
+                legend { "Columns" }
+                @if columns.is_empty() {
+                    div.fields {
+                        (field("Use only these features", "--features", self.textarea("only", "All columns"), "One name per line."))
+                        (field("Exclude these columns", "--without", self.textarea("without", "None"), "One name per line."))
+                    }
+                } @else {
+                    input type="hidden" name="listed" value="yes";
+                    details {
+                        summary { "Select features (" (format::counted(columns.len() as u64, "column")) ", all by default) " code { "--features" } " " code { "--without" } }
+                        div.checkboxes { @for Column { name, .. } in &columns {
+                            label { input type="checkbox" name="feature" value=(name) checked[self.submitted.is_selected("feature", name, true)]; " " (name) }
+                        } }
+                    }
+                }
+                div.fields {
+                    (field("Time column", "--time", choice("time", |column| matches!(column.summary, Summary::Numeric { .. })),
+                        "Evaluates on rows that are later than the training rows. Use it if the model will predict the future."))
+                    (field("Group column", "--group", choice("group", |_| true),
+                        "Keeps rows with the same value (such as a patient ID) on one side of the train/test split."))
+                    (field("Weight column", "--weight", choice("weight", |column| column.r#type.is_numeric()),
+                        "A row of weight 2 counts as two rows, in training and in the metrics."))
+                }
+            }
+        }
+    }
+
+    fn evaluation_fieldset(&self) -> Markup {
+        let metrics = ranking_metrics(self.task, self.classes().len(), []);
+        let classes = self.classes().iter().map(|class| (class.value.as_str(), class.value.as_str()));
+        html! {
+            fieldset {
+                legend { "Evaluation" }
+                div.fields {
+                    (field("Ranking metric", "--metric", self.select("metric", "Automatic", metrics.into_iter().map(|metric| (metric, heading(metric)))), ""))
+                    (field("Validation", "--holdout --folds", self.suggesting("judge", "Automatic", &["0.1", "0.2", "0.3", "3", "5", "10"]),
+                        "A fraction of the rows to hold out, such as 0.2, or a number of cross-validation folds, such as 5."))
+                    @if self.classes().len() == 2 {
+                        (field("Positive class", "--positive", self.select("positive", "Automatic", classes), "By default 1, true, yes, or else the rarer class."))
+                        (field("Decision threshold", "--threshold", self.suggesting("threshold", "0.5", &THRESHOLD_METRICS[..]),
+                            "The probability from which the positive class is predicted, or a metric to tune it for, such as f1."))
+                    }
+                }
+            }
+        }
+    }
+
+    fn run_fieldset(&self) -> Markup {
+        let current = recipe::VERSION.to_string();
+        let recipes = [("1", "1, as in DML 0.1.0"), (current.as_str(), current.as_str())];
+        html! {
+            fieldset {
+                legend { "Options" }
+                div.fields {
+                    (field("Name", "--name", self.text("name", "DATASET-TARGET"), ""))
+                    (field("Seed", "--seed", self.integer("seed", "0"), "The same seed produces bit-identical models."))
+                    (field("Recipe", "--recipe", self.select("recipe", "Automatic", recipes), "The version of the training procedure."))
+                }
+            }
+            fieldset {
+                legend { "Scheduling" }
+                div.fields {
+                    (field("Priority", "--priority", self.integer("priority", "0"), "Higher runs first on a busy cluster."))
+                    (field("Worker labels", "--require-label", self.text("labels", "gpu, zone=eu-1"), "Runs only on workers with all of these labels."))
+                    (field("Slots per work unit", "--require-slots", self.integer("slots", "1"), ""))
+                    (field("Memory per work unit", "--require-memory", self.text("memory", "Estimated"), "A size, such as 2GiB."))
+                }
+            }
+        }
+    }
+
+    fn effort_fieldset(&self) -> Markup {
+        let levels = [
+            ("", "automatic", "Default, or fast if you select algorithms or an ensemble."),
+            (Effort::Fast.name(), "fast", "Fits and evaluates each model once."),
+            (
+                Effort::Default.name(),
+                "default",
+                "Validates a small portfolio of models, and refits the best on all rows.",
+            ),
+            (
+                Effort::Best.name(),
+                "best",
+                "Validates a wider portfolio, and combines it into one weighted ensemble.",
+            ),
+        ];
+        let methods = [Method::Averaging, Method::Voting, Method::Stacking, Method::Bagging];
+        html! {
+            fieldset {
+                legend { "Effort " code { "--effort" } }
+                @for (effort, name, about) in levels {
+                    @let checked = self.submitted.get("effort").unwrap_or_default() == effort;
+                    label { input type="radio" name="effort" value=(effort) checked[checked]; " " strong { (name) } " " span.muted { (about) } }
+                }
+                div.fields {
+                    (field("Ensemble", "--ensemble", self.select("ensemble", "None", methods.map(|method| (method.name(), method.name()))),
+                        "Also combines the models into an ensemble that still predicts if some are unavailable. It needs a holdout."))
+                }
+            }
+        }
+    }
+
+    fn search_fieldset(&self) -> Markup {
+        let strategies = [
+            ("halving", "Successive halving"),
+            ("random", "Random search"),
+            ("latin_hypercube", "Latin hypercube"),
+            ("grid", "Grid search"),
+        ];
+        html! {
+            fieldset {
+                legend { "Search" }
+                div.fields {
+                    (field("Strategy", "--strategy", self.select("strategy", "Tree-structured Parzen estimator (TPE)", strategies),
+                        "TPE samples near good trials. Successive halving stops poor trials early."))
+                    (field("Trials", "--trials", self.integer("trials", "50"), "By default 50, or every combination of a grid."))
+                    (field("Models to keep", "--keep", self.integer("keep", "1"), "Number of top trials to save as trained models."))
+                    (field("Trials per round", "--batch", self.integer("batch", "4"), "For TPE."))
+                    (field("Reduction factor", "--reduction", self.integer("reduction", "4"), "For halving: one in this many trials is promoted."))
+                }
+            }
+        }
+    }
+}
+
+/// Renders an input with its label, the command-line `option` that does the same, and a line of help.
+pub(super) fn field(label: &str, option: &str, input: Markup, help: &str) -> Markup {
+    html! { label { (label) " " code.flag { (option) } (input) small { (help) } } }
+}

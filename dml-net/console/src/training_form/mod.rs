@@ -1,0 +1,240 @@
+//! The form that creates a training or a study: its pages and the handlers of its submissions.
+
+mod algorithms;
+mod inputs;
+mod request;
+
+use axum::{
+    Form,
+    extract::State as Extract,
+    response::{IntoResponse, Response},
+};
+use dml_compute::engine::{default_task, target_notes};
+use dml_core::Task;
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    leaderboard::with_remedy,
+    problem::Problem,
+    routes::escape,
+    view::{DatasetView, Note},
+};
+use maud::html;
+use serde::Deserialize;
+
+use self::{
+    inputs::TrainingForm,
+    request::{FormFields, study_request, training_request},
+};
+use crate::{
+    extract::{LenientQuery, normalize_newlines},
+    format,
+    layout::{self, Layout, PageResult, redirect},
+    trainings::word_remedy,
+    upload,
+};
+
+/// The codes of the notes that only the response to a creation has.
+const FALLBACK_NOTES: [&str; 2] = ["recipe-1-fallback", "recipe-1-reused"];
+
+/// The type of resource that the form creates.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FormMode {
+    /// A training with fixed hyperparameters.
+    Train,
+    /// A study that searches for the best hyperparameters.
+    Tune,
+}
+
+impl FormMode {
+    /// Returns the path that serves the form and accepts its submission.
+    fn path(self) -> &'static str {
+        match self {
+            Self::Train => "train",
+            Self::Tune => "tune",
+        }
+    }
+
+    fn button(self) -> &'static str {
+        match self {
+            Self::Train => "Start training",
+            Self::Tune => "Start tuning",
+        }
+    }
+}
+
+/// The dataset, target and task of the form.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct FormQuery {
+    #[serde(default)]
+    dataset: String,
+    target: Option<String>,
+    task: Option<Task>,
+}
+
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<FormQuery>,
+) -> PageResult {
+    render(&client, &layout, FormMode::Train, &query, None).await.map_err(layout.error_page())
+}
+
+pub(super) async fn tuning_page(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<FormQuery>,
+) -> PageResult {
+    render(&client, &layout, FormMode::Tune, &query, None).await.map_err(layout.error_page())
+}
+
+async fn render(
+    client: &Client,
+    layout: &Layout,
+    mode: FormMode,
+    query: &FormQuery,
+    rejected: Option<(&Problem, FormFields<'_>)>,
+) -> Result<Response, ClientError> {
+    let (problem, fields) = rejected.unzip();
+    let fields = fields.unwrap_or(FormFields(&[]));
+    let dataset = client.dataset(&query.dataset).await?;
+    let Some(column) = dataset.columns.iter().find(|column| Some(&column.name) == query.target.as_ref())
+    else {
+        return Ok(redirect(layout, &format!("datasets/{}", dataset.id)));
+    };
+    let algorithms = client.kinds().await?;
+    let task = query.task.unwrap_or_else(|| default_task(column));
+    let form = TrainingForm { mode, dataset: &dataset, target: column, task, submitted: fields };
+    let mut notes = target_notes(column, task);
+    if column.nulls > 0 {
+        let message = format!(
+            "{} of {} have no value and are skipped",
+            format::count(column.nulls),
+            format::counted(dataset.rows, "row")
+        );
+        notes.push(Note::info("target-missing", message).in_column(&column.name));
+    }
+    let title = format!("Train models for {}", column.name);
+    let main = html! {
+        h1 { (title) }
+        @if let Some(problem) = problem { (layout::alert(problem)) }
+        (upload::notes("Target", &notes))
+        (form.render(&algorithms))
+    };
+    Ok(layout.page(&title, main))
+}
+
+pub(super) async fn submit_training(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> PageResult {
+    submit(&client, &layout, FormMode::Train, fields).await.map_err(layout.error_page())
+}
+
+pub(super) async fn submit_study(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(fields): Form<Vec<(String, String)>>,
+) -> PageResult {
+    submit(&client, &layout, FormMode::Tune, fields).await.map_err(layout.error_page())
+}
+
+/// Applies a feature set to the form's dataset, and redirects to the form for the result.
+pub(super) async fn apply_feature_set(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(mut fields): Form<Vec<(String, String)>>,
+) -> PageResult {
+    let raw = read_dataset(&client, &mut fields).await.map_err(layout.error_page())?;
+    let fields = FormFields(&fields);
+    let mode =
+        if fields.get("mode") == Some(FormMode::Tune.path()) { FormMode::Tune } else { FormMode::Train };
+    let name = format!("{}.features", format::name(raw.name.as_deref(), &raw.id));
+    let feature_set = fields.get("feature_set").unwrap_or_default();
+    let applied = client.apply_feature_set(feature_set, fields.dataset(), &name, |_| ()).await;
+    let (_, derived) = applied.map_err(layout.error_page())?;
+    let task = fields.get("task").map(|task| format!("&task={}", escape(task))).unwrap_or_default();
+    Ok(redirect(
+        &layout,
+        &format!("{}?dataset={}&target={}{task}", mode.path(), derived.id, escape(&fields.target())),
+    ))
+}
+
+/// Returns the form's dataset. Also restores the line endings in column names, which browsers convert to CRLF.
+async fn read_dataset(client: &Client, fields: &mut [(String, String)]) -> Result<DatasetView, ClientError> {
+    let dataset = client.dataset(FormFields(fields).dataset()).await?;
+    let has_line_break = |(field, value): &(String, String)| {
+        ["target", "feature", "group", "weight", "time"].contains(&field.as_str()) && value.contains('\n')
+    };
+    for (_, name) in fields.iter_mut().filter(|field| has_line_break(field)) {
+        if let Some(column) = dataset.columns.iter().find(|column| normalize_newlines(&column.name) == *name)
+        {
+            name.clone_from(&column.name);
+        }
+    }
+    Ok(dataset)
+}
+
+/// Creates the resource. Returns the path of its page, and the notes of the response.
+async fn create(
+    client: &Client,
+    mode: FormMode,
+    dataset: &DatasetView,
+    fields: FormFields<'_>,
+) -> Result<(String, Vec<Note>), ClientError> {
+    let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    let options = fields.recipe_options()?;
+    let requires = fields.requirements()?;
+    Ok(match mode {
+        FormMode::Train => {
+            let training =
+                client.train_with_options(&training_request(fields.0, &columns)?, &options, requires).await?;
+            (format!("trainings/{}", training.id), training.notes)
+        }
+        FormMode::Tune => {
+            let study =
+                client.tune_with_options(&study_request(fields.0, &columns)?, &options, requires).await?;
+            (format!("studies/{}", study.id), study.notes)
+        }
+    })
+}
+
+/// Redirects to the created resource, or renders the form again with the error.
+async fn submit(
+    client: &Client,
+    layout: &Layout,
+    mode: FormMode,
+    mut fields: Vec<(String, String)>,
+) -> Result<Response, ClientError> {
+    let dataset = read_dataset(client, &mut fields).await?;
+    let fields = FormFields(&fields);
+    let rejected = match create(client, mode, &dataset, fields).await {
+        Ok((path, notes)) => return Ok(created(layout, &path, &notes)),
+        Err(ClientError::Problem(problem)) => problem,
+        Err(error) => return Err(error),
+    };
+    let query = FormQuery {
+        dataset: fields.dataset().into(),
+        target: Some(fields.target()),
+        task: fields.task().unwrap_or_default(),
+    };
+    let page = render(client, layout, mode, &query, Some((&rejected, fields))).await?;
+    let status = axum::http::StatusCode::from_u16(rejected.status).unwrap_or_default();
+    Ok((status, page).into_response())
+}
+
+/// Leads to the page at `path`. The notes on a fallback to recipe 1 come first, because that page does not have them.
+fn created(layout: &Layout, path: &str, notes: &[Note]) -> Response {
+    let fallbacks = notes.iter().filter(|note| FALLBACK_NOTES.contains(&note.code.as_str()));
+    let fallbacks: Vec<Note> = fallbacks.map(|note| with_remedy(note, &word_remedy)).collect();
+    if fallbacks.is_empty() {
+        return redirect(layout, path);
+    }
+    let title = "Submitted with recipe 1";
+    let main = html! {
+        h1 { (title) }
+        (upload::notes("Notes", &fallbacks))
+        div.actions { a.button href=(path) { "Continue" } }
+    };
+    layout.page(title, main)
+}

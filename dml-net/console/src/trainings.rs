@@ -1,0 +1,211 @@
+//! Training pages: the list, and a live view of a training's leaderboard and leases.
+
+use axum::extract::{Path, State as Extract};
+use dml_compute::metrics::primary;
+use dml_core::{RecordKind, Task, training::State};
+use dml_net_client::Client;
+use dml_net_protocol::{
+    leaderboard::{Remedy, outcome, training_notes, validation_method, validation_report},
+    view::{Collection, EnsembleView, ModelDetails, RoutingView, TrainingDetails, TrainingView},
+};
+use maud::{Markup, html};
+
+use crate::{
+    annotations,
+    deployments::forms::deploy_this,
+    format, jobs,
+    layout::{self, Layout, PageResult, redirect},
+    leaderboard,
+    list::{List, ListQuery, Row},
+    models, registration, upload,
+};
+
+pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list =
+        List::records(&client, &query, Collection::Trainings, row).await.map_err(layout.error_page())?;
+    let main = html! {
+        div.page-head { h1 { "Trainings" } a.button href="datasets" { "New training" } }
+        (list.render(html! { "Open a " a href="datasets" { "dataset" } " and select a target column to start one." }))
+    };
+    Ok(layout.page("Trainings", main))
+}
+
+/// Returns a training's row, with the metrics and hyperparameters of its best model.
+pub(super) fn row(training: &TrainingDetails) -> Row {
+    let name = format::name(training.name.as_deref(), &training.id);
+    let mut row = Row::new(training.id.to_string(), name, format!("trainings/{}", training.id))
+        .status(training.state, training.progress)
+        .time("Created", training.created_ms)
+        .text("Target", &training.target);
+    if let Some(best) = training.models.first()
+        && let Some(report) = validation_report(training, best)
+    {
+        let link = html! { a href={ "models/" (best.id) } { (best.name) } };
+        row = row.cell("Best model", &best.name, link).metrics(&report).showing(training.ranked_by());
+        row = row.params(&best.params);
+    }
+    row.optional(|row| {
+        let dataset = html! { a href={ "datasets/" (training.dataset) } { (format::id(&training.dataset)) } };
+        row.text("Task", task_name(training.task))
+            .cell("Dataset", training.dataset.to_string(), dataset)
+            .count("Features", training.features.len() as u64)
+            .text("Effort", training.effort.name())
+            .text("Validation", validation_method(training.validation, training.time.as_deref()))
+            .number("Seed", training.seed as f64, training.seed)
+            .id(&training.id)
+    })
+}
+
+pub(super) fn link(training: &TrainingView) -> Markup {
+    html! { a href={ "trainings/" (training.id) } { (format::name(training.name.as_deref(), &training.id)) } }
+}
+
+pub(super) fn task_name(task: Task) -> &'static str {
+    match task {
+        Task::Classification => "classification",
+        Task::Regression => "regression",
+    }
+}
+
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let training = client.training_details(&id).await.map_err(layout.error_page())?;
+    let routing = match training.state.is_final() {
+        true => None,
+        false => client.routing(&training.id.to_string()).await.ok(),
+    };
+    let evaluation = match training.ensemble {
+        Some(_) if training.state == State::Succeeded => {
+            client.evaluate_ensemble(&training.id.to_string()).await.ok()
+        }
+        Some(_) | None => None,
+    };
+    let best = match training.best {
+        Some(best) => client.model_details(&best.to_string()).await.ok(),
+        None => None,
+    };
+    let name = format::name(training.name.as_deref(), &training.id);
+    let main = html! {
+        h1 { (name) }
+        (annotations::panel(&client, Collection::Trainings, &training.id.to_string()).await)
+        (render(&training, routing.as_ref(), evaluation.as_ref(), best.as_ref()))
+    };
+    Ok(layout.page(&name, main))
+}
+
+fn render(
+    training: &TrainingDetails,
+    routing: Option<&RoutingView>,
+    evaluation: Option<&EnsembleView>,
+    best: Option<&ModelDetails>,
+) -> Markup {
+    let id = training.id.to_string();
+    let finished = training.state.is_final();
+    let outcome = outcome(training, best);
+    html! {
+        div #live data-live[!finished] {
+            p { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
+                (task_name(training.task)) ", target " strong { (training.target) } ", "
+                a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
+                ", effort " (training.effort.name()) ", " (validation_method(training.validation, training.time.as_deref()))
+                @if let Some(weight) = &training.weight { ", weighted by '" (weight) "'" }
+                ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
+                @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
+            @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation)) }
+            @if !outcome.is_empty() {
+                ul.notes.answer { @for (label, statement) in &outcome { li { strong { (label) ": " } (statement) } } }
+            }
+            (upload::notes("Diagnostics", &training_notes(training, &word_remedy)))
+            h2 { "Leaderboard" }
+            (leaderboard::render(std::slice::from_ref(training)))
+            @if let Some(routing) = routing { (progress_section(training, routing)) }
+            @if let Some(best) = best {
+                h2 { "Best model: " a href={ "models/" (best.id) } { (best.name) } }
+                (models::plots(best))
+                (models::feature_importance(best))
+            }
+            @if training.ensemble.is_some() && training.state == State::Succeeded {
+                (deploy_this(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
+                (registration::form(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
+            }
+            @if !finished {
+                form method="post" action={ "trainings/" (id) "/cancel" } { button.secondary { "Cancel training" } }
+            }
+        }
+        div.actions {
+            a.button.secondary href={ "jobs/" (id) } { "Timeline" }
+            (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
+        }
+    }
+}
+
+/// Renders an ensemble's score and the errors of its members.
+fn ensemble_summary(evaluation: &EnsembleView) -> Markup {
+    let metric = primary(evaluation.task);
+    html! {
+        p { "Ensemble of " strong { (evaluation.members_used) " of " (evaluation.members_total) } " models"
+            @if let Some(quality) = &evaluation.quality {
+                ": " (metric) " " strong { (format::metric(quality, metric)) }
+                @if let Some(bounds) = dml_net_protocol::format::interval(quality, metric) { " (95% CI: " (bounds) ")" }
+            } @else { ": metrics unavailable" }
+            "." }
+        @for error in &evaluation.errors {
+            p.bad { (error.member.as_deref().unwrap_or("Evaluation")) ": " (error.why) }
+        }
+    }
+}
+
+/// Words a note's remedy in terms of the training form.
+pub(super) fn word_remedy(remedy: Remedy) -> String {
+    let change = match remedy {
+        Remedy::Exclude(_) => "without it among the features".into(),
+        Remedy::ValidateByTime(column) => format!("with '{column}' as the time column"),
+        Remedy::TuneThreshold { positive: None } => "with the threshold f1".into(),
+        Remedy::TuneThreshold { positive: Some(class) } => {
+            format!("with the threshold f1 and the positive class '{class}'")
+        }
+        Remedy::CrossValidate => "with 5-fold cross-validation".into(),
+        Remedy::UseCurrentRecipe => format!("with recipe {}", dml_core::recipe::VERSION),
+    };
+    format!("train again {change}")
+}
+
+/// Renders the progress of the unfinished models and the current leases.
+fn progress_section(training: &TrainingView, routing: &RoutingView) -> Markup {
+    html! {
+        h2 { "Progress" }
+        table {
+            thead { tr { th { "Model" } th.number { "Round of the final fit" } th.number { "Units completed" } } }
+            tbody {
+                @for model in training.models.iter().filter(|model| !model.state.is_final()) {
+                    tr { td { (model.name) } td.number { (model.round) " of " (model.rounds) } td.number { (model.units_done) " of " (model.units) } }
+                }
+            }
+        }
+        (jobs::lease_table(&routing.leases, |job| {
+            let model = training.models.iter().find(|model| model.id == *job);
+            model.map_or("preparation or evaluation", |model| model.name.as_str()).to_string()
+        }))
+    }
+}
+
+pub(super) async fn cancel(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let training = client.cancel(&id).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &format!("trainings/{}", training.id)))
+}
+
+pub(super) async fn delete(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    client.delete(RecordKind::Training, &id).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, "trainings"))
+}

@@ -1,0 +1,253 @@
+//! The "Try it" section of a model's page: a form with one row, and the explained prediction for that row.
+
+use std::collections::BTreeMap;
+
+use dml_core::{ColumnType, Digest, ErrorCode};
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    format::plain_value,
+    literal,
+    problem::Problem,
+    routes::escape,
+    view::{FeatureView, ModelDetails, PredictOptions, RowsToPredict},
+};
+use maud::{Markup, html};
+use serde_json::{Map, Value as Json};
+
+use crate::{contributions, extract::normalize_newlines, format, layout};
+
+/// Number of fields that are visible at first.
+const VISIBLE_FIELDS: usize = 12;
+
+/// Maximum number of fields. Any other features keep their values from the dataset's row.
+const MAX_FIELDS: usize = 60;
+
+/// The text of each feature, by name. An absent or empty text is a missing value.
+pub(super) type Values = BTreeMap<String, String>;
+
+pub(super) struct TryIt<'a> {
+    model: &'a ModelDetails,
+    /// The text that refers to the model in the API.
+    reference: &'a str,
+    /// The features that the model uses, the most important first.
+    features: Vec<&'a FeatureView>,
+    /// The number of the dataset's row that the values started from, and the number of rows.
+    source: Option<(u64, u64)>,
+    values: Values,
+    result: Option<Result<RowPrediction, Problem>>,
+}
+
+struct RowPrediction {
+    output: Map<String, Json>,
+    /// The reason why the output has no contributions.
+    unexplained: Option<String>,
+}
+
+impl<'a> TryIt<'a> {
+    /// Predicts row `number` of the training dataset, counted from 1, with the changes of a submitted form.
+    pub(super) async fn new(
+        client: &Client,
+        model: &'a ModelDetails,
+        reference: &'a str,
+        number: u64,
+        submitted: Option<Values>,
+    ) -> Result<Self, ClientError> {
+        let features = ranked_features(model);
+        let mut section =
+            Self { model, reference, features, source: None, values: Values::new(), result: None };
+        section.load_row(client, number.max(1)).await;
+        if let Some(fields) = &submitted {
+            for feature in section.features.iter().take(MAX_FIELDS) {
+                let text = fields.get(&normalize_newlines(&feature.name)).cloned().unwrap_or_default();
+                section.values.insert(feature.name.clone(), text);
+            }
+        }
+        if submitted.is_some() || section.source.is_some() {
+            section.result = match section.predict(client).await {
+                Ok(prediction) => Some(Ok(prediction)),
+                Err(ClientError::Problem(problem)) => Some(Err(problem)),
+                Err(error) => return Err(error),
+            };
+        }
+        Ok(section)
+    }
+
+    /// Takes the values from a row of the training dataset, if it is available.
+    async fn load_row(&mut self, client: &Client, number: u64) {
+        // A model that was registered from a file has no dataset.
+        if self.model.dataset == Digest::MIN || self.features.is_empty() {
+            return;
+        }
+        let Ok(mut page) = client.rows(&self.model.dataset.to_string(), number - 1, 1).await else { return };
+        let Some(row) = page.rows.pop() else { return };
+        self.source = Some((number, page.total));
+        self.values = row.into_iter().map(|(name, value)| (name, plain_value(&value))).collect();
+    }
+
+    /// Predicts the values, with an explanation if the model has one.
+    async fn predict(&self, client: &Client) -> Result<RowPrediction, ClientError> {
+        let rows = RowsToPredict { rows: vec![parse_row(&self.features, &self.values)?] };
+        let options = literal!(PredictOptions { explain: true, ..PredictOptions::default() });
+        let (result, unexplained) = match client.predict_rows_with(self.reference, &rows, &options).await {
+            Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => {
+                (client.predict_rows(self.reference, &rows).await?, Some(problem.detail))
+            }
+            explained => (explained?, None),
+        };
+        Ok(RowPrediction { output: result.predictions.into_iter().next().unwrap_or_default(), unexplained })
+    }
+
+    pub(super) fn render(&self) -> Markup {
+        if self.model.features.is_none() {
+            return html! { p.muted { "Only a deployment can run an imported ONNX model. Deploy it to try it." } };
+        }
+        html! {
+            div.panels.try {
+                section.panel { (self.form()) }
+                section #result.panel {
+                    h2 { "Prediction" }
+                    @match &self.result {
+                        Some(Ok(RowPrediction { output, unexplained })) => div.answer role="status" {
+                            (contributions::prediction(&self.model.target, output, &self.values))
+                            @if let Some(why) = unexplained { p.muted { "No contributions: " (why) "." } }
+                        }
+                        Some(Err(problem)) => (layout::alert(problem))
+                        None => p.muted { "Fill in the form to see a prediction and its explanation." }
+                    }
+                }
+            }
+        }
+    }
+
+    fn form(&self) -> Markup {
+        let path = format!("models/{}", escape(self.reference));
+        let editable = &self.features[..self.features.len().min(MAX_FIELDS)];
+        let (visible, folded) = editable.split_at(editable.len().min(VISIBLE_FIELDS));
+        let fixed = self.features.len() - editable.len();
+        html! {
+            div.heading {
+                h2 { "Try it" }
+                @if let Some((number, total)) = self.source {
+                    form.example action=(path) {
+                        label { "Start from row " input type="number" name="row" value=(number) min="1" max=(total) required; }
+                        button.secondary { "Load" }
+                    }
+                }
+            }
+            form #try method="post" action={ (path) @if let Some((number, _)) = self.source { "?row=" (number) } "#result" } {
+                (self.fields(visible))
+                @if !folded.is_empty() {
+                    details { summary { (format::counted(folded.len() as u64, "less important feature")) } (self.fields(folded)) }
+                }
+                div.inline {
+                    button { "Predict" }
+                    span.muted { "An empty field is a missing value."
+                        @if fixed > 0 {
+                            " The least important " (format::counted(fixed as u64, "feature")) " "
+                            @match self.source { Some((number, _)) => { "come from row " (number) "." } None => "count as missing." }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Renders the fields of `features`, in the order of the dataset's columns.
+    fn fields(&self, features: &[&FeatureView]) -> Markup {
+        let is_included = |feature: &&FeatureView| features.iter().any(|other| other.name == feature.name);
+        html! {
+            div.fields {
+                @for feature in self.model.features.iter().flatten().filter(is_included) {
+                    label { span title={ (feature.name) " (" (feature.r#type.name()) ")" } { (feature.name) } (self.input(feature)) }
+                }
+            }
+        }
+    }
+
+    fn input(&self, FeatureView { name, r#type, .. }: &FeatureView) -> Markup {
+        let value = self.values.get(name).map_or("", String::as_str);
+        let mut choices: Vec<&str> = match r#type {
+            ColumnType::Boolean => vec!["true", "false"],
+            ColumnType::Text => {
+                self.model.categories.get(name).into_iter().flatten().map(String::as_str).collect()
+            }
+            ColumnType::Date => return html! { input type="date" name=(name) value=(value); },
+            ColumnType::Integer | ColumnType::Float | ColumnType::DateTime => Vec::new(),
+        };
+        if choices.is_empty() {
+            return html! { input type="text" name=(name) value=(value) placeholder=(r#type.name()); };
+        }
+        // A model does not store its rare categories.
+        if !value.is_empty() && !choices.contains(&value) {
+            choices.push(value);
+        }
+        html! {
+            select name=(name) {
+                option value="" { "(missing)" }
+                @for choice in choices { option value=(choice) selected[choice == value] { (choice) } }
+            }
+        }
+    }
+}
+
+/// Returns the features that a model uses, the most important first.
+fn ranked_features(model: &ModelDetails) -> Vec<&FeatureView> {
+    let permutation = model.permutation.as_ref().map(|permutation| &permutation.worse);
+    let scores = model.importance.as_ref().or(permutation);
+    let score =
+        |feature: &FeatureView| scores.and_then(|scores| scores.get(&feature.name)).copied().unwrap_or(0.0);
+    let mut features: Vec<_> =
+        model.features.iter().flatten().filter(|feature| feature.unused.is_none()).collect();
+    features.sort_by(|a, b| score(b).total_cmp(&score(a)));
+    features
+}
+
+/// Parses the values according to the feature types.
+fn parse_row(features: &[&FeatureView], values: &Values) -> Result<Map<String, Json>, Problem> {
+    let value = |feature: &&FeatureView| {
+        let text = values.get(&feature.name).map_or("", |text| text.trim());
+        let invalid = || {
+            let detail = format!(
+                "'{text}' is not a valid {}: correct '{}' or leave it empty",
+                feature.r#type.name(),
+                feature.name
+            );
+            Problem::of(ErrorCode::BadField, detail).at(None, Some(&feature.name))
+        };
+        let value = match feature.r#type {
+            _ if text.is_empty() => Json::Null,
+            ColumnType::Integer | ColumnType::Float => {
+                let number: f64 = text.parse().map_err(|_| invalid())?;
+                serde_json::Number::from_f64(number).map(Json::Number).ok_or_else(invalid)?
+            }
+            ColumnType::Boolean => Json::Bool(text.parse().map_err(|_| invalid())?),
+            ColumnType::Text | ColumnType::Date | ColumnType::DateTime => text.into(),
+        };
+        Ok((feature.name.clone(), value))
+    };
+    features.iter().map(value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_parsed_by_feature_type() {
+        let feature = |name: &str, r#type| FeatureView { name: name.into(), r#type, unused: None };
+        let features = [
+            feature("age", ColumnType::Float),
+            feature("sex", ColumnType::Text),
+            feature("on", ColumnType::Boolean),
+            feature("rest", ColumnType::Integer),
+        ];
+        let fields = |age: &str| {
+            [("age", age), ("sex", "f"), ("on", "true")].map(|(n, v)| (n.to_string(), v.to_string())).into()
+        };
+        let row = parse_row(&features.each_ref(), &fields("4.5")).unwrap();
+        assert_eq!(Json::Object(row), serde_json::json!({"age": 4.5, "sex": "f", "on": true, "rest": null}));
+        let problem = parse_row(&features.each_ref(), &fields("old")).unwrap_err();
+        assert_eq!(problem.column.as_deref(), Some("age"));
+        assert!(parse_row(&features.each_ref(), &fields("inf")).is_err());
+    }
+}

@@ -1,0 +1,92 @@
+//! The upload form with its reading options, and the notes that an upload or a prediction produces.
+
+use axum::{
+    body::Body,
+    extract::State as Extract,
+    http::{Request, header},
+};
+use dml_net_client::Client;
+use dml_net_protocol::{routes::OPTION_FIELD_PREFIX, view::Note};
+use maud::{Markup, html};
+
+use crate::{
+    format,
+    layout::{Layout, PageResult, redirect},
+};
+
+/// The options that take one line of text: name, label and example.
+const TEXT_OPTIONS: [(&str, &str, &str); 8] = [
+    ("delimiter", "Delimiter", "; or tab or space"),
+    ("decimal", "Decimal separator", ". or ,"),
+    ("encoding", "Encoding", "windows-1252"),
+    ("date_format", "Date format", "dmy, mdy or %Y%m%d"),
+    ("skip_rows", "Lines above the header", "2"),
+    ("skip_footer", "Lines below the table", "1"),
+    ("sheet", "Sheet", "name or number"),
+    ("member", "Files in the archive", "train*.csv"),
+];
+
+/// The options that take one value per line.
+const LIST_OPTIONS: [(&str, &str, &str); 2] = [
+    ("type", "Column types, one per line", "zip=category"),
+    ("missing", "Missing values, one per line ('' for none)", "-999"),
+];
+
+/// Renders the upload form, which is also a drop target. The options precede the file, because the file is streamed.
+pub(super) fn form() -> Markup {
+    let field = |name: &str| format!("{OPTION_FIELD_PREFIX}{name}");
+    let label = |name: &str, text: &str| html! { (text) " " code { "--" (name.replace('_', "-")) } };
+    html! {
+        form #upload.drop method="post" action="datasets" enctype="multipart/form-data" data-upload {
+            label for="file" { strong { "Upload a dataset." } " Drag and drop or choose a CSV, Excel, ODS, JSON, Parquet, Arrow or zip file." }
+            details {
+                summary { "Reading options" }
+                p.muted { "Everything is detected from the file. Set an option before you choose the file if a note asks for it." }
+                div.fields {
+                    @for (name, text, example) in TEXT_OPTIONS {
+                        label { (label(name, text)) input type="text" name=(field(name)) placeholder=(example); }
+                    }
+                    label { "First row " code { "--no-header" }
+                        select name=(field("header")) {
+                            option value="" { "Detect" } option value="true" { "Column names" } option value="false" { "Data" }
+                        }
+                    }
+                    @for (name, text, example) in LIST_OPTIONS {
+                        label { (label(name, text)) textarea name=(field(name)) rows="2" placeholder=(example) {} }
+                    }
+                }
+            }
+            input #file type="file" name="file" required;
+            button { "Upload" }
+            progress hidden max="1" value="0" aria-label="Upload progress" {}
+            p.muted role="status" {}
+        }
+    }
+}
+
+/// Handles an upload from a browser without JavaScript by forwarding the form to the API unchanged.
+pub(super) async fn submit(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    request: Request<Body>,
+) -> PageResult {
+    let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let content_type = content_type.unwrap_or("application/octet-stream").to_string();
+    let dataset =
+        client.upload_form(&content_type, request.into_body()).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &format!("datasets/{}", dataset.id)))
+}
+
+/// Renders notes under a heading, or nothing if there are none.
+pub(super) fn notes(heading: &str, notes: &[Note]) -> Markup {
+    html! {
+        @if !notes.is_empty() {
+            h2 { (heading) }
+            ul.notes {
+                @for note in notes {
+                    li { @if note.warning { (format::badge("warning", "busy")) } @else { (format::badge("note", "")) } " " (note) }
+                }
+            }
+        }
+    }
+}

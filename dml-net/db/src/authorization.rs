@@ -1,0 +1,137 @@
+//! Authorization of requests to a db node.
+//!
+//! Only administrators may change access rights. Workers forward any user's request, so to create a token or
+//! a revocation, a db node requires the credential that the administrator presented to the worker. Otherwise,
+//! anyone with a worker's certificate could become an administrator.
+
+use axum::http::{HeaderMap, header};
+use dml_core::{
+    ErrorCode, RecordKind, Scope, Token,
+    node::{Claim, Extended, Request, Response},
+};
+use dml_net_protocol::{backup::RECORDS, clock::now, problem::Problem, routes::LOG_SEARCH, secret::Secret};
+use dml_net_transport::identity::{Caller, Principal, admin_proof};
+
+use crate::{Db, dispatch::dispatch};
+
+/// Rejects a worker's request if it impersonates another worker, or changes access rights without an
+/// administrator's credential.
+pub(super) async fn authorize(
+    db: &Db,
+    caller: Option<Caller>,
+    headers: &HeaderMap,
+    request: &Extended<Request>,
+) -> Result<(), Problem> {
+    let Some(caller @ Caller(Some(Principal::Worker(_)))) = caller else { return Ok(()) };
+    let (Request::Claim(Claim { worker, .. })
+    | Request::Renew { worker, .. }
+    | Request::Leave { worker, .. }) = &request.value
+    else {
+        return authorize_access_change(db, headers, request).await;
+    };
+    caller.check_worker_name(worker)
+}
+
+/// Requires an administrator's credential if the request changes access rights.
+async fn authorize_access_change(
+    db: &Db,
+    headers: &HeaderMap,
+    request: &Extended<Request>,
+) -> Result<(), Problem> {
+    let Extended { value: request, extension, .. } = request;
+    let kind = if let Request::Create { body, .. } = request {
+        body.kind()
+    } else if let Request::Redeem { .. } = request {
+        RecordKind::Token
+    } else {
+        return Ok(());
+    };
+    if !matches!(kind, RecordKind::Token | RecordKind::Revocation) {
+        return Ok(());
+    }
+    let path = if extension.restored.is_empty() { admin_proof::creation_path(kind) } else { RECORDS.into() };
+    if let Some(who) = administrator(db, headers, &path).await? {
+        let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
+        tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");
+        return Ok(());
+    }
+    let detail = "only administrators may change access rights, and a worker cannot present a certificate on their \
+     behalf: use `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin";
+    Err(Problem::of(ErrorCode::NoAdministrator, detail))
+}
+
+/// Rejects a log search that a worker forwards without an administrator's credential.
+pub(super) async fn authorize_log_search(db: &Db, headers: &HeaderMap) -> Result<(), Problem> {
+    require_administrator(db, headers, LOG_SEARCH, "search the logs").await
+}
+
+/// Rejects a removal or a rebalance that a worker forwards to `path` without an administrator's credential.
+pub(super) async fn authorize_change(db: &Db, headers: &HeaderMap, path: &str) -> Result<(), Problem> {
+    require_administrator(db, headers, path, "change the cluster").await
+}
+
+async fn require_administrator(
+    db: &Db,
+    headers: &HeaderMap,
+    path: &str,
+    action: &str,
+) -> Result<(), Problem> {
+    if db.state.identity.is_none() || administrator(db, headers, path).await?.is_some() {
+        return Ok(());
+    }
+    let detail = format!(
+        "only administrators may {action}, and a worker cannot present a certificate on their behalf: use \
+         `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin"
+    );
+    Err(Problem::of(ErrorCode::NoAdministrator, detail))
+}
+
+/// Returns the name of the administrator whose credential authorizes a request to the public route `path`, if any.
+async fn administrator(db: &Db, headers: &HeaderMap, path: &str) -> Result<Option<String>, Problem> {
+    if let Some(secret) = secret(headers) {
+        let token = valid_token(db, &secret).await?.filter(|token| token.scope == Scope::Admin);
+        return Ok(token.map(|token| format!("token {}", token.id().short())));
+    }
+    let Some(identity) = &db.state.identity else { return Ok(None) };
+    let principal = identity.verify_admin_proof(authorization_header(headers), path, now());
+    Ok(principal
+        .filter(|principal| identity.revoked().allows(Some(*principal)))
+        .map(|principal| principal.name()))
+}
+
+/// Rejects anonymous access to the metrics of a node that uses TLS. A token is accepted in place of a
+/// certificate, because monitoring systems use tokens.
+pub(super) async fn authorize_metrics(
+    db: &Db,
+    caller: Option<Caller>,
+    headers: &HeaderMap,
+) -> Result<(), Problem> {
+    let is_authenticated =
+        db.state.identity.is_none() || caller.is_some_and(|Caller(principal)| principal.is_some());
+    let token = match secret(headers) {
+        Some(secret) if !is_authenticated => valid_token(db, &secret).await?,
+        Some(_) | None => None,
+    };
+    if is_authenticated || token.is_some_and(|token| token.scope >= Scope::Read) {
+        return Ok(());
+    }
+    let detail = "provide a valid token (`Authorization: Bearer dml_…`) or an administrator's certificate";
+    Err(Problem::of(ErrorCode::NoToken, detail))
+}
+
+fn authorization_header(headers: &HeaderMap) -> &str {
+    headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn secret(headers: &HeaderMap) -> Option<Secret> {
+    Secret::from_authorization(authorization_header(headers))
+}
+
+/// Returns the token with this secret, if it is currently valid.
+pub(super) async fn valid_token(db: &Db, secret: &Secret) -> Result<Option<Token>, Problem> {
+    let id = Token::id_of(secret.reveal());
+    let found = dispatch(db, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
+    let found = if let Response::Family { entries, .. } = found { entries.into_iter().next() } else { None };
+    let token = found.and_then(|entry| entry.record.body?.into_token());
+    Ok(token.filter(|token| token.accepts(secret.reveal(), now().as_millis() as u64)))
+}

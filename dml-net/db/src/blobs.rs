@@ -1,0 +1,467 @@
+//! Blob storage and transfer. Blobs that are missing locally are fetched from a node that has them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::{Duration, SystemTime},
+};
+
+use axum::body::Bytes;
+use dml_core::{
+    Digest, NodeId,
+    node::{Envelope, Message},
+};
+use dml_net_transport::rpc::{RpcRequest, call};
+use dml_store::{DiskSpace, Store, StoreError};
+use tokio::{sync::Semaphore, time::Instant};
+
+use crate::{disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics, unwrap_join};
+
+/// Maximum number of concurrent fetches of large blobs. The source holds each in memory, for every node that fetches.
+const MAX_LARGE_FETCHES: usize = 4;
+
+/// Maximum number of concurrent fetches of small blobs.
+const MAX_SMALL_FETCHES: usize = 8;
+
+/// Total size up to which blobs use a separate permit pool, so that a small write does not wait behind large
+/// datasets.
+const SMALL_FETCH_BYTES: u64 = 1 << 20;
+
+/// Maximum number of messages that wait for their blobs. Senders keep resending them while the disk is
+/// unwritable.
+const MAX_WAITING_MESSAGES: usize = 256;
+
+/// Idle timeout for fetching a blob from another node.
+const FETCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Access to local blobs and to those on other nodes.
+#[derive(Clone)]
+pub(super) struct BlobService {
+    store: Arc<dyn Store>,
+    message_sender: Option<MessageSender>,
+    permits: Arc<Semaphore>,
+    small_permits: Arc<Semaphore>,
+    waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
+    /// A lock for each blob that is being fetched.
+    fetch_locks: Arc<Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
+    recent: Arc<Mutex<RecentBlobs>>,
+    metrics: Arc<DbMetrics>,
+    disk_health: DiskHealth,
+    cached_stats: Arc<tokio::sync::Mutex<Option<BlobStats>>>,
+}
+
+/// The identity of a waiting message: its sender, the sender's incarnation, and the batch or request number.
+/// Request numbers are far above batch numbers, so they do not collide.
+type MessageKey = (NodeId, u32, u64);
+
+/// A permit for a message to wait for its blobs.
+pub(super) struct BlobWaitPermit {
+    message_key: MessageKey,
+    waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
+}
+
+impl Drop for BlobWaitPermit {
+    fn drop(&mut self) {
+        self.waiting_messages.lock().expect("lock poisoned").remove(&self.message_key);
+    }
+}
+
+/// The time of a measurement, the number of blobs and their total size.
+type BlobStats = (Instant, u64, u64);
+
+/// TTL of the cached blob statistics, which take a scan of every file to compute.
+const STATS_TTL: Duration = Duration::from_secs(60);
+
+impl BlobService {
+    pub(super) fn new(
+        store: Arc<dyn Store>,
+        message_sender: Option<MessageSender>,
+        metrics: Arc<DbMetrics>,
+        disk_health: DiskHealth,
+    ) -> Self {
+        let permits = Arc::new(Semaphore::new(MAX_LARGE_FETCHES));
+        let small_permits = Arc::new(Semaphore::new(MAX_SMALL_FETCHES));
+        let waiting_messages = Arc::default();
+        let fetch_locks = Arc::default();
+        let recent = Arc::default();
+        let cached_stats = Arc::default();
+        Self {
+            store,
+            message_sender,
+            permits,
+            small_permits,
+            waiting_messages,
+            fetch_locks,
+            recent,
+            metrics,
+            disk_health,
+            cached_stats,
+        }
+    }
+
+    pub(super) fn store(&self) -> Arc<dyn Store> {
+        self.store.clone()
+    }
+
+    /// Reads a local blob.
+    pub(super) async fn get(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {
+        let found = self.blocking(move |store| store.blob(digest)).await;
+        if matches!(found, Ok(None) | Err(StoreError::Corrupt { .. } | StoreError::Io { .. })) {
+            self.recent().forget(digest);
+        }
+        found
+    }
+
+    /// Stores a blob. It is durable when this returns.
+    pub(super) async fn put(&self, digest: Digest, bytes: Bytes) -> Result<(), StoreError> {
+        let operation = self.recent().begin_operation();
+        let start = Instant::now();
+        self.blocking(move |store| store.put_blob(digest, &bytes)).await?;
+        self.metrics.blobs.observe(start.elapsed());
+        self.recent().remember(digest, operation);
+        Ok(())
+    }
+
+    /// Returns the disk's free and total space.
+    pub(super) async fn disk_space(&self) -> Result<Option<DiskSpace>, StoreError> {
+        self.blocking(|store| store.room()).await
+    }
+
+    /// Returns the number of local blobs and their total size in bytes.
+    pub(super) async fn size(&self) -> Result<(u64, u64), StoreError> {
+        let mut cached_stats = self.cached_stats.lock().await;
+        if let Some((at, count, bytes)) = *cached_stats
+            && at.elapsed() < STATS_TTL
+        {
+            return Ok((count, bytes));
+        }
+        let blobs = self.blocking_unmonitored(|store| store.blobs()).await?;
+        let count = blobs.len() as u64;
+        let bytes = blobs.iter().map(|blob| blob.bytes).sum();
+        *cached_stats = Some((Instant::now(), count, bytes));
+        Ok((count, bytes))
+    }
+
+    /// Removes the blobs that have not been stored or touched within `age` and that `unreferenced` selects.
+    /// That function returns `None` if the node has stopped.
+    pub(super) async fn collect_garbage<F: Future<Output = Option<Vec<Digest>>>>(
+        &self,
+        age: Duration,
+        unreferenced: impl FnOnce(Vec<Digest>) -> F,
+    ) -> Result<(), StoreError> {
+        let blobs = self.blocking_unmonitored(|store| store.blobs()).await?;
+        let Some(unreferenced) = unreferenced(blobs.iter().map(|blob| blob.digest).collect()).await else {
+            return Ok(());
+        };
+        let remove = move |store: &dyn Store| {
+            for blob in unreferenced {
+                match store.remove_blob(blob, age) {
+                    Err(error @ StoreError::Fatal { .. }) => return Err(error),
+                    // Continue with the remaining blobs.
+                    Err(error) => tracing::warn!(%blob, %error, "failed to remove a blob"),
+                    Ok(_) => {}
+                }
+            }
+            Ok(())
+        };
+        self.blocking_unmonitored(remove).await
+    }
+
+    /// Resets the age of blobs, and returns those that are missing.
+    async fn touch(&self, blobs: Vec<Digest>) -> Result<Vec<Digest>, StoreError> {
+        let operation = self.recent().begin_operation();
+        let touch = move |store: &dyn Store| {
+            blobs.into_iter().map(|blob| Ok((blob, store.touch_blob(blob)?))).collect::<Result<Vec<_>, _>>()
+        };
+        let mut present = Vec::new();
+        let mut missing = Vec::new();
+        for (blob, exists) in self.blocking(touch).await? {
+            if exists { &mut present } else { &mut missing }.push(blob);
+        }
+        let mut recent = self.recent();
+        present.into_iter().for_each(|blob| recent.remember(blob, operation));
+        Ok(missing)
+    }
+
+    fn recent(&self) -> MutexGuard<'_, RecentBlobs> {
+        self.recent.lock().expect("lock poisoned")
+    }
+
+    /// Runs a store operation on a blocking thread. If it takes too long, the disk is considered hung.
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        self.disk_health.monitor(self.blocking_unmonitored(work)).await
+    }
+
+    /// Like [`Self::blocking`] but without hang detection, for operations that scan many blobs.
+    fn blocking_unmonitored<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
+    ) -> impl Future<Output = Result<T, StoreError>> + Send + 'static {
+        let store = self.store.clone();
+        async move { unwrap_join(tokio::task::spawn_blocking(move || work(&*store)).await).await }
+    }
+
+    /// Returns a permit for a message to wait for its blobs, or `None` if a duplicate is already waiting or
+    /// too many messages are.
+    pub(super) fn try_wait_permit(&self, envelope: &Envelope) -> Option<BlobWaitPermit> {
+        let number = if let Message::Copy { batch, .. } = &envelope.message {
+            *batch
+        } else if let Message::Ask { ticket, .. } = &envelope.message {
+            *ticket
+        } else {
+            return None;
+        };
+        let message_key = (envelope.from, envelope.generation, number);
+        let mut waiting_messages = self.waiting_messages.lock().expect("lock poisoned");
+        let is_new = waiting_messages.len() < MAX_WAITING_MESSAGES && waiting_messages.insert(message_key);
+        is_new.then(|| BlobWaitPermit { message_key, waiting_messages: self.waiting_messages.clone() })
+    }
+
+    /// Ensures that `blobs`, of about `bytes` in total, are stored locally. Returns the first one that is
+    /// unavailable. Missing blobs are fetched from `from` first, then from any other node.
+    pub(super) async fn ensure(
+        &self,
+        blobs: Vec<Digest>,
+        bytes: u64,
+        from: Option<NodeId>,
+    ) -> Result<Option<Digest>, StoreError> {
+        let permits = if bytes <= SMALL_FETCH_BYTES { &self.small_permits } else { &self.permits };
+        // While some blobs are fetched, others may age and be collected. Repeat until one pass finds none
+        // missing.
+        loop {
+            let unconfirmed = self.recent().unconfirmed(blobs.clone());
+            let missing = if unconfirmed.is_empty() { unconfirmed } else { self.touch(unconfirmed).await? };
+            if missing.is_empty() {
+                return Ok(None);
+            }
+            if let Some(unavailable) = self.fetch_all(missing, permits, from).await? {
+                return Ok(Some(unavailable));
+            }
+        }
+    }
+
+    /// Fetches and stores blobs. Returns the first one that is unavailable.
+    async fn fetch_all(
+        &self,
+        missing: Vec<Digest>,
+        permits: &Arc<Semaphore>,
+        from: Option<NodeId>,
+    ) -> Result<Option<Digest>, StoreError> {
+        let mut fetches = tokio::task::JoinSet::new();
+        for digest in missing {
+            let this = self.clone();
+            let permits = permits.clone();
+            fetches.spawn(async move {
+                // A resent message waits for the fetch that the first one started.
+                let fetch_lock = this.fetch_lock(digest);
+                let _guard = fetch_lock.lock().await;
+                let _permit = permits.acquire().await;
+                if this.touch(vec![digest]).await?.is_empty() {
+                    return Ok(None);
+                }
+                let Some(bytes) = this.fetch(digest, from).await else { return Ok(Some(digest)) };
+                this.put(digest, bytes).await?;
+                Ok(None)
+            });
+        }
+        let mut unavailable = None;
+        while let Some(result) = fetches.join_next().await {
+            unavailable = unavailable.or(unwrap_join(result).await?);
+        }
+        Ok(unavailable)
+    }
+
+    /// Returns the lock that is held while this blob is fetched.
+    fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut fetch_locks = self.fetch_locks.lock().expect("lock poisoned");
+        fetch_locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = fetch_locks.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
+        fetch_locks.insert(digest, Arc::downgrade(&lock));
+        lock
+    }
+
+    /// Fetches a blob from another node and verifies its digest.
+    pub(super) async fn fetch(&self, digest: Digest, from: Option<NodeId>) -> Option<Bytes> {
+        let message_sender = self.message_sender.as_ref()?;
+        let others = message_sender.active().into_iter().filter(|id| Some(*id) != from);
+        for id in from.into_iter().chain(others) {
+            let Some(peer) = message_sender.peer(id) else { continue };
+            let path = format!("/v1/blobs/{digest}?here=true");
+            let rpc = RpcRequest { path, ..RpcRequest::blob(digest) };
+            match call(&peer, &rpc, FETCH_IDLE_TIMEOUT).await {
+                Ok((status, bytes)) if status.is_success() => return Some(bytes),
+                Ok((status, _)) => {
+                    tracing::debug!(%digest, node = %id, %status, "peer did not return the blob")
+                }
+                Err(error) => {
+                    tracing::debug!(%digest, node = %id, silence = %error, "failed to fetch a blob")
+                }
+            }
+        }
+        None
+    }
+}
+
+/// Time for which a stored or touched blob is assumed to exist without checking the disk. Garbage collection
+/// spares blobs that were stored or touched in the last 90 s, so after 10 s a record still has 80 s in which
+/// to reference the blob.
+const RECENT_TTL: Duration = Duration::from_secs(10);
+
+/// Maximum number of entries in [`RecentBlobs`].
+const MAX_RECENT: usize = 1 << 16;
+
+/// The blobs that were recently stored or touched. Most reports reference such a blob, and so need no disk
+/// access.
+#[derive(Default)]
+struct RecentBlobs {
+    since: BTreeMap<Digest, SystemTime>,
+    /// Insertions in order, oldest first, for eviction.
+    order: VecDeque<(SystemTime, Digest)>,
+    /// Number of times a blob was found missing or corrupt.
+    losses: u64,
+}
+
+/// The start of a disk operation. The blob's timestamp on disk is no older than this.
+#[derive(Clone, Copy)]
+struct OperationStart {
+    /// Time on the system clock, which also sets file timestamps.
+    time: SystemTime,
+    losses: u64,
+}
+
+impl RecentBlobs {
+    fn begin_operation(&self) -> OperationStart {
+        OperationStart { time: SystemTime::now(), losses: self.losses }
+    }
+
+    /// Returns the blobs whose presence must be checked on disk.
+    fn unconfirmed(&self, mut blobs: Vec<Digest>) -> Vec<Digest> {
+        if !blobs.is_empty() {
+            let now = SystemTime::now();
+            blobs.retain(|blob| self.since.get(blob).is_none_or(|since| is_expired(*since, now)));
+        }
+        blobs
+    }
+
+    /// Records that a blob was stored or touched no earlier than `start`.
+    fn remember(&mut self, digest: Digest, start: OperationStart) {
+        if start.losses != self.losses {
+            // A blob was lost during the operation, and it may have been this one.
+            return;
+        }
+        let now = SystemTime::now();
+        while let Some((since, old)) = self.order.front().copied()
+            && (self.order.len() >= MAX_RECENT || is_expired(since, now))
+        {
+            self.order.pop_front();
+            if self.since.get(&old) == Some(&since) {
+                self.since.remove(&old);
+            }
+        }
+        self.since.insert(digest, start.time);
+        self.order.push_back((start.time, digest));
+    }
+
+    /// Records that a blob is missing or corrupt.
+    fn forget(&mut self, digest: Digest) {
+        self.losses += 1;
+        self.since.remove(&digest);
+    }
+}
+
+/// Returns true if an entry has expired, or if the clock was set back so that its age is unknown.
+fn is_expired(since: SystemTime, now: SystemTime) -> bool {
+    now.duration_since(since).map_or(true, |age| age >= RECENT_TTL)
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_store::MemoryStore;
+
+    use super::*;
+
+    fn service() -> (Arc<MemoryStore>, BlobService) {
+        let store = Arc::new(MemoryStore::default());
+        (store.clone(), BlobService::new(store, None, Arc::default(), DiskHealth::default()))
+    }
+
+    #[tokio::test]
+    async fn old_unreferenced_blobs_are_collected() {
+        let (store, blobs) = service();
+        let [old, named] = [b"old", b"new"].map(|text| (Digest::of(text), Bytes::from_static(text)));
+        for (digest, bytes) in [&old, &named] {
+            blobs.put(*digest, bytes.clone()).await.unwrap();
+        }
+        let stored = || {
+            let mut stored: Vec<Digest> = store.blobs().unwrap().iter().map(|blob| blob.digest).collect();
+            stored.sort();
+            stored
+        };
+        let all = stored();
+        let unreferenced = |blobs: Vec<Digest>| async move {
+            Some(blobs.into_iter().filter(|blob| *blob != named.0).collect::<Vec<_>>())
+        };
+        blobs.collect_garbage(Duration::from_secs(60), unreferenced).await.unwrap();
+        assert_eq!(stored(), all, "the blobs are too recent");
+        blobs.collect_garbage(Duration::ZERO, |_| async { None }).await.unwrap();
+        assert_eq!(stored(), all, "the references are unknown");
+        blobs.collect_garbage(Duration::ZERO, unreferenced).await.unwrap();
+        assert_eq!(stored(), [named.0]);
+    }
+
+    #[tokio::test]
+    async fn a_recent_blob_is_assumed_present_until_it_is_found_missing() {
+        let (store, blobs) = service();
+        let bytes = Bytes::from_static(b"blob");
+        let other = Digest::of(b"other");
+        let digest = Digest::of(&bytes);
+        assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), Some(digest));
+        blobs.put(digest, bytes).await.unwrap();
+        assert!(blobs.recent().unconfirmed(vec![digest]).is_empty());
+        assert_eq!(blobs.ensure(vec![digest, other], 0, None).await.unwrap(), Some(other));
+        store.remove_blob(digest, Duration::ZERO).unwrap();
+        assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), None);
+        assert_eq!(blobs.get(digest).await.unwrap(), None);
+        assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), Some(digest));
+    }
+
+    #[tokio::test]
+    async fn a_touched_blob_is_recent() {
+        let (store, blobs) = service();
+        let digest = Digest::of(b"blob");
+        store.put_blob(digest, b"blob").unwrap();
+        assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), None);
+        assert!(blobs.recent().unconfirmed(vec![digest]).is_empty());
+    }
+
+    #[test]
+    fn recent_entries_expire_and_are_bounded() {
+        let key = |n: usize| Digest::of(&n.to_le_bytes());
+        let mut recent = RecentBlobs::default();
+        let mut start = recent.begin_operation();
+        start.time -= RECENT_TTL;
+        recent.remember(key(0), start);
+        assert_eq!(recent.unconfirmed(vec![key(0)]), [key(0)], "it was touched too long ago");
+        start.time += 2 * RECENT_TTL;
+        recent.remember(key(0), start);
+        assert_eq!(recent.unconfirmed(vec![key(0)]), [key(0)], "the clock was set back");
+        for n in 0..MAX_RECENT + 9 {
+            recent.remember(key(n), recent.begin_operation());
+        }
+        assert_eq!((recent.since.len(), recent.order.len()), (MAX_RECENT, MAX_RECENT));
+        assert_eq!(recent.unconfirmed(vec![key(8), key(9), key(MAX_RECENT + 8)]), [key(8)]);
+    }
+
+    #[test]
+    fn a_loss_during_a_disk_operation_is_not_missed() {
+        let mut recent = RecentBlobs::default();
+        let digest = Digest::of(b"blob");
+        let start = recent.begin_operation();
+        recent.forget(digest);
+        recent.remember(digest, start);
+        assert_eq!(recent.unconfirmed(vec![digest]), [digest]);
+    }
+}

@@ -1,0 +1,77 @@
+//! Passes a request from an HTTP handler to the state machine, and converts its failures to problems.
+
+use dml_core::{
+    ErrorCode,
+    node::{Extended, Refusal, Request, Response},
+};
+use dml_net_protocol::problem::Problem;
+use dml_store::StoreError;
+
+use crate::{Db, DbError};
+
+pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Problem> {
+    dispatch_extended(db, request.into()).await.map(|response| response.value)
+}
+
+pub(super) async fn dispatch_extended(
+    db: &Db,
+    extended: Extended<Request>,
+) -> Result<Extended<Response>, Problem> {
+    db.state.startup.wait().await;
+    let request = &extended.value;
+    db.check_new_prefix(extended.extension.prefix.as_ref()).await?;
+    let blobs = extended.required_blobs();
+    if !blobs.is_empty() {
+        refuse_if_slow(db)?;
+    }
+    let blobs = db.state.blobs.ensure(blobs, 0, None).await.map_err(store_problem)?;
+    if let Some(blob) = blobs {
+        let detail = format!("blob {blob} is missing: upload it before the request that references it");
+        return Err(Problem::of(ErrorCode::BlobMissing, detail));
+    }
+    let mut left = db.state.leaving.subscribe();
+    // The replicas on a node that has left do not count, so abort replicated writes and let the caller retry
+    // elsewhere. These requests are idempotent, unlike redeeming a token.
+    let is_replicated =
+        matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
+    let waits = is_replicated || request.wait_ms() > 0;
+    let response = tokio::select! {
+        response = db.state.inbox.ask_extended(extended) => {
+            response.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?
+        }
+        _ = left.wait_for(|left| *left), if waits => return Err(leaving()),
+    };
+    if let Response::Refused(
+        refusal @ (Refusal::NoAnswer | Refusal::Unreachable { .. } | Refusal::TooFewCopies { .. }),
+    ) = &response.value
+    {
+        let lagging = response.extension.lagging.iter().map(|node| format!("{node} did not acknowledge it"));
+        let detail: Vec<String> = std::iter::once(refusal.to_string()).chain(lagging).collect();
+        // Another node may be able to serve the request, or this one shortly.
+        return Err(Problem::unavailable(detail.join("; ")));
+    }
+    Ok(response)
+}
+
+/// Sends a worker on to the next db node, instead of making it wait for a slow disk.
+pub(super) fn refuse_if_slow(db: &Db) -> Result<(), Problem> {
+    if db.state.disk_health.is_bypassed() {
+        return Err(Problem::unavailable(format!("the disk of {} is slow: use another db node", db.id())));
+    }
+    Ok(())
+}
+
+pub(super) fn leaving() -> Problem {
+    Problem::unavailable("this db node is shutting down")
+}
+
+pub(super) fn store_problem(error: StoreError) -> Problem {
+    let detail = error.to_string();
+    if let StoreError::Full { .. } = error {
+        Problem::of(ErrorCode::DiskFull, detail)
+    } else if let StoreError::Mismatch { .. } = error {
+        Problem::of(ErrorCode::DigestMismatch, detail)
+    } else {
+        Problem::internal(detail)
+    }
+}

@@ -1,0 +1,101 @@
+//! A db node's `GET /v1/nodes` handler. It lists all nodes as this node sees them or, on request, as each db
+//! node reports itself.
+
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use dml_core::{node::Request, swim::Health};
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    view::{DiskView, NodeDetails, NodeList, NodeView, Page},
+};
+use dml_net_transport::{
+    peer::Peer,
+    rpc::{RpcRequest, call},
+};
+use futures_util::future::join_all;
+use serde::Deserialize;
+
+use crate::{Db, membership::Membership};
+
+/// Timeout for another db node to report its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Query parameters that select the nodes to query.
+#[derive(Deserialize)]
+pub(super) struct NodesQuery {
+    /// If true, report only this node.
+    #[serde(default)]
+    here: bool,
+    /// If true, query each active db node for its own status.
+    #[serde(default)]
+    each: bool,
+    /// If true, leave out the workers. Every worker polls this route, so listing them would take quadratic time.
+    #[serde(default)]
+    dbs: bool,
+}
+
+pub(super) async fn list(
+    State(db): State<Db>,
+    Query(query): Query<NodesQuery>,
+) -> Result<Json<NodeList<NodeDetails>>, Problem> {
+    let stopped = || Problem::unavailable("this db node has stopped");
+    let mut items = vec![NodeDetails::from(local_status(&db).await.ok_or_else(stopped)?)];
+    if !query.here {
+        let others = db.neighbors();
+        let ids: Vec<_> = others.iter().map(|other| other.member.id).collect();
+        let loads =
+            db.state.inbox.inspect(move |node| ids.iter().map(|id| node.load(*id)).collect::<Vec<_>>());
+        let loads = loads.await.ok_or_else(stopped)?;
+        let views = others.iter().zip(loads).map(async |(other, load)| {
+            let id = other.member.id;
+            let address = Some(other.member.address);
+            let view = NodeView::db(&id.to_string(), address, other.health, load, other.age);
+            let peer = db.state.message_sender.as_ref().filter(|_| query.each && view.active);
+            match peer.and_then(|message_sender| message_sender.peer(id)) {
+                Some(peer) => NodeView { age_ms: view.age_ms, ..remote_status(&peer).await.unwrap_or(view) },
+                None => view,
+            }
+        });
+        items.extend(join_all(views).await.into_iter().map(NodeDetails::from));
+    }
+    if query.each {
+        let health =
+            db.state.inbox.inspect(|node| (Vec::from_iter(node.slow_nodes()), node.may_lack_resources()));
+        let (slow, lacks_resources) = health.await.ok_or_else(stopped)?;
+        items[0].lacks_resources = lacks_resources;
+        items.iter_mut().for_each(|item| item.slow_disk = slow.iter().any(|id| id.to_string() == item.id));
+    }
+    if !query.here && !query.dbs {
+        let workers = db.state.inbox.ask_extended(Request::Workers.into()).await;
+        items.extend(workers.and_then(NodeDetails::workers).ok_or_else(stopped)?);
+    }
+    let has_removals = db.state.membership.as_ref().is_some_and(Membership::has_removals);
+    Ok(Json(NodeList { page: Page { items, next_cursor: None }, has_removals }))
+}
+
+/// Fetches the status that another node reports for itself.
+async fn remote_status(peer: &Peer) -> Option<NodeView> {
+    let (_, bytes) = call(peer, &RpcRequest::get("/v1/nodes?here=true"), STATUS_TIMEOUT).await.ok()?;
+    serde_json::from_slice::<Page<NodeView>>(&bytes).ok()?.items.pop()
+}
+
+/// Returns this node's status, or `None` if it has stopped.
+async fn local_status(db: &Db) -> Option<NodeView> {
+    let stats = db.state.inbox.inspect(|node| node.stats()).await?;
+    let address = db.state.membership.is_some().then_some(db.state.me.address);
+    Some(NodeView {
+        under_replicated: Some(stats.under_replicated),
+        pieces: Some(stats.done.pieces),
+        repeated: Some(stats.done.repeated),
+        disk: disk(db).await,
+        ..NodeView::db(db.id(), address, Health::Active, stats.data, Duration::ZERO)
+    })
+}
+
+/// Returns this node's disk usage, or `None` if it is unknown.
+pub(super) async fn disk(db: &Db) -> Option<DiskView> {
+    let space = db.state.blobs.disk_space().await.ok()??;
+    Some(DiskView { free: space.free, total: space.total, full: space.free < db.state.keep_free })
+}

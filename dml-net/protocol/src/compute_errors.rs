@@ -1,0 +1,41 @@
+//! The errors of `dml-compute` as problems.
+
+use std::io;
+
+use dml_compute::{model::PredictError, onnx::OnnxError, table::TableError};
+use dml_core::ErrorCode;
+
+use crate::problem::Problem;
+
+impl From<TableError> for Problem {
+    fn from(error: TableError) -> Self {
+        let detail = error.to_string();
+        if let TableError::Io(io) = error {
+            return match io.downcast::<Self>() {
+                Ok(problem) => problem,
+                Err(io) if io.kind() == io::ErrorKind::StorageFull => Self::of(ErrorCode::DiskFull, detail),
+                Err(_) => Self::internal(detail),
+            };
+        }
+        Self::of(error.error_code(), detail).at(error.row(), error.column())
+    }
+}
+
+impl From<PredictError> for Problem {
+    fn from(error: PredictError) -> Self {
+        if let PredictError::Explain { .. } = error {
+            return Self::of(ErrorCode::NotExplainable, error.to_string());
+        }
+        if let PredictError::Table(error) = error { error.into() } else { Self::internal(error.to_string()) }
+    }
+}
+
+impl From<OnnxError> for Problem {
+    fn from(error: OnnxError) -> Self {
+        let detail = error.to_string();
+        if let OnnxError::Model(_) = error {
+            return Self::internal(detail);
+        }
+        Self::of(ErrorCode::NotExportable, detail)
+    }
+}

@@ -1,0 +1,151 @@
+//! The content and wording of leaderboards and study results, shared by the CLI and the web console.
+
+mod notes;
+
+use dml_compute::metrics::{Report, heading, leaderboard_columns, report_columns};
+use dml_core::{Params, Threshold, Value, recipe::RESERVED_FRACTION, training::State};
+
+use crate::{
+    format::{counted, interval, metric_mean, number},
+    view::{ModelDetails, NewValidation, StudyDetails, TrainedView, TrainingDetails, report},
+};
+
+pub use notes::{Remedy, training_notes, with_remedy};
+
+/// Returns the metrics that rank a model. The winner's own `metrics` are corrected for its selection, so they are not
+/// comparable with those of the other models.
+pub fn validation_report(training: &TrainingDetails, model: &TrainedView) -> Option<Report> {
+    match &training.selection {
+        Some(selection) if selection.model == model.name => Some(selection.validation.clone()),
+        Some(_) | None => report(model.metrics.as_ref()),
+    }
+}
+
+/// Returns the name and heading of each metric to show. The ranking metric is first.
+pub fn columns(training: &TrainingDetails) -> Vec<(&str, &str)> {
+    let ranked_by = training.ranked_by();
+    let best = training.models.iter().find_map(|model| validation_report(training, model));
+    let others = best.as_ref().map_or_else(|| leaderboard_columns(training.task).to_vec(), report_columns);
+    let mut columns = vec![(ranked_by, heading(ranked_by))];
+    columns.extend(others.into_iter().filter(|(name, _)| *name != ranked_by));
+    columns
+}
+
+/// Returns a model's weight in the ensemble as a percentage, or `None` if it is not a member.
+pub fn ensemble_weight(training: &TrainingDetails, model: &TrainedView) -> Option<String> {
+    let weight = training.selection.as_ref()?.weights.get(&model.name).filter(|weight| **weight > 0.0)?;
+    Some(format!("{:.0} %", weight * 100.0))
+}
+
+/// Describes how the rows are split, such as `5-fold cross-validation`.
+pub fn validation_method(validation: NewValidation, time: Option<&str>) -> String {
+    match (validation, time) {
+        (NewValidation::Folds(folds), None) => format!("{folds}-fold cross-validation"),
+        (NewValidation::Folds(folds), Some(time)) => format!("up to {folds} validation periods by '{time}'"),
+        (NewValidation::Holdout(fraction), None) => format!("a {} holdout", percent(fraction)),
+        // Rows with the same time stay together, so their share can be far from the requested one.
+        (NewValidation::Holdout(_), Some(time)) => format!("the latest period by '{time}'"),
+    }
+}
+
+fn percent(fraction: f64) -> String {
+    format!("{} %", number(fraction * 100.0))
+}
+
+/// Returns labeled statements about the model that a finished training delivers: how it was trained, when it predicts
+/// the positive class, and the score to expect of it. `best` is that model.
+pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(&'static str, String)> {
+    // The members of an ensemble predict together, so none of them is selected.
+    let has_winner = training.state == State::Succeeded && training.ensemble.is_none();
+    let Some(winner) = training.models.iter().find(|model| has_winner && Some(model.id) == training.best)
+    else {
+        return Vec::new();
+    };
+    let mut statements = vec![("selected", format!("{}, {}", winner.name, final_fit(training)))];
+    statements.extend(decision_rule(training, best).map(|rule| ("threshold", rule)));
+    let mut metrics = vec![training.ranked_by()];
+    if let Some(Threshold::Tuned(metric)) = &training.threshold {
+        metrics.push(metric);
+        metrics.dedup();
+    }
+    let scores = metrics.into_iter().filter_map(|name| expected_score(training, winner, name));
+    statements.extend(scores.map(|score| ("expected", score)));
+    statements
+}
+
+/// Describes the rows on which the delivered model was trained.
+fn final_fit(training: &TrainingDetails) -> String {
+    let members = training.models.iter().filter_map(|model| ensemble_weight(training, model)).count();
+    if members > 0 {
+        return format!("a weighted average of {} trained on all rows", counted(members as u64, "model"));
+    }
+    let is_refitted = training.selection.as_ref().is_some_and(|selection| selection.refitted);
+    match training.validation {
+        NewValidation::Holdout(_) if !is_refitted && training.time.is_some() => {
+            "trained on the earlier rows and not refitted".into()
+        }
+        NewValidation::Holdout(fraction) if !is_refitted => {
+            format!("trained on {} of the rows and not refitted", percent(1.0 - fraction))
+        }
+        NewValidation::Holdout(_) | NewValidation::Folds(_) => "refitted on all rows".into(),
+    }
+}
+
+/// Describes when a binary classifier predicts the positive class.
+fn decision_rule(training: &TrainingDetails, best: Option<&ModelDetails>) -> Option<String> {
+    let positive = training.positive.as_ref()?;
+    let Some(requested) = &training.threshold else {
+        return Some(format!("predicts the positive class '{positive}' if its probability is above 0.5"));
+    };
+    let probability = number(best?.threshold?);
+    let mut rule =
+        format!("predicts the positive class '{positive}' if its probability is at least {probability}");
+    if let Threshold::Tuned(metric) = requested {
+        rule.push_str(&format!(" (tuned for {metric})"));
+    }
+    Some(rule)
+}
+
+/// Describes the winner's metric `name` on new rows. Recipe 1 does not correct it for selection, so it has none.
+fn expected_score(training: &TrainingDetails, winner: &TrainedView, name: &str) -> Option<String> {
+    let report = report(winner.metrics.as_ref()).filter(|_| training.recipe > 1)?;
+    report.get(name)?;
+    let rows = if training.time.is_some() { "later" } else { "new" };
+    let mut text = format!("{} {} on {rows} rows", heading(name), metric_mean(&report, name));
+    text.extend(interval(&report, name).map(|bounds| format!(" (95 % interval: {bounds})")));
+    let ranking_score = validation_report(training, winner).map(|report| metric_mean(&report, name));
+    if ranking_score != Some(metric_mean(&report, name)) {
+        text.push_str(", corrected for selection");
+    }
+    Some(text)
+}
+
+/// States a study's score on the reserved rows, once its final training has been evaluated.
+pub fn study_result(study: &StudyDetails) -> Option<String> {
+    let rows = match &study.time {
+        Some(time) => format!("the latest {} of the rows by '{time}'", percent(RESERVED_FRACTION)),
+        None => format!("a reserved {} of the rows", percent(RESERVED_FRACTION)),
+    };
+    Some(format!("{} {} on {rows}, which no trial saw", study.metric, number(study.test_score?)))
+}
+
+/// Returns a study's score for a list: the result on the reserved rows or, until then, the best selection score.
+pub fn study_score(study: &StudyDetails) -> Option<String> {
+    match study.test_score {
+        Some(score) => Some(format!("{} {}", study.metric, number(score))),
+        None => Some(format!("selection {} {}", study.metric, number(study.leaders.first()?.score?))),
+    }
+}
+
+/// Explains what the scores of a study's trials mean.
+pub const SELECTION_SCORES: &str =
+    "Selection scores choose the best trial, so they tend to overstate its quality on new rows.";
+
+/// Returns each hyperparameter as `name=value`, with floats rounded.
+pub fn hyperparameters(params: &Params) -> Vec<String> {
+    let assignment = |(name, value): (String, Value)| match value {
+        Value::Float(value) => format!("{name}={}", number(value)),
+        Value::Bool(_) | Value::Int(_) | Value::Text(_) => format!("{name}={value}"),
+    };
+    params.hyperparameters().0.into_iter().map(assignment).collect()
+}

@@ -1,0 +1,185 @@
+//! The notes that accompany a leaderboard, with remedies in the terms of the user's interface.
+
+use dml_compute::metrics::Report;
+use dml_core::training::State;
+
+use super::validation_report;
+use crate::{
+    format::{count, evaluated_rows},
+    view::{NewValidation, Note, TrainingDetails},
+};
+
+/// Maximum share of the rows in a class that counts as rare.
+const RARE_SHARE: f64 = 0.25;
+
+/// Maximum recall at which a class counts as hardly ever predicted.
+const LOW_RECALL: f64 = 0.25;
+
+/// Minimum number of held-out rows of a rare class. A threshold that is tuned on fewer is mostly noise.
+const MIN_RARE_ROWS: u64 = 10;
+
+/// A change to a request that a note recommends. Each interface words it with its own flags or form fields.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Remedy<'a> {
+    /// Leave this column out of the features.
+    Exclude(&'a str),
+    /// Validate by this time column.
+    ValidateByTime(&'a str),
+    /// Tune the decision threshold for F1.
+    TuneThreshold {
+        /// The class to declare positive, if it is not already.
+        positive: Option<&'a str>,
+    },
+    /// Use 5-fold cross-validation.
+    CrossValidate,
+    /// Ask for the current recipe, instead of a stored result of an earlier one.
+    UseCurrentRecipe,
+}
+
+/// Returns a note of the API with its remedy worded by `word`, which returns an imperative such as `pass --folds 5`.
+pub fn with_remedy(note: &Note, word: &dyn Fn(Remedy) -> String) -> Note {
+    let mut note = note.clone();
+    let (purpose, remedy) = match (note.code.as_str(), note.columns.first()) {
+        ("target-leakage", Some(column)) => {
+            ("if it is not available at prediction time", Remedy::Exclude(column))
+        }
+        ("time-suggested", Some(column)) => {
+            ("to validate on the latest rows", Remedy::ValidateByTime(column))
+        }
+        ("recipe-1-reused", _) => ("for the current procedure", Remedy::UseCurrentRecipe),
+        _ => return note,
+    };
+    // The API puts the remedy after the last semicolon.
+    let finding = note.message.rsplit_once("; ").map_or(note.message.as_str(), |(finding, _)| finding);
+    note.message = format!("{finding}; {purpose}, {}", word(remedy));
+    note
+}
+
+/// Returns the API's notes on a training, followed by advice on how to read or improve its metrics. `word` is as for
+/// [`with_remedy`].
+pub fn training_notes(training: &TrainingDetails, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
+    let mut notes: Vec<Note> = training.notes.iter().map(|note| with_remedy(note, word)).collect();
+    for model in &training.models {
+        if let Some(report) =
+            validation_report(training, model).filter(|report| report.sample_fraction().is_some())
+        {
+            let message =
+                format!("{} predicts slowly, so it was evaluated on {}", model.name, evaluated_rows(&report));
+            notes.push(Note::info("sampled-evaluation", message));
+        }
+    }
+    let best = training.models.first().filter(|_| training.state == State::Succeeded);
+    let Some(best) = best.and_then(|best| validation_report(training, best)) else { return notes };
+    if training.baseline.is_none() && training.ranked_by() == "accuracy" {
+        notes.extend(majority_class(&best));
+    }
+    if training.threshold.is_none() && training.ensemble.is_none() {
+        notes.extend(training.positive.as_deref().and_then(|positive| missed_class(&best, positive, word)));
+    }
+    let is_random_holdout =
+        matches!(training.validation, NewValidation::Holdout(_)) && training.time.is_none();
+    notes.extend(untested_classes(&best, is_random_holdout.then(|| word(Remedy::CrossValidate))));
+    notes
+}
+
+/// Warns if the model is not significantly more accurate than always predicting the majority class. This stands in
+/// for the baseline, which trainings of recipe 1 lack.
+fn majority_class(best: &Report) -> Option<Note> {
+    let confusion = best.confusion.as_ref()?;
+    let classes = confusion.matrix.iter().map(|row| row.iter().sum::<u64>());
+    let (label, rows) = confusion.labels.iter().zip(classes).max_by_key(|(_, rows)| *rows)?;
+    let share = rows as f64 / best.rows as f64;
+    let [lower_bound, _] = best.interval.get("accuracy")?;
+    let message = format!(
+        "always predicting '{label}' is {:.1} % accurate, and no model is significantly better; compare the other metrics",
+        share * 100.0
+    );
+    (share >= *lower_bound).then(|| Note::warning("no-better-than-baseline", message))
+}
+
+/// Warns if a binary classifier hardly ever predicts its rare class.
+fn missed_class(best: &Report, positive: &str, word: &dyn Fn(Remedy) -> String) -> Option<Note> {
+    let confusion = best.confusion.as_ref()?;
+    let rows_of = |class: &usize| confusion.matrix[*class].iter().sum::<u64>();
+    let rare = (0..confusion.matrix.len()).filter(|class| rows_of(class) > 0).min_by_key(rows_of)?;
+    let label = confusion.labels.get(rare)?;
+    let rows = rows_of(&rare);
+    let found = *confusion.matrix[rare].get(rare)?;
+    let is_rare = rows >= MIN_RARE_ROWS && rows as f64 <= RARE_SHARE * best.rows as f64;
+    if !is_rare || found as f64 > LOW_RECALL * rows as f64 {
+        return None;
+    }
+    let remedy = word(Remedy::TuneThreshold { positive: (label != positive).then_some(label) });
+    let message = format!(
+        "the best model finds {} of the {} held-out rows of the rare class '{label}'; to find more, {remedy}",
+        count(found),
+        count(rows)
+    );
+    Some(Note::warning("rare-class-missed", message))
+}
+
+/// Warns if some classes have no held-out rows.
+fn untested_classes(best: &Report, remedy: Option<String>) -> Option<Note> {
+    let confusion = best.confusion.as_ref()?;
+    let classes = confusion.labels.iter().zip(&confusion.matrix);
+    let untested = classes.filter(|(_, row)| row.iter().all(|rows| *rows == 0));
+    let untested: Vec<String> = untested.map(|(label, _)| format!("'{label}'")).collect();
+    let mut message =
+        format!("no held-out row is of {}, so the metrics do not cover every class", untested.join(", "));
+    message.extend(remedy.map(|remedy| format!("; to evaluate on all rows, {remedy}")));
+    (!untested.is_empty()).then(|| Note::warning("untested-class", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+
+    fn word(remedy: Remedy) -> String {
+        format!("{remedy:?}")
+    }
+
+    fn report(matrix: [[u64; 2]; 2], accuracy_from: f64) -> Report {
+        let rows: u64 = matrix.iter().flatten().sum();
+        let report: Json = json!({"rows": rows, "accuracy": 0.98, "interval": {"accuracy": [accuracy_from, 0.99]},
+                                  "confusion": {"labels": ["no", "yes"], "matrix": matrix}});
+        serde_json::from_value(report).unwrap()
+    }
+
+    #[test]
+    fn only_the_remedy_is_reworded() {
+        let leakage = Note::warning("target-leakage", "it predicts 'a; b'; exclude it").in_column("x");
+        assert_eq!(
+            with_remedy(&leakage, &word).message,
+            "it predicts 'a; b'; if it is not available at prediction time, Exclude(\"x\")"
+        );
+        let other = Note::info("other", "a finding; a remedy").in_column("x");
+        assert_eq!(with_remedy(&other, &word), other);
+    }
+
+    #[test]
+    fn warns_if_no_better_than_the_majority_class() {
+        let warning = |from| majority_class(&report([[97, 0], [2, 1]], from));
+        assert!(warning(0.96).unwrap().message.contains("always predicting 'no' is 97.0 % accurate"));
+        assert_eq!(warning(0.971), None);
+    }
+
+    #[test]
+    fn suggests_a_threshold_only_for_a_rare_class_that_is_missed() {
+        let advice = |matrix| missed_class(&report(matrix, 0.5), "yes", &word).map(|note| note.message);
+        let missed = advice([[180, 0], [19, 1]]).unwrap();
+        assert!(missed.contains("1 of the 20") && missed.ends_with("{ positive: None }"), "{missed}");
+        assert!(advice([[0, 20], [0, 180]]).unwrap().ends_with("{ positive: Some(\"no\") }"));
+        assert_eq!(advice([[180, 0], [10, 10]]), None, "half are found");
+        assert_eq!(advice([[110, 0], [90, 0]]), None, "the class is not rare");
+        assert_eq!(advice([[197, 0], [3, 0]]), None, "too few rows to tune on");
+    }
+
+    #[test]
+    fn warns_about_classes_without_held_out_rows() {
+        let warning = |matrix| untested_classes(&report(matrix, 0.5), None);
+        assert!(warning([[3, 0], [0, 0]]).unwrap().message.contains("no held-out row is of 'yes'"));
+        assert_eq!(warning([[2, 0], [1, 0]]), None);
+    }
+}

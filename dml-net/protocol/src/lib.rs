@@ -1,0 +1,58 @@
+//! Wire types, problem details, route constants, and clock and RNG helpers. This is the lowest layer.
+//!
+//! The types that describe tables, trainings and models need the feature `compute`.
+
+#[doc(hidden)]
+pub mod allgather;
+#[doc(hidden)]
+pub mod backlog;
+#[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
+pub mod calendar;
+#[doc(hidden)]
+pub mod clock;
+#[cfg(feature = "compute")]
+mod compute_errors;
+#[doc(hidden)]
+pub mod format;
+#[doc(hidden)]
+pub mod inference;
+#[doc(hidden)]
+pub mod json;
+#[cfg(feature = "compute")]
+#[doc(hidden)]
+pub mod leaderboard;
+#[doc(hidden)]
+pub mod ledger;
+mod literal;
+#[cfg(feature = "compute")]
+#[doc(hidden)]
+pub mod model_spec;
+pub mod problem;
+#[doc(hidden)]
+pub mod random;
+#[doc(hidden)]
+pub mod routes;
+#[doc(hidden)]
+pub mod secret;
+#[doc(hidden)]
+pub mod serving;
+#[doc(hidden)]
+pub mod storage;
+pub mod tensor;
+pub mod view;
+#[doc(hidden)]
+pub mod workflows;
+
+#[doc(hidden)]
+pub use {
+    dml_net_macros::{Literal, literal},
+    literal::Literal,
+};
+
+// The macros name this crate, and are also used in it.
+extern crate self as dml_net_protocol;
+
+/// The version of the protocol between db nodes. Nodes with different versions ignore each other.
+pub const VERSION: u32 = 4;

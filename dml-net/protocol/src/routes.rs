@@ -1,0 +1,125 @@
+//! Paths and size limits of the routes between nodes, and helpers for path segments.
+
+use axum::http::HeaderValue;
+use dml_core::{
+    Digest, ErrorCode,
+    node::{Extended, Response},
+};
+
+use crate::problem::Problem;
+
+/// Percent-encodes a string for use as a path segment or query value (RFC 3986).
+pub fn escape(text: &str) -> String {
+    let keep = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    text.bytes().fold(String::new(), |mut escaped, byte| {
+        if keep(byte) {
+            escaped.push(byte as char);
+        } else {
+            escaped.push_str(&format!("%{byte:02X}"));
+        }
+        escaped
+    })
+}
+
+/// Maximum blob size. A chunk holds 16 MiB of CSV, but a training state or model can be larger.
+pub const MAX_BLOB_BYTES: usize = 256 << 20;
+
+/// The prefix of the fields of an upload form that hold reading options.
+pub const OPTION_FIELD_PREFIX: &str = "read.";
+
+/// The prefix that makes a reference to a table or a model mean a versioned file.
+pub const FILE_PREFIX: &str = "file:";
+
+/// The response header with the number of a file's version.
+pub const VERSION_HEADER: &str = "dml-version";
+
+/// The response header with the registered version that made a prediction, as `NAME@NUMBER` with the name
+/// percent-encoded.
+pub const MODEL_HEADER: &str = "dml-model";
+
+/// Returns the value of [`MODEL_HEADER`] for `[OWNER:]NAME@NUMBER`.
+pub fn model_header(version: &str) -> HeaderValue {
+    let (name, number) = version.rsplit_once('@').unwrap_or((version, ""));
+    let parts: Vec<String> = name.split(':').map(escape).collect();
+    let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), escape(number)));
+    value.expect("percent-encoded text is a valid header value")
+}
+
+/// Accepts a batch of requests.
+pub const BATCH: &str = "/v1/asks";
+
+/// Accepts one request with its extension.
+pub const EXTENDED: &str = "/v1/extended/ask";
+
+/// Accepts a batch of requests with their extensions.
+pub const EXTENDED_BATCH: &str = "/v1/extended/asks";
+
+/// Lists the revoked certificates that a db node knows of.
+pub const REVOKED: &str = "/v1/revoked";
+
+/// States a db node's feature level.
+pub const LEVEL: &str = "/v1/level";
+
+/// A worker's public route that shows the cluster's feature level.
+pub const CLUSTER_LEVEL: &str = "/v1/cluster/level";
+
+/// States the latest recipe version whose jobs a db node can create. It tells feature level 2 from level 1.
+pub const RECIPE: &str = "/v1/recipe";
+
+pub fn parse_digest(digest: &str) -> Result<Digest, Problem> {
+    digest.parse().map_err(|error| Problem::of(ErrorCode::BadDigest, format!("'{digest}': {error}")))
+}
+
+/// Accepts messages from other db nodes.
+pub const MESSAGES: &str = "/v1/letters";
+
+/// Accepts SWIM datagrams.
+pub const SWIM: &str = "/v1/swim";
+
+/// Serves Prometheus metrics.
+pub const METRICS: &str = "/metrics";
+
+/// Exchanges a join token for a certificate.
+pub const JOIN: &str = "/v1/join";
+
+/// Extends the certificate of the calling node.
+pub const RENEW: &str = "/v1/renew";
+
+/// A worker's public route that searches the logs of all nodes.
+pub const LOG_SEARCH: &str = "/v1/logs/search";
+
+/// A db node's route that coordinates a log search for a worker.
+pub const CLUSTER_LOG_SEARCH: &str = "/v1/logs/cluster";
+
+/// Searches the log of one db node or worker, for the coordinating db node.
+pub const NODE_LOG_SEARCH: &str = "/v1/logs/node";
+
+/// A db node's check that holds a rollout while anything is under-replicated.
+pub const REPLICATED: &str = "/replicatedz";
+
+/// Shows the state of replication. Workers forward this route and the next two to the same path on a db node.
+pub const REPLICATION: &str = "/v1/cluster/replication";
+
+/// Takes the next step in removing a db node.
+pub const REMOVE_NODE: &str = "/v1/cluster/remove";
+
+/// Takes the next step in rebalancing.
+pub const REBALANCE: &str = "/v1/cluster/rebalance";
+
+/// Accepts the commands of the db node that coordinates a check or a change.
+pub const CHANGE_PEER: &str = "/v1/cluster/peer";
+
+/// Routes that only db nodes may call.
+pub const DB_ONLY: [&str; 5] = [MESSAGES, SWIM, NODE_LOG_SEARCH, CHANGE_PEER, crate::ledger::PEER];
+
+/// The response to each request of a batch.
+pub type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;
+
+/// Maximum number of requests in a batch.
+pub const MAX_BATCH: usize = 256;
+
+/// Returns a query string with its question mark, or the empty string if there are no parameters.
+pub fn query<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let pair = |(at, (name, value))| format!("{}{name}={}", if at == 0 { '?' } else { '&' }, escape(value));
+    pairs.enumerate().map(pair).collect()
+}

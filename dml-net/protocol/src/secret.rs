@@ -1,0 +1,101 @@
+//! Token secrets, which clients present to authenticate.
+
+use std::{fmt, str::FromStr};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tokio_rustls::rustls::crypto::{GetRandomFailed, ring::default_provider};
+
+/// A token secret: `dml_` followed by 64 random hexadecimal digits. It never appears in logs or errors.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub struct Secret(String);
+
+/// The prefix that identifies a secret, including to secret scanners.
+const PREFIX: &str = "dml_";
+
+/// Number of hexadecimal digits after the prefix.
+const DIGITS: usize = 64;
+
+impl Secret {
+    /// Generates a secret with a cryptographically secure RNG.
+    pub fn random() -> Result<Self, GetRandomFailed> {
+        let mut bytes = [0; DIGITS / 2];
+        default_provider().secure_random.fill(&mut bytes)?;
+        Ok(Self(bytes.iter().fold(PREFIX.into(), |text, byte| text + &format!("{byte:02x}"))))
+    }
+
+    /// Parses an `Authorization` header: either `Bearer SECRET`, or Basic authentication with the secret as the
+    /// password, as browsers send it.
+    pub fn from_authorization(header: &str) -> Option<Self> {
+        if let Some(secret) = header.strip_prefix("Bearer ") {
+            return secret.trim().parse().ok();
+        }
+        let credentials = BASE64_STANDARD.decode(header.strip_prefix("Basic ")?.trim()).ok()?;
+        let (_, password) = std::str::from_utf8(&credentials).ok()?.split_once(':')?;
+        password.parse().ok()
+    }
+
+    /// Returns the secret in plain text.
+    pub fn reveal(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(…)")
+    }
+}
+
+/// The error for a string that is not a valid token secret. It omits the input, which may be sensitive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a token is {PREFIX} followed by {DIGITS} hexadecimal digits, as printed by `dml token add`")]
+pub struct ParseSecretError;
+
+impl FromStr for Secret {
+    type Err = ParseSecretError;
+
+    fn from_str(text: &str) -> Result<Self, ParseSecretError> {
+        let digits =
+            text.strip_prefix(PREFIX).filter(|digits| digits.len() == DIGITS).ok_or(ParseSecretError)?;
+        let is_lower_hex = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+        if is_lower_hex { Ok(Self(text.into())) } else { Err(ParseSecretError) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_bearer_and_basic_authorization() {
+        let token = format!("dml_{}", "0a".repeat(32));
+        let encoded = |text: String| format!("Basic {}", BASE64_STANDARD.encode(text));
+        let valid =
+            [format!("Bearer {token}"), encoded(format!("alice:{token}")), encoded(format!(":{token}"))];
+        for header in &valid {
+            assert_eq!(
+                Secret::from_authorization(header).map(|secret| secret.reveal().to_string()),
+                Some(token.clone()),
+                "{header}"
+            );
+        }
+        let invalid =
+            [token.clone(), "Bearer".into(), "Basic ?".into(), encoded(token.clone()), encoded("a:b".into())];
+        assert!(invalid.iter().all(|header| Secret::from_authorization(header).is_none()));
+    }
+
+    #[test]
+    fn secrets_are_unique_redacted_and_validated() {
+        let [a, b] = [(); 2].map(|()| Secret::random().expect("the system RNG is available"));
+        assert_ne!(a, b);
+        assert_eq!(a.reveal().parse(), Ok(a.clone()));
+        assert!(!format!("{a:?}").contains(&a.reveal()[PREFIX.len()..]));
+        let long = format!("{}0", a.reveal());
+        for invalid in ["", "dml_", "dml_0123", &long, &a.reveal().to_uppercase(), &a.reveal()[1..]] {
+            assert_eq!(invalid.parse::<Secret>(), Err(ParseSecretError), "{invalid}");
+        }
+    }
+}

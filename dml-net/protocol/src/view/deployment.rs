@@ -1,0 +1,209 @@
+//! Request and response types for deployments.
+
+use dml_core::ledger::Annotations;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Literal;
+
+/// A request to create a deployment, or to roll out another model to it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewDeployment {
+    /// A registered version such as `churn@3`, or an alias to follow such as `churn@champion`. Anything else that can
+    /// be registered, such as a training, is first registered under the deployment's name.
+    pub model: String,
+    /// Send only this percentage of online requests to the model, from 1 to 99.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 99))]
+    pub canary: Option<u8>,
+    /// The number of workers that keep the model loaded while it is idle. Defaults to the current setting, or to 2.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub min_workers: Option<u16>,
+}
+
+impl NewDeployment {
+    /// Creates a request that sends all queries to `model`.
+    pub fn new(model: impl Into<String>) -> Self {
+        Self { model: model.into(), ..Self::default() }
+    }
+}
+
+/// The state of a deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum DeploymentState {
+    /// No version has been loaded by all assigned workers yet, so queries are refused.
+    Undeployed,
+    /// A version is serving.
+    Deployed,
+}
+
+impl DeploymentState {
+    /// Returns the name used in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Undeployed => "undeployed",
+            Self::Deployed => "deployed",
+        }
+    }
+}
+
+/// A deployment. Versions are given as `NAME@NUMBER`, and rates are averages over the last 10 s.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct DeploymentView {
+    /// The name, preceded by `OWNER:` if it belongs to another owner.
+    pub name: String,
+    /// The owner.
+    pub owner: String,
+    /// The state.
+    pub state: DeploymentState,
+    /// The version that serves queries. Null while the deployment is undeployed.
+    pub serving: Option<String>,
+    /// The version that serves a percentage of the online requests.
+    pub canary: Option<CanaryView>,
+    /// The version that the assigned workers are loading. Null unless a rollout is in progress.
+    pub loading: Option<String>,
+    /// The latest rollout, if it failed.
+    pub failure: Option<RolloutFailure>,
+    /// The alias that the deployment follows, as `NAME@ALIAS`.
+    pub follows: Option<String>,
+    /// The version that served before the current one.
+    pub previous: Option<String>,
+    /// The number of workers that keep the model loaded while it is idle.
+    pub min_workers: u16,
+    /// The names of the assigned workers.
+    pub workers: Vec<String>,
+    /// Each assigned worker's part in the deployment.
+    pub assignments: Vec<AssignmentView>,
+    /// The rate of all queries. A query is one row or one image.
+    pub queries_per_second: f64,
+    /// The rate of the queries in tasks, which fair scaling keeps level between deployments.
+    pub task_queries_per_second: f64,
+    /// The rate of all queries in each of the last 60 seconds, oldest first.
+    pub rate_history: Vec<f64>,
+    /// The number of queries in unfinished tasks that have no result yet.
+    pub backlog: u64,
+    /// The reason why this deployment has a backlog and its rate is 20% or more below that of another one.
+    pub lagging: Option<String>,
+    /// The statistics of the serving version, the canary, and any other version with recent queries.
+    pub versions: Vec<VersionStats>,
+    /// The label of the token, or the name of the certificate, that requested the latest change.
+    pub author: String,
+    /// The time of the latest change, in milliseconds since the Unix epoch.
+    pub updated_ms: u64,
+    /// The user's description and tags. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
+}
+
+impl DeploymentView {
+    /// Returns the URL path to which online requests are posted.
+    pub fn predict_path(&self) -> String {
+        format!("/v1/deployments/{}/predict", crate::routes::escape(&self.name))
+    }
+}
+
+/// A version that serves a percentage of a deployment's online requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct CanaryView {
+    /// The version.
+    pub model: String,
+    /// The percentage, from 1 to 99.
+    pub percent: u8,
+}
+
+/// A version that could not be loaded, and never served.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct RolloutFailure {
+    /// The version.
+    pub model: String,
+    /// The worker and its error.
+    pub reason: String,
+}
+
+/// A worker that is assigned to a deployment.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct AssignmentView {
+    /// The worker's name.
+    pub worker: String,
+    /// The worker time allotted to the deployment's tasks, in slots. 0.5 is half the time of one slot.
+    pub slots: f64,
+    /// True if the worker has loaded every version that it should.
+    pub loaded: bool,
+}
+
+/// The statistics of one version in a deployment, over the last 10 s.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct VersionStats {
+    /// The version.
+    pub model: String,
+    /// The rate of all queries.
+    pub queries_per_second: f64,
+    /// The rate of online requests.
+    pub requests_per_second: f64,
+    /// The rate of failed online requests and of failed queries in tasks.
+    pub errors_per_second: f64,
+    /// The latency of online requests. Null if there were none.
+    pub latency_ms: Option<Percentiles>,
+}
+
+/// Percentiles of a distribution, accurate to 10%.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct Percentiles {
+    /// The median.
+    pub p50: f64,
+    /// The 90th percentile.
+    pub p90: f64,
+    /// The 99th percentile.
+    pub p99: f64,
+}
+
+/// The drift of one version's recent queries from its training data.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct DriftView {
+    /// The version, as `NAME@NUMBER`.
+    pub model: String,
+    /// The size of the sample of recent queries.
+    pub queries: u64,
+    /// The reason why drift is not measured, such as too few queries.
+    pub note: Option<String>,
+    /// The drift of the predictions.
+    pub prediction: Option<ColumnDrift>,
+    /// The drift of each feature, largest first.
+    pub features: Vec<ColumnDrift>,
+}
+
+/// The drift of one feature, or of the predictions.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct ColumnDrift {
+    /// The feature's name, or `prediction`.
+    pub name: String,
+    /// The population stability index. By convention, drift is moderate from 0.1 and significant from 0.25.
+    pub psi: f64,
+    /// The two distributions.
+    pub bins: Vec<DriftBin>,
+}
+
+/// A range of values or a category, with its share of the rows.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct DriftBin {
+    /// The range or the category.
+    pub label: String,
+    /// The share in the training data.
+    pub training: f64,
+    /// The share in the recent queries.
+    pub recent: f64,
+}

@@ -1,0 +1,135 @@
+//! Request and response types for predictions and evaluations.
+
+use std::ops::Deref;
+
+use dml_core::{Digest, training::State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::{Literal, routes::query};
+
+/// A request to evaluate a model on a dataset.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewEvaluation {
+    /// The ID or name of a dataset that contains the target column, or `file:NAME[@VERSION]`.
+    pub dataset: String,
+}
+
+/// A request to create a batch prediction.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewPrediction {
+    /// The model ID or name, or a registered model as `NAME@VERSION` or `NAME@ALIAS`. A training's ID or name selects
+    /// its best model.
+    pub model: String,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    pub dataset: String,
+    /// The name. Defaults to `prediction`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub name: Option<String>,
+}
+
+/// A batch prediction.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PredictionView {
+    /// The ID, which is derived from the model and the dataset.
+    pub id: Digest,
+    /// The most recently assigned name.
+    pub name: Option<String>,
+    /// Queued, running, succeeded or failed.
+    pub state: State,
+    /// The completed fraction, from 0 to 1.
+    pub progress: f64,
+    /// The digest of the serialized model.
+    pub model: Digest,
+    /// The dataset ID.
+    pub dataset: Digest,
+    /// The number of completed work units.
+    pub units_done: u32,
+    /// The total number of work units.
+    pub units: u32,
+    /// The error message, if it failed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub error: Option<String>,
+    /// The creation time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+}
+
+/// A batch prediction with the names of its inputs.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[schemars(rename = "PredictionView")]
+#[non_exhaustive]
+pub struct PredictionDetails {
+    /// The prediction.
+    #[serde(flatten)]
+    pub prediction: PredictionView,
+    /// The names of its inputs.
+    #[serde(flatten)]
+    pub inputs: PredictionInputs,
+}
+
+impl Deref for PredictionDetails {
+    type Target = PredictionView;
+
+    fn deref(&self) -> &PredictionView {
+        &self.prediction
+    }
+}
+
+/// The model and the dataset of a batch prediction, as they were named when it was last requested.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct PredictionInputs {
+    /// The model, as `TRAINING/ALGORITHM` or `NAME@VERSION`. Absent if release 0.1.0 created the prediction.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub model_name: Option<String>,
+    /// The model's ID in its training. Absent for a registered version.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub model_id: Option<Digest>,
+    /// The dataset's name. Absent if it had none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub dataset_name: Option<String>,
+}
+
+/// A request to predict rows synchronously.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RowsToPredict {
+    /// The rows, each as an object keyed by column name.
+    pub rows: Vec<serde_json::Map<String, Json>>,
+}
+
+/// The options of a synchronous prediction request.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct PredictOptions {
+    /// `true` to add each feature's contribution to each row. See [`dml_compute::explain::Explanation`].
+    pub explain: bool,
+    /// Predict the positive class of a binary classifier if its probability is at least this.
+    pub threshold: Option<f64>,
+    /// The class that `threshold` applies to. Defaults to the model's positive class.
+    pub positive: Option<String>,
+}
+
+impl PredictOptions {
+    #[doc(hidden)]
+    pub fn query(&self) -> String {
+        let threshold = self.threshold.map(|threshold| threshold.to_string());
+        let values = [
+            ("explain", self.explain.then_some("true")),
+            ("threshold", threshold.as_deref()),
+            ("positive", self.positive.as_deref()),
+        ];
+        query(values.into_iter().filter_map(|(name, value)| Some((name, value?))))
+    }
+}
+
+/// The response to a synchronous prediction request.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PredictedRows {
+    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
+    /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value` and `contribution_COLUMN`.
+    pub predictions: Vec<serde_json::Map<String, Json>>,
+}

@@ -1,0 +1,297 @@
+//! Request and response types for trainings.
+
+use std::{collections::BTreeMap, ops::Deref};
+
+use dml_compute::metrics::Report;
+use dml_core::{Digest, Effort, Params, Task, Threshold, Validation, training::State};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use super::{NewEnsemble, Note, recipe::first_version};
+use crate::Literal;
+
+/// A request to create a training.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewTraining {
+    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub task: Option<Task>,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    pub dataset: String,
+    /// The target column.
+    pub target: String,
+    /// The models to train. Defaults to a portfolio that depends on the effort, the task and the size of the table.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub models: Vec<NewModel>,
+    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub features: Option<Vec<String>>,
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub group: Option<String>,
+    /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
+    /// of the table.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub validation: Option<NewValidation>,
+    /// The random seed. Defaults to 0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub seed: Option<u64>,
+    /// The scheduling priority. Higher values run first. Defaults to 0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub priority: Option<i32>,
+    /// The name. Derived from the dataset and the target by default.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub name: Option<String>,
+    /// The ensemble settings, to combine the models into an ensemble.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub ensemble: Option<NewEnsemble>,
+    /// The metric that ranks the models, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
+    /// classification, or to accuracy for named models with effort `fast`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub metric: Option<String>,
+}
+
+impl NewTraining {
+    /// Creates a request to train the default portfolio, with all columns except `target` as features. `dataset`
+    /// is an ID or a name.
+    pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
+        Self {
+            task: None,
+            dataset: dataset.into(),
+            target: target.into(),
+            models: Vec::new(),
+            features: None,
+            group: None,
+            validation: None,
+            seed: None,
+            priority: None,
+            name: None,
+            ensemble: None,
+            metric: None,
+        }
+    }
+}
+
+/// An algorithm to train, with its hyperparameters.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewModel {
+    /// The algorithm, as listed by `GET /v1/kinds`.
+    pub kind: String,
+    /// The hyperparameters that override the defaults.
+    #[serde(default)]
+    pub params: Params,
+}
+
+/// A validation method: either a holdout or cross-validation.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NewValidation {
+    /// The fraction of rows held out for evaluation.
+    Holdout(f64),
+    /// The number of cross-validation folds.
+    Folds(u32),
+}
+
+impl<'de> Deserialize<'de> for NewValidation {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct ValidationFields {
+            holdout: Option<f64>,
+            folds: Option<u32>,
+        }
+        match ValidationFields::deserialize(deserializer)? {
+            ValidationFields { holdout: Some(fraction), folds: None } => Ok(Self::Holdout(fraction)),
+            ValidationFields { holdout: None, folds: Some(folds) } => Ok(Self::Folds(folds)),
+            ValidationFields { .. } => Err(serde::de::Error::custom(
+                "validation must be either {\"holdout\": FRACTION} or {\"folds\": N}",
+            )),
+        }
+    }
+}
+
+impl From<Validation> for NewValidation {
+    fn from(validation: Validation) -> Self {
+        match validation {
+            Validation::Holdout(fraction) => Self::Holdout(fraction),
+            Validation::Folds(folds) => Self::Folds(folds),
+        }
+    }
+}
+
+/// A training.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TrainingView {
+    /// The ID, which is the digest of the request.
+    pub id: Digest,
+    /// The most recently assigned name.
+    pub name: Option<String>,
+    /// Queued, running, succeeded, failed or cancelled.
+    pub state: State,
+    /// The completed fraction, from 0 to 1.
+    pub progress: f64,
+    /// Regression or classification.
+    pub task: Task,
+    /// The dataset ID.
+    pub dataset: Digest,
+    /// The target column.
+    pub target: String,
+    /// The feature columns.
+    pub features: Vec<String>,
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub group: Option<String>,
+    /// The validation method.
+    pub validation: NewValidation,
+    /// The random seed.
+    pub seed: u64,
+    /// The scheduling priority. Higher values run first.
+    pub priority: i32,
+    /// The creation time, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// The ID of the best finished model.
+    pub best: Option<Digest>,
+    /// The models, best first. Those without metrics come last.
+    pub models: Vec<TrainedView>,
+    /// The ensemble settings, if the models form an ensemble.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub ensemble: Option<NewEnsemble>,
+    /// The metric that ranks the models. If absent, it is accuracy or RMSE.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub metric: Option<String>,
+}
+
+impl TrainingView {
+    /// Returns a request that recreates this training on `dataset`.
+    pub fn to_request(&self, dataset: impl Into<String>) -> NewTraining {
+        let mut models = Vec::from_iter(&self.models);
+        models.sort_by_key(|model| model.place);
+        let request =
+            |model: &TrainedView| NewModel { kind: model.kind.clone(), params: model.params.clone() };
+        NewTraining {
+            task: Some(self.task),
+            models: models.into_iter().map(request).collect(),
+            features: Some(self.features.clone()),
+            group: self.group.clone(),
+            validation: Some(self.validation),
+            seed: Some(self.seed),
+            priority: Some(self.priority),
+            name: self.name.clone(),
+            ensemble: self.ensemble,
+            metric: self.metric.clone(),
+            ..NewTraining::new(dataset, self.target.as_str())
+        }
+    }
+
+    /// Returns the metric that ranks the models.
+    pub fn ranked_by(&self) -> &str {
+        self.metric.as_deref().unwrap_or(dml_compute::metrics::primary(self.task))
+    }
+}
+
+/// A model of a training.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TrainedView {
+    /// The model ID, which is known before training starts.
+    pub id: Digest,
+    /// The model's name within the training: the algorithm, numbered if it occurs more than once.
+    pub name: String,
+    /// The zero-based index of the model in the request.
+    #[serde(default)]
+    pub place: usize,
+    /// The algorithm.
+    pub kind: String,
+    /// All hyperparameters, including defaults, and the recipe under names that start with `dml.`.
+    pub params: Params,
+    /// Queued, running, succeeded, failed or cancelled.
+    pub state: State,
+    /// The completed fraction, from 0 to 1.
+    pub progress: f64,
+    /// The current round of the fit.
+    pub round: u32,
+    /// The maximum number of rounds.
+    pub rounds: u32,
+    /// The number of completed work units in the current round.
+    pub units_done: u32,
+    /// The number of work units per round.
+    pub units: u32,
+    /// The metrics on held-out rows. Those of a selected model come from rows that did not select it.
+    #[schemars(with = "Option<Report>")]
+    pub metrics: Option<Json>,
+    /// The digest of the serialized model.
+    pub digest: Option<Digest>,
+    /// The error message, if it failed.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub error: Option<String>,
+}
+
+/// Parses a model's metrics. Returns `None` if it has not been evaluated.
+pub fn report(metrics: Option<&Json>) -> Option<Report> {
+    serde_json::from_value(metrics?.clone()).ok()
+}
+
+/// A training with its recipe, its baseline, the outcome of model selection, and notes.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[schemars(rename = "TrainingView")]
+#[non_exhaustive]
+pub struct TrainingDetails {
+    /// The training.
+    #[serde(flatten)]
+    pub training: TrainingView,
+    /// The version of the training procedure.
+    #[serde(default = "first_version")]
+    pub recipe: u32,
+    /// The amount of model selection.
+    #[serde(default)]
+    pub effort: Effort,
+    /// The column of sample weights.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub weight: Option<String>,
+    /// The column that orders the rows in time.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub time: Option<String>,
+    /// The positive class of a binary target.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub positive: Option<String>,
+    /// The decision threshold as it was requested. Each model reports the probability that it uses.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub threshold: Option<Threshold>,
+    /// The metrics of a model that ignores the features, on the same held-out rows.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub baseline: Option<Report>,
+    /// The outcome of model selection. Present once all models are validated, if several were compared or the
+    /// winner is refitted.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub selection: Option<SelectionView>,
+    /// Notes on the columns and the results, with warnings first. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub notes: Vec<Note>,
+}
+
+impl Deref for TrainingDetails {
+    type Target = TrainingView;
+
+    fn deref(&self) -> &TrainingView {
+        &self.training
+    }
+}
+
+/// The outcome of model selection.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct SelectionView {
+    /// The name of the winner, which is the first of the training's models.
+    pub model: String,
+    /// The winner's metrics on the rows that selected it. They rank the models, but tend to be optimistic.
+    pub validation: Report,
+    /// The weight of each model in the ensemble, by name. Absent unless the effort is `best`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
+    pub weights: BTreeMap<String, f64>,
+    /// True if the winner is refitted on all rows after validation.
+    pub refitted: bool,
+}

@@ -1,0 +1,267 @@
+//! The definition of a feature set: its file format, its checks, and running its query on one row at a time.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use arrow_array::{ArrayRef, RecordBatch};
+use dml_compute::table::InputColumn;
+use dml_core::{ColumnType, ErrorCode};
+use dml_net_protocol::{format::size, problem::Problem};
+use rusqlite::types::ValueRef;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    database::Database,
+    limits::{QueryLimits, on_query_thread},
+    marker::FeatureSetVersion,
+    over_limit,
+    query::PreparedQuery,
+    result::TypeEvidence,
+    tokens::tokenize,
+    values::{RowBuffer, bind_row},
+};
+
+/// The start of the names of the versioned files that hold feature sets.
+pub const FEATURE_SET_PREFIX: &str = "features/";
+
+/// The maximum size of a definition.
+#[doc(hidden)]
+pub const MAX_FEATURE_SET_BYTES: u64 = 1 << 20;
+
+const FORMAT: u32 = 1;
+
+/// The table that the query reads.
+const TABLE: &str = "input";
+
+/// The number of rows of the example table on which a new definition is tried.
+const EXAMPLE_ROWS: usize = 10_000;
+
+/// The time limit of a batch is the first of these, plus the second for each row.
+const BASE_TIME: Duration = Duration::from_secs(10);
+const ROW_TIME: Duration = Duration::from_micros(200);
+
+/// The limit on the output of a batch, and on its temporary files.
+const MAX_BATCH_BYTES: u64 = 256 << 20;
+
+/// A query over the table `input` that computes a model's features from a raw row.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct FeatureSet {
+    format: u32,
+    /// The query.
+    pub query: String,
+    /// The columns of `input`. Raw rows are converted to these types, both for training and for prediction.
+    pub inputs: Vec<InputColumn>,
+    /// The columns of the result.
+    pub outputs: Vec<FeatureColumn>,
+}
+
+/// A column that a feature set produces.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct FeatureColumn {
+    /// The name.
+    pub name: String,
+    /// The data type.
+    pub r#type: ColumnType,
+}
+
+/// The inputs that one output depends on, by position.
+pub(super) struct Dependencies {
+    pub(super) inputs: BTreeSet<usize>,
+    pub(super) is_computed: bool,
+}
+
+pub(super) fn bad_feature_set(detail: impl Into<String>) -> Problem {
+    Problem::of(ErrorCode::BadFeatureSet, detail)
+}
+
+impl FeatureSet {
+    /// Checks a query against an example of the raw rows, and records the columns of both. `types` overrides the
+    /// types of outputs. This blocks.
+    pub fn define(
+        query: &str,
+        example: &RecordBatch,
+        types: &BTreeMap<String, ColumnType>,
+    ) -> Result<Self, Problem> {
+        let names = || example.schema_ref().fields().iter().map(|field| field.name().as_str());
+        if let Some(version) = FeatureSetVersion::find(names()) {
+            return Err(bad_feature_set(format!(
+                "the example is the output of the feature set {version}: use raw rows"
+            )));
+        }
+        let inputs = names().zip(example.columns()).map(|(name, values)| {
+            InputColumn::describe(name, values)
+                .ok_or_else(|| bad_feature_set(format!("the column '{name}' has an unsupported type")))
+        });
+        let inputs = inputs.collect::<Result<_, _>>()?;
+        let mut set = Self { format: FORMAT, query: query.into(), inputs, outputs: Vec::new() };
+        let (columns, rows) = on_query_thread(|| {
+            let database = set.database(0)?;
+            let prepared = set.prepare_checked(&database)?;
+            prepared.check_overrides(types)?;
+            Ok((prepared.columns, set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?))
+        })?;
+        for (column, values) in columns.iter().zip(rows.columns()) {
+            let mut evidence = TypeEvidence::default();
+            values.iter().for_each(|value| evidence.observe(ValueRef::from(value)));
+            let inferred = evidence.column_type(column.evident_type);
+            // An expression that gave integers so far may give a fraction for another row.
+            let is_uncertain = inferred == ColumnType::Integer && column.origin.is_none();
+            let r#type = types.get(&column.name).copied();
+            let r#type = r#type.unwrap_or(if is_uncertain { ColumnType::Float } else { inferred });
+            set.outputs.push(FeatureColumn { name: column.name.clone(), r#type });
+        }
+        let outputs: Vec<_> = set.outputs.iter().map(|output| (output.name.clone(), output.r#type)).collect();
+        rows.finish(&outputs, 0)?;
+        Ok(set)
+    }
+
+    /// Serializes the definition as the content of its file.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        serde_json::to_vec_pretty(self).expect("a feature set is plain data")
+    }
+
+    /// Parses the content of a feature set's file.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, Problem> {
+        #[derive(Deserialize)]
+        struct Header {
+            format: u32,
+        }
+        let invalid = |error| {
+            bad_feature_set(format!("the file is not a feature set ({error}): see `dml features put`"))
+        };
+        match serde_json::from_slice(bytes).map_err(invalid)? {
+            Header { format: FORMAT } => serde_json::from_slice(bytes).map_err(invalid),
+            Header { format } => Err(bad_feature_set(format!(
+                "the feature set has format version {format}, but this program supports version {FORMAT}: upgrade it"
+            ))),
+        }
+    }
+
+    fn database(&self, rows: usize) -> Result<Database, Problem> {
+        let time = BASE_TIME + ROW_TIME.mul_f64(rows as f64);
+        let mut database = Database::new(QueryLimits { time, disk: MAX_BATCH_BYTES, rows: 1 }, || false)?;
+        let columns: Vec<_> = self.inputs.iter().map(|input| (input.name.clone(), input.r#type)).collect();
+        database.create_table(TABLE, &columns)?;
+        Ok(database)
+    }
+
+    /// Prepares the query, and fails if it combines rows. A feature set runs on one row at a time, so aggregates and
+    /// windows would give misleading results.
+    fn prepare_checked<'a>(&self, database: &'a Database) -> Result<PreparedQuery<'a>, Problem> {
+        let mut prepared = database.prepare_query(&self.query)?;
+        prepared.bind(&BTreeMap::new())?;
+        let tokens = tokenize(&self.query);
+        let has_clause = tokens.windows(2).any(|pair| {
+            pair[1].is_any(&["group", "order", "limit", "rowid"])
+                || pair[0].is(")") && pair[1].is("over")
+                || pair[0].is("select") && pair[1].is("distinct")
+        });
+        let program = explain(database, &prepared.sql)?;
+        if has_clause || program.iter().any(|(opcode, ..)| opcode.starts_with("Agg") || opcode == "Count") {
+            return Err(bad_feature_set(
+                "a feature set computes each row on its own, because a prediction may have only one: move aggregates, \
+                 windows, DISTINCT, ORDER BY, LIMIT and rowid to a sql step that runs before it",
+            ));
+        }
+        Ok(prepared)
+    }
+
+    /// Checks the definition, and returns what each output depends on.
+    pub(super) fn dependencies(&self) -> Result<Vec<Dependencies>, Problem> {
+        let database = self.database(0)?;
+        let prepared = self.prepare_checked(&database)?;
+        if !prepared
+            .columns
+            .iter()
+            .map(|column| &column.name)
+            .eq(self.outputs.iter().map(|output| &output.name))
+        {
+            return Err(bad_feature_set("the outputs of the feature set are not the columns of its query"));
+        }
+        let aliases: Vec<String> = (0..self.outputs.len()).map(|index| format!("c{index}")).collect();
+        let view = format!("with \"dml result\"({}) as ({})", aliases.join(", "), prepared.sql);
+        let mut all = Vec::new();
+        for (column, alias) in prepared.columns.iter().zip(&aliases) {
+            if let Some(copied) =
+                self.inputs.iter().position(|input| Some(&input.name) == column.origin.as_ref())
+            {
+                all.push(Dependencies { inputs: [copied].into(), is_computed: false });
+                continue;
+            }
+            // The planner drops whatever this output does not need, so its program reads only the dependencies.
+            let program = explain(&database, &format!("{view} select {alias} from \"dml result\""))?;
+            let opened = program.iter().filter(|(opcode, ..)| opcode == "OpenRead");
+            let cursors: BTreeSet<i64> = opened.map(|(_, cursor, _)| *cursor).collect();
+            let reads = program.iter().filter_map(|(opcode, cursor, column)| {
+                usize::try_from(*column).ok().filter(|_| opcode == "Column" && cursors.contains(cursor))
+            });
+            all.push(Dependencies {
+                inputs: reads.filter(|input| *input < self.inputs.len()).collect(),
+                is_computed: true,
+            });
+        }
+        Ok(all)
+    }
+
+    /// Runs the query on each of the first `rows` rows of `inputs`, which follow `rows_before` rows of their table.
+    ///
+    /// The table only ever holds one row, so the result cannot depend on how rows are grouped into requests.
+    pub(super) fn run(
+        &self,
+        inputs: &[ArrayRef],
+        rows: usize,
+        rows_before: u64,
+    ) -> Result<RowBuffer, Problem> {
+        let database = self.database(rows)?;
+        let mut clear = database.prepare(&format!("delete from {TABLE}"))?;
+        let mut insert = database.prepare_insert(TABLE, inputs.len())?;
+        let mut prepared = database.prepare_query(&self.query)?;
+        let mut buffer = RowBuffer::new(prepared.columns.len());
+        let mut run_row = |row: usize| {
+            let failed = |error| database.problem(error);
+            clear.raw_execute().map_err(failed)?;
+            bind_row(&mut insert, inputs, row).map_err(failed)?;
+            insert.raw_execute().map_err(failed)?;
+            let mut cursor = prepared.statement.raw_query();
+            let wrong_count = |count: &str| {
+                bad_feature_set(format!(
+                    "the feature set returns {count} for it, but must return one: filter or repeat rows in a sql step"
+                ))
+            };
+            buffer.push(cursor.next().map_err(failed)?.ok_or_else(|| wrong_count("no row"))?)?;
+            if cursor.next().map_err(failed)?.is_some() {
+                return Err(wrong_count("several rows"));
+            }
+            if buffer.bytes as u64 > MAX_BATCH_BYTES {
+                let limit = size(MAX_BATCH_BYTES);
+                return Err(over_limit(format!(
+                    "the features of one batch take more than {limit}: send fewer rows"
+                )));
+            }
+            Ok(())
+        };
+        for row in 0..rows {
+            let number = rows_before + row as u64 + 1;
+            run_row(row).map_err(|problem| Problem {
+                detail: format!("row {number}: {}", problem.detail),
+                row: Some(number),
+                ..problem
+            })?;
+        }
+        Ok(buffer)
+    }
+}
+
+/// Returns the opcode and the first two operands of each instruction of a query. SQLite does not promise that they
+/// stay the same between versions, but its version is fixed by this crate and the tests cover their use.
+fn explain(database: &Database, sql: &str) -> Result<Vec<(String, i64, i64)>, Problem> {
+    let mut statement = database.prepare(&format!("explain {sql}"))?;
+    let instructions = statement.query_map([], |row| Ok((row.get(1)?, row.get(2)?, row.get(3)?)));
+    instructions.and_then(Iterator::collect).map_err(|error| database.problem(error))
+}

@@ -1,0 +1,154 @@
+//! Running a query, and deciding the types of its result.
+//!
+//! SQLite types values, not columns, so a column's type is known only after the last row. Until then, the rows wait in
+//! a second temporary database.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use arrow_array::RecordBatch;
+use dml_core::ColumnType;
+use dml_net_protocol::{format::count, problem::Problem};
+use rusqlite::types::ValueRef;
+use serde_json::Value as Json;
+
+use crate::{database::Database, limits::QueryLimits, over_limit, time::temporal_type, values::RowBuffer};
+
+/// The size of the buffered values at which a batch ends.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The number of rows between two reports of progress.
+const PROGRESS_ROWS: u64 = 10_000;
+
+/// The complete result of a query.
+#[doc(hidden)]
+pub struct QueryResult {
+    spool: Database,
+    pub columns: Vec<(String, ColumnType)>,
+    pub rows: u64,
+}
+
+impl Database {
+    /// Runs a query to its end. `types` overrides the types of columns.
+    pub fn run(
+        self,
+        query: &str,
+        bindings: &BTreeMap<String, Json>,
+        types: &BTreeMap<String, ColumnType>,
+        on_progress: impl Fn(u64),
+    ) -> Result<QueryResult, Problem> {
+        let mut prepared = self.prepare_query(query)?;
+        prepared.check_overrides(types)?;
+        prepared.bind(bindings)?;
+        let width = prepared.columns.len();
+        // The query's own watchdog limits the time, and reading the rows afterwards must not count.
+        let spool = Self::new(QueryLimits { time: Duration::MAX, ..self.limits }, || false)?;
+        // Columns without a declared type store each value as it is.
+        let names: Vec<String> = (0..width).map(|index| format!("c{index}")).collect();
+        let create = format!("create table result ({})", names.join(", "));
+        spool.connection.execute(&create, []).map_err(|error| spool.problem(error))?;
+        let mut insert = spool.prepare_insert("result", width)?;
+        let mut evidence = vec![TypeEvidence::default(); width];
+        let mut rows = 0;
+        let mut cursor = prepared.statement.raw_query();
+        while let Some(row) = cursor.next().map_err(|error| self.problem(error))? {
+            rows += 1;
+            if rows > self.limits.rows {
+                return Err(over_limit(format!(
+                    "the result has more than {} rows: add a condition or a LIMIT, or raise limits.rows if the result \
+                     is a dataset",
+                    count(self.limits.rows)
+                )));
+            }
+            for (index, evidence) in evidence.iter_mut().enumerate() {
+                let value = row.get_ref(index).map_err(|error| self.problem(error))?;
+                evidence.observe(value);
+                insert.raw_bind_parameter(index + 1, value).map_err(|error| spool.problem(error))?;
+            }
+            insert.raw_execute().map_err(|error| spool.problem(error))?;
+            if rows % PROGRESS_ROWS == 0 {
+                on_progress(rows);
+            }
+        }
+        drop(insert);
+        let columns = prepared.columns.iter().zip(evidence).map(|(column, evidence)| {
+            let chosen = types.get(&column.name).copied();
+            (column.name.clone(), chosen.unwrap_or_else(|| evidence.column_type(column.evident_type)))
+        });
+        let columns = columns.collect();
+        Ok(QueryResult { spool, columns, rows })
+    }
+}
+
+impl QueryResult {
+    /// Passes the rows to `consume` in batches, none of which is empty.
+    pub fn for_each_batch(
+        &self,
+        consume: &mut dyn FnMut(RecordBatch) -> Result<(), Problem>,
+    ) -> Result<(), Problem> {
+        let mut select = self.spool.prepare("select * from result")?;
+        let mut cursor = select.raw_query();
+        let mut rows_before = 0;
+        while rows_before < self.rows {
+            let mut buffer = RowBuffer::new(self.columns.len());
+            while buffer.bytes < BATCH_BYTES
+                && let Some(row) = cursor.next().map_err(|error| self.spool.problem(error))?
+            {
+                buffer.push(row)?;
+            }
+            let batch = buffer.finish(&self.columns, rows_before)?;
+            rows_before += batch.num_rows() as u64;
+            consume(batch)?;
+        }
+        Ok(())
+    }
+}
+
+/// The kinds of values that a result column has.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct TypeEvidence {
+    has_zero_or_one: bool,
+    has_other_integer: bool,
+    has_float: bool,
+    has_date: bool,
+    has_date_time: bool,
+    has_other_text: bool,
+}
+
+impl TypeEvidence {
+    pub(super) fn observe(&mut self, value: ValueRef<'_>) {
+        match value {
+            ValueRef::Null | ValueRef::Blob(_) => {}
+            ValueRef::Integer(0 | 1) => self.has_zero_or_one = true,
+            ValueRef::Integer(_) => self.has_other_integer = true,
+            ValueRef::Real(_) => self.has_float = true,
+            ValueRef::Text(_) if self.has_other_text => {}
+            ValueRef::Text(text) => match temporal_type(text) {
+                Some(ColumnType::Date) => self.has_date = true,
+                Some(_) => self.has_date_time = true,
+                None => self.has_other_text = true,
+            },
+        }
+    }
+
+    /// Returns the `evident` type if it holds all values, which it may not in a `UNION`, or else the narrowest that does.
+    pub(super) fn column_type(self, evident: Option<ColumnType>) -> ColumnType {
+        let has_integer = self.has_zero_or_one || self.has_other_integer;
+        let has_temporal = self.has_date || self.has_date_time;
+        if evident == Some(ColumnType::Text)
+            || self.has_other_text
+            || has_temporal && (has_integer || self.has_float)
+        {
+            ColumnType::Text
+        } else if self.has_date_time || has_temporal && evident == Some(ColumnType::DateTime) {
+            ColumnType::DateTime
+        } else if self.has_date {
+            ColumnType::Date
+        } else if self.has_float || evident == Some(ColumnType::Float) {
+            ColumnType::Float
+        } else if self.has_other_integer || has_integer && evident != Some(ColumnType::Boolean) {
+            ColumnType::Integer
+        } else {
+            evident.unwrap_or(ColumnType::Float)
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Dates and date-times in SQL: their text form, their order, and date functions that cannot read the clock.
+
+use std::{cell::OnceCell, cmp::Ordering, ops::Range};
+
+use dml_compute::table::format_date;
+use dml_core::ColumnType;
+use rusqlite::{
+    Connection,
+    functions::Context,
+    params_from_iter,
+    types::{Value, ValueRef},
+};
+
+use crate::functions::PURE;
+
+/// The collation of date and date-time columns.
+pub(super) const COLLATION: &str = "chronological";
+
+/// The longest form of a date-time. It supplies the digits that a shorter form lacks.
+const TEMPLATE: &[u8] = b"0000-00-00 00:00:00.000";
+
+const DATE_LENGTH: usize = 10;
+const DAY_MS: i64 = 86_400_000;
+
+/// SQLite's date functions, each with the positions of the arguments that are times. Modifiers follow them.
+const FUNCTIONS: [(&str, Range<usize>); 7] = [
+    ("date", 0..1),
+    ("time", 0..1),
+    ("datetime", 0..1),
+    ("julianday", 0..1),
+    ("unixepoch", 0..1),
+    ("strftime", 1..2),
+    ("timediff", 0..2),
+];
+
+pub(super) const CLOCK_ERROR: &str = "a query cannot use the clock or the local time zone, because it must give the \
+    same result on every worker: in a workflow, use :interval_start or :interval_end";
+
+/// Registers the collation, and replaces the date functions with ones that check their arguments.
+///
+/// The authorizer sees only a function's name, and `'now'` may also come from a table or a parameter.
+pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
+    connection.create_collation(COLLATION, compare)?;
+    for (name, times) in FUNCTIONS {
+        // The original function is reachable only through another connection.
+        let original = OnceCell::new();
+        connection.create_scalar_function(name, -1, PURE, move |call| {
+            if uses_clock(call, &times) {
+                return Err(rusqlite::Error::UserFunctionError(CLOCK_ERROR.into()));
+            }
+            let original: &Connection = match original.get() {
+                Some(original) => original,
+                None => {
+                    let opened = Connection::open_in_memory()?;
+                    original.get_or_init(|| opened)
+                }
+            };
+            let select = format!("select {name}({})", vec!["?"; call.len()].join(","));
+            let arguments = params_from_iter((0..call.len()).map(|index| call.get_raw(index)));
+            original.query_row(&select, arguments, |row| row.get::<_, Value>(0))
+        })?;
+    }
+    Ok(())
+}
+
+fn uses_clock(call: &Context<'_>, times: &Range<usize>) -> bool {
+    let is_any = |index: usize, words: &[&str]| {
+        let (ValueRef::Text(text) | ValueRef::Blob(text)) = call.get_raw(index) else { return false };
+        // SQLite reads the argument as a C string.
+        let text = text.split(|byte| *byte == 0).next().unwrap_or_default();
+        words.iter().any(|word| text.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    call.len() < times.end
+        || times.clone().any(|index| is_any(index, &["now", "subsec", "subsecond"]))
+        || (times.end..call.len()).any(|index| is_any(index, &["localtime", "utc"]))
+}
+
+/// Compares ISO 8601 times in UTC, so that `2026-01-31` equals `2026-01-31 00:00:00` and `2026-01-31T00:00:00Z`.
+fn compare(left: &str, right: &str) -> Ordering {
+    normalized(left).cmp(normalized(right))
+}
+
+fn normalized(text: &str) -> impl Iterator<Item = u8> {
+    let bytes = text.strip_suffix('Z').unwrap_or(text).bytes();
+    let padding = TEMPLATE.iter().copied().skip(bytes.len());
+    bytes.map(|byte| if byte == b'T' { b' ' } else { byte }).chain(padding)
+}
+
+/// Formats milliseconds since 1970 as SQLite's `datetime` does, with a fraction only if there is one.
+pub(super) fn format_date_time(ms: i64) -> String {
+    let date = format_date(ms.div_euclid(DAY_MS));
+    let seconds = ms.rem_euclid(DAY_MS) / 1000;
+    let whole = format!("{date} {:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60);
+    match ms.rem_euclid(1000) {
+        0 => whole,
+        fraction => format!("{whole}.{fraction:03}"),
+    }
+}
+
+/// Converts an RFC 3339 timestamp to the form that date-times have in a query.
+#[doc(hidden)]
+pub fn to_sql_instant(text: &str) -> Option<String> {
+    Some(format_date_time(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()))
+}
+
+/// Returns `Date` or `DateTime` if `text` is a valid one in the form that SQLite's date functions return.
+pub(super) fn temporal_type(text: &[u8]) -> Option<ColumnType> {
+    let fits = |(byte, model): (&u8, &u8)| if *model == b'0' { byte.is_ascii_digit() } else { byte == model };
+    if ![DATE_LENGTH, TEMPLATE.len() - 4, TEMPLATE.len()].contains(&text.len())
+        || !text.iter().zip(TEMPLATE).all(fits)
+    {
+        return None;
+    }
+    std::str::from_utf8(text).ok()?.parse::<jiff::civil::DateTime>().ok()?;
+    Some(if text.len() == DATE_LENGTH { ColumnType::Date } else { ColumnType::DateTime })
+}

@@ -1,8 +1,0 @@
-//! The wall clock.
-
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
-/// Returns the time since the Unix epoch, for display and token expiry.
-pub(crate) fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}

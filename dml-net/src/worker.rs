@@ -1,0 +1,102 @@
+//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
+//! does not know about other workers. [`Worker::router`] adds the REST API and the web console.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use axum::{Router, middleware::from_fn_with_state};
+use dml_compute::Engine;
+use dml_net_client::{Client, link::Link};
+use dml_net_transport::{peer::Peer, telemetry::metrics::instrument};
+use dml_net_worker::WorkerState;
+
+use crate::api::{self, state::ApiState};
+
+pub use dml_net_worker::{Options, Resources};
+
+/// A handle to a worker. Cloning it is cheap.
+#[derive(Clone)]
+pub struct Worker {
+    shared: Arc<WorkerState>,
+    /// Built when they are first needed.
+    routers: Arc<OnceLock<Routers>>,
+}
+
+struct Routers {
+    /// The REST API and the console, behind authentication.
+    public: Router,
+    /// The REST API alone, for the steps of workflows.
+    api: Router,
+}
+
+impl Worker {
+    /// Creates a worker that reaches the db nodes through `link` and supports the algorithms of `engine`.
+    pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {
+        Self::with_resources(link, engine, options, Resources::default())
+    }
+
+    /// Like [`Worker::new`], with labels and a memory limit.
+    pub fn with_resources(
+        link: Link,
+        engine: impl Into<Arc<Engine>>,
+        options: Options,
+        resources: Resources,
+    ) -> Self {
+        Self { shared: WorkerState::new(link, engine.into(), options, resources), routers: Arc::default() }
+    }
+
+    /// Returns the router for the REST API and the web console. Serve it, nest it in a larger app, or call it in
+    /// the same process.
+    ///
+    /// All routers of one worker share the same caches and limits.
+    pub fn router(&self) -> Router {
+        self.routers().public.clone()
+    }
+
+    /// Computes work units, the tasks of deployments and the steps of workflows until [`Worker::stop`] is called. A
+    /// worker serves the API even if this is never called.
+    pub async fn run(&self) {
+        let worker = self.clone();
+        let connect = Arc::new(move |actor| api::client_for(worker.routers().api.clone(), actor));
+        self.shared.clone().run(connect).await;
+    }
+
+    /// Stops claiming work units and steps, and waits for the running ones to finish. Call [`Worker::stop`] afterwards,
+    /// or when you can wait no longer.
+    ///
+    /// The worker stays ready, and goes on serving requests and deployments. Steps that only wait are released at once.
+    pub async fn drain(&self) {
+        self.shared.drain().await;
+    }
+
+    /// Stops [`Worker::run`]. Running work units and steps have until `timeout` to finish, and are stopped and released otherwise.
+    ///
+    /// From then on the worker reports that it is not ready and long polls return immediately. Other requests
+    /// are served as before.
+    pub async fn stop(&self, timeout: Duration) {
+        self.shared.stop(timeout).await;
+    }
+
+    fn routers(&self) -> &Routers {
+        self.routers.get_or_init(|| build_routers(&self.shared))
+    }
+}
+
+fn build_routers(worker: &Arc<WorkerState>) -> Routers {
+    let state = ApiState::new(worker.clone());
+    let api = api::router(state.clone());
+    // The console's client bypasses the middleware, which the browser's request has already passed.
+    let client = Client::new([Peer::router(api.clone())]);
+    let stopping = worker.clone();
+    let console = dml_net_console::router(
+        client,
+        Arc::new(move || {
+            let worker = stopping.clone();
+            Box::pin(async move { worker.stopping().await })
+        }),
+    );
+    let router = api.clone().merge(console).layer(from_fn_with_state(state, api::middleware));
+    Routers { public: instrument(router, worker.metrics.requests.clone()), api }
+}

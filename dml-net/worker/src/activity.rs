@@ -1,0 +1,56 @@
+//! Reports a worker's resource usage and the spans of its work units to a db node.
+
+use std::time::Duration;
+
+use dml_net_client::link::Link;
+use dml_net_protocol::view::NodeUsage;
+use dml_net_transport::telemetry::activity::{ActivityReport, Sampler, SpanRecorder, temp_disk_space};
+
+/// Interval between reports while there are work units. An idle worker reports only its samples.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Pause after a failed report. Db nodes of an earlier version reject every one.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Time by which the last report may delay a shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
+
+pub(super) struct ActivityReporter<'a> {
+    pub(super) worker: &'a str,
+    pub(super) link: &'a Link,
+    pub(super) spans: &'a SpanRecorder,
+}
+
+impl ActivityReporter<'_> {
+    /// Reports at regular intervals. Never returns.
+    pub(super) async fn run(&self) {
+        let mut sampler = Sampler::new(self.worker.into(), temp_disk_space);
+        loop {
+            tokio::time::sleep(REPORT_INTERVAL).await;
+            let usage = if sampler.is_due() { sampler.sample().await } else { None };
+            if !self.report(usage).await {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Reports the remaining spans of a worker that is stopping.
+    pub(super) async fn flush(&self) {
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.report(None)).await;
+    }
+
+    /// Sends a report unless it would be empty. Returns `false` if that failed.
+    async fn report(&self, usage: Option<NodeUsage>) -> bool {
+        let report =
+            ActivityReport { worker: self.worker.into(), usage, spans: self.spans.unreported(self.worker) };
+        if report.usage.is_none() && report.spans.is_empty() {
+            return true;
+        }
+        let sent = self.link.report_activity(&report).await;
+        match &sent {
+            Ok(()) => self.spans.acknowledge(&report.spans),
+            Err(error) => tracing::debug!(%error, "failed to report activity"),
+        }
+        sent.is_ok()
+    }
+}

@@ -1,0 +1,64 @@
+//! A worker's claims for work, and the grants that it gets in response.
+
+use std::{sync::Arc, time::Duration};
+
+use dml_core::{
+    lease::Slot,
+    node::{Assignment, Claim, Extended, JobClass, Request, Response},
+};
+
+use crate::{
+    WorkerState,
+    slots::{NotAdmitted, SlotTable, UnitPermit},
+};
+
+/// Returns a claim for the worker's free resources, or `None` if it can take no work.
+///
+/// A claim that follows the work unit in `finishing` asks only for that unit's slot, because the main loop is
+/// already offering the others.
+pub(super) fn claim_request(
+    shared: &WorkerState,
+    finishing: Option<Slot>,
+    wait: Duration,
+) -> Option<Extended<Request>> {
+    if *shared.draining.borrow() {
+        return None;
+    }
+    let (free_slots, extension) = shared.slots.claim_terms(finishing)?;
+    // A preempting claim does not wait, so that new work goes to the waiting claim of an idle worker instead.
+    let wait = if extension.preemption.is_some() { Duration::ZERO } else { wait };
+    let claim = Claim {
+        worker: shared.options.name.clone(),
+        slots: if finishing.is_some() { 1 } else { free_slots },
+        capacity: extension.resources.as_ref()?.slots,
+        have: shared.cache.datasets(),
+        address: shared.options.address,
+        wait_ms: wait.as_millis() as u64,
+    };
+    Some(Extended::new(Request::Claim(claim), extension))
+}
+
+/// An assignment with the class of its job.
+pub(super) struct Grant {
+    pub(super) assignment: Assignment,
+    class: JobClass,
+}
+
+impl Grant {
+    /// Returns the grants in a response.
+    pub(super) fn all(response: Extended<Response>) -> Vec<Self> {
+        let Response::Work(work) = response.value else { return Vec::new() };
+        let grant = |assignment: Assignment| {
+            let class =
+                response.extension.classes.get(&assignment.lease.slot.job).cloned().unwrap_or_default();
+            Self { assignment, class }
+        };
+        work.into_iter().map(grant).collect()
+    }
+
+    /// Reserves the work unit's slots and memory.
+    pub(super) fn admit(&self, slots: &Arc<SlotTable>) -> Result<UnitPermit, NotAdmitted> {
+        let ttl = Duration::from_millis(self.assignment.lease_ms.max(3));
+        slots.admit(self.assignment.lease, ttl, self.class.clone())
+    }
+}

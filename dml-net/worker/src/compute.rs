@@ -1,0 +1,196 @@
+//! The computation of one work unit on a blocking thread.
+
+use std::{panic::AssertUnwindSafe, sync::Arc};
+
+use axum::body::Bytes;
+use dml_compute::{Engine, Inputs, WorkError, engine::RoundOutcome};
+use dml_core::{
+    JobSpec, Work,
+    lease::{MAX_LOST_LEASES, Slot, WorkUnit},
+    node::{Assignment, WorkOutcome},
+};
+use dml_net_client::link::LinkError;
+use dml_net_transport::telemetry::trace::propagate;
+use tokio::runtime::Handle;
+
+use crate::{
+    WorkerState,
+    inputs::{BlockingInputs, Suspension},
+    report::{UnitReport, UnitResult, upload_result},
+    rounds::{GatherParticipant, UnitOutput},
+    slots::UnitPermit,
+};
+
+/// The reason that a work unit produced no result.
+pub(super) enum UnitError {
+    /// The input is invalid, so a retry would fail too.
+    Input(String),
+    /// An input or a db node is temporarily unavailable.
+    Transient(String),
+    /// The lease was lost, or the worker is stopping.
+    Cancelled,
+}
+
+impl From<LinkError> for UnitError {
+    fn from(error: LinkError) -> Self {
+        if let LinkError::Problem(problem) = &error
+            && problem.status == 413
+        {
+            return Self::Input(problem.detail.clone());
+        }
+        Self::Transient(error.to_string())
+    }
+}
+
+impl From<WorkError> for UnitError {
+    fn from(error: WorkError) -> Self {
+        match error {
+            WorkError::Unavailable(why) => Self::Transient(why),
+            WorkError::Cancelled => Self::Cancelled,
+            WorkError::Input(_) | WorkError::Corrupt { .. } | _ => Self::Input(error.to_string()),
+        }
+    }
+}
+
+/// Computes a work unit and uploads its result to a db node.
+pub(super) async fn compute(
+    shared: &Arc<WorkerState>,
+    assignment: Assignment,
+    permit: &UnitPermit,
+) -> Result<UnitReport, UnitError> {
+    let Assignment { lease, spec, progress, lost, .. } = assignment;
+    let spec = Arc::new(spec);
+    let state = match progress.state {
+        Some(state) => Some(shared.blob(state).await?),
+        None => None,
+    };
+    let mut partials = Vec::new();
+    if lease.slot.piece == WorkUnit::Fold {
+        for partial in progress.units.values() {
+            permit.interrupt.check_cancelled()?;
+            partials.push(shared.blob(*partial).await?);
+        }
+    }
+    // Without a pool of its own the unit is slower to start, but still correct.
+    let pool = permit
+        .own_threads
+        .and_then(|threads| rayon::ThreadPoolBuilder::new().num_threads(threads).build().ok());
+    let suspension = if pool.is_some() { Suspension::AnyThread } else { Suspension::CallingThread };
+    let inputs = |suspension| {
+        BlockingInputs::for_units(shared.clone(), spec.work.dataset(), spec.plan.units)
+            .with_interrupt(permit.interrupt.clone(), suspension)
+    };
+    let task = UnitTask {
+        shared: shared.clone(),
+        runtime: Handle::current(),
+        spec: spec.clone(),
+        slot: lease.slot,
+        state,
+        partials,
+        is_abandoned: lost >= MAX_LOST_LEASES && spec.work.can_abandon_units(),
+        inputs: inputs(suspension),
+        gather_inputs: inputs(Suspension::Never),
+    };
+    let (slot, bytes, finished) = run_blocking(task, pool).await?;
+    let is_final = finished == Some(true);
+    if is_final {
+        shared.create_children(&spec, &bytes).await?;
+    }
+    let (bytes, prefix) = match spec.work {
+        Work::Predict { .. } => shared.link.put_predictions(lease.root, bytes.into()).await?,
+        Work::Prepare { .. } | Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } => {
+            (bytes.into(), None)
+        }
+    };
+    let result = UnitResult { bytes, is_model: is_final && spec.work.produces_model() };
+    let stored = upload_result(shared, &result).await?;
+    if spec.plan.rounds > 1 {
+        // The next round starts from this state, possibly on this worker.
+        shared.cache.insert_blob(stored.digest, &result.bytes);
+    }
+    let outcome = match finished {
+        None => WorkOutcome::Partial(stored.digest),
+        Some(finished) => WorkOutcome::State { state: stored.digest, finished },
+    };
+    Ok(UnitReport {
+        slot,
+        outcome,
+        parts: stored.parts,
+        prefix,
+        variant: spec.variant(),
+        result: Some(result),
+    })
+}
+
+/// Runs a task on a blocking thread, with its parallel loops in `pool` or else in the global pool.
+async fn run_blocking(task: UnitTask, pool: Option<rayon::ThreadPool>) -> Result<UnitOutput, UnitError> {
+    let run = propagate(move || std::panic::catch_unwind(AssertUnwindSafe(|| task.run())));
+    let joined = tokio::task::spawn_blocking(move || match pool {
+        Some(pool) => pool.install(run),
+        None => run(),
+    });
+    match joined.await.map_err(|error| UnitError::Transient(error.to_string()))? {
+        Ok(output) => Ok(output?),
+        // A panic is a bug in the learner and would recur on any worker, so it fails the job.
+        Err(panic) => {
+            let message =
+                panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            Err(UnitError::Input(format!("the learner panicked: {}", message.unwrap_or("no message"))))
+        }
+    }
+}
+
+/// A work unit with the job state and the partial results that it starts from.
+struct UnitTask {
+    shared: Arc<WorkerState>,
+    runtime: Handle,
+    spec: Arc<JobSpec>,
+    slot: Slot,
+    state: Option<Bytes>,
+    partials: Vec<Bytes>,
+    /// Set if the unit has crashed so many workers that it gets a substitute result.
+    is_abandoned: bool,
+    inputs: BlockingInputs,
+    /// The inputs for an all-gather, which is not suspended once it has begun because other workers would wait. It ends
+    /// within about a second anyway.
+    gather_inputs: BlockingInputs,
+}
+
+impl UnitTask {
+    fn run(self) -> Result<UnitOutput, WorkError> {
+        let Self { shared, runtime, spec, slot, state, partials, is_abandoned, inputs, gather_inputs } = self;
+        let round = slot.round;
+        inputs.check_interrupt()?;
+        if let WorkUnit::Unit(unit) = slot.piece
+            && GatherParticipant::can_share(&spec)
+        {
+            let member = GatherParticipant {
+                shared: &shared,
+                runtime,
+                inputs: &gather_inputs,
+                spec: &spec,
+                slot,
+                unit,
+            };
+            if let Some(output) = member.run_rounds(state.as_ref()) {
+                return Ok(output);
+            }
+        }
+        let engine = &shared.engine;
+        let state = state.as_deref();
+        let unit = |index| match is_abandoned {
+            true => Engine::abandon_unit(&spec, round, index, state),
+            false => engine.unit(&spec, round, index, state, &inputs),
+        };
+        match slot.piece {
+            WorkUnit::Unit(index) => Ok((slot, unit(index)?, None)),
+            WorkUnit::Fold => {
+                let RoundOutcome { state, finished } = match partials.is_empty() && spec.plan.units == 1 {
+                    true => engine.reduce(&spec, round, state, &[unit(0)?], &inputs)?,
+                    false => engine.reduce(&spec, round, state, &partials, &inputs)?,
+                };
+                Ok((slot, state, Some(finished)))
+            }
+        }
+    }
+}

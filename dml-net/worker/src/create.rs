@@ -1,0 +1,120 @@
+//! Creation of trainings, studies and predictions together with their requirements.
+
+use dml_core::{
+    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
+    record::Metadata, resources::NEGLIGIBLE_MEMORY,
+};
+use dml_net_client::link::LinkError;
+
+use crate::{WorkerState, compute::UnitError};
+
+impl WorkerState {
+    /// Returns the requirements of a resource's jobs on a worker with `threads` threads.
+    pub async fn estimate(
+        &self,
+        body: &Body,
+        declared: Requirements,
+        threads: u32,
+    ) -> Result<JobRequirements, LinkError> {
+        let mut requirements = JobRequirements::new(declared);
+        let dataset = match (Parent::of(body), body.as_job()) {
+            (Some(parent), _) => self.dataset(parent.dataset()).await?,
+            (None, Some(job)) => self.dataset(job.spec.work.dataset()).await?,
+            (None, None) => return Ok(requirements),
+        };
+        let estimator = self.engine.memory_estimator(&dataset, threads as usize);
+        // Release 0.1.0 would compute the wrong rows for a slice of a chunk, so keep such jobs out of the default class.
+        let floor = |plan: Plan| {
+            if plan.units as usize > dataset.chunks.len().max(1) { NEGLIGIBLE_MEMORY + 1 } else { 0 }
+        };
+        if let Some(training) = body.as_training() {
+            let spec = &training.spec;
+            requirements.set_estimate("prepare", estimator.prepare(spec));
+            if let Some(recipe) = spec.recipe() {
+                requirements.set_estimate("survey", estimator.prepare(spec));
+                if recipe.effort != Effort::Fast {
+                    requirements.set_estimate("select", estimator.select(spec));
+                }
+                let last = spec.splits().len() - 1;
+                for index in (0..spec.models.len()).filter(|_| recipe.has_final_stage()) {
+                    requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
+                }
+            }
+            for (index, model) in spec.models[..spec.candidate_count()].iter().enumerate() {
+                requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
+                requirements.set_estimate(
+                    &format!("evaluate/{index}"),
+                    estimator.evaluate(spec, model).max(floor(spec.evaluate)),
+                );
+            }
+        } else if let Some(study) = body.as_study() {
+            requirements.set_estimate("prepare", estimator.prepare_study(&study.spec));
+            if study.spec.recipe().is_some() {
+                requirements.set_estimate("survey", estimator.prepare_study(&study.spec));
+            }
+            requirements.set_estimate("search", estimator.search(&study.spec));
+        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
+            body.as_job().map(|job| &job.spec)
+        {
+            requirements.set_estimate(role, estimator.predict(&self.blob(*model).await?).max(floor(*plan)));
+        }
+        Ok(requirements)
+    }
+
+    /// Creates a resource, or adds the name to an existing one and replaces its requirements.
+    pub async fn create(
+        &self,
+        body: Body,
+        name: Option<String>,
+        requirements: &JobRequirements,
+    ) -> Result<Response, LinkError> {
+        if let Some(dataset) =
+            Parent::of(&body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()))
+        {
+            // Otherwise a cluster in which no worker can read the dataset would retry its jobs forever.
+            self.link.check_readable(dataset).await?;
+        }
+        // The only job without a parent is a prediction, whose results may need a prefix in the bucket.
+        let upload =
+            if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
+        let annotate = || upload.create(body.clone(), Some(Metadata::requirements_name(requirements)));
+        let is_default = *requirements == JobRequirements::default();
+        // The requirements go first, because the jobs start as soon as the resource exists.
+        if !is_default && let refused @ Response::Refused(_) = annotate().await? {
+            return Ok(refused);
+        }
+        let created = upload.create(body.clone(), name).await?;
+        if is_default
+            && let Response::Created { id, new: false, .. } = created
+            && let Some(record) = self.link.record(id).await?
+            && record.names.metadata().requirements() != *requirements
+        {
+            return annotate().await;
+        }
+        Ok(created)
+    }
+
+    /// Creates the resources that a job's `result` describes. They get the name and the declared requirements of
+    /// the job's parent.
+    ///
+    /// This runs before the job is reported as finished, so a finished job always has its children. If this worker
+    /// fails in between, the next one creates identical ones.
+    pub(super) async fn create_children(&self, job: &JobSpec, result: &[u8]) -> Result<(), UnitError> {
+        let dataset = self.dataset(job.work.dataset()).await?;
+        let children = self.engine.children(job, &dataset, result)?;
+        let Some(parent_id) = job.parent.filter(|_| !children.is_empty()) else { return Ok(()) };
+        let record = self.link.record(parent_id).await?.ok_or(UnitError::Cancelled)?;
+        let parent = record.body.as_ref().and_then(Parent::of).ok_or(UnitError::Cancelled)?;
+        let declared = record.names.metadata().requirements().declared;
+        for child in children {
+            let child = parent.spawn(child).ok_or(UnitError::Cancelled)?;
+            let requirements =
+                self.estimate(&child, declared.clone(), self.slots.resources().threads).await?;
+            let name = record.names.latest().map(String::from);
+            if let Response::Refused(refusal) = self.create(child, name, &requirements).await? {
+                return Err(UnitError::Transient(refusal.to_string()));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,194 @@
+//! The worker's main loop: claims work units, runs them and renews their leases.
+
+use std::{sync::Arc, time::Duration};
+
+use dml_core::{
+    Digest,
+    lease::Slot,
+    node::{Extended, Extension, Request, Response, WorkOutcome},
+    routing,
+};
+use dml_net_protocol::view::UnitOutcome;
+use dml_net_transport::telemetry::trace::Trace;
+use tokio::{task::JoinSet, time::Instant};
+
+use crate::{
+    WorkerState,
+    activity::ActivityReporter,
+    claim::{Grant, claim_request},
+    compute::{UnitError, compute},
+    report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
+    slots::{NotAdmitted, UnitPermit},
+};
+
+/// Long-poll timeout of a claim while the worker is idle.
+const CLAIM_WAIT: Duration = Duration::from_secs(20);
+
+/// Interval between claims while work is running. It is short, so that freed resources are offered soon and a new
+/// job need not wait for a long work unit.
+const BUSY_CLAIM_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Maximum interval between lease renewals. A renewal is also how the worker learns of a cancellation.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Delay before a work unit is reassigned after its inputs were unavailable.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(shared: Arc<WorkerState>) {
+    // `Worker::stop` waits for this receiver, and thus for the last report.
+    let _stop = shared.stop.subscribe();
+    let reporter =
+        ActivityReporter { worker: &shared.options.name, link: &shared.link, spans: &shared.metrics.spans };
+    // The timers end with this future. Otherwise the leases of abandoned work would be renewed forever.
+    tokio::select! {
+        () = claim_work(&shared) => {}
+        () = renew_leases(&shared) => {}
+        () = shared.slots.rotate() => {}
+        () = reporter.run() => {}
+    }
+    reporter.flush().await;
+}
+
+/// Claims and runs work until the worker stops and its last work unit has ended.
+async fn claim_work(shared: &Arc<WorkerState>) {
+    let mut stop = shared.stop.subscribe();
+    let mut work: JoinSet<()> = JoinSet::new();
+    let mut backoff = INITIAL_BACKOFF;
+    loop {
+        while work.try_join_next().is_some() {}
+        let wait = if work.is_empty() { CLAIM_WAIT } else { BUSY_CLAIM_INTERVAL };
+        let request = claim_request(shared, None, wait);
+        // A pending claim is canceled only on shutdown, because any work just granted to it would be stuck
+        // until its lease expires. Slots that become free in the meantime are offered by the next claim.
+        let response = match &request {
+            Some(request) => tokio::select! {
+                response = shared.link.ask_extended(request) => Some(response),
+                _ = stop.wait_for(|stop| *stop) => break,
+            },
+            None => None,
+        };
+        let grants = match response {
+            None => Vec::new(),
+            Some(Ok(response @ Extended { value: Response::Work(_), .. })) => Grant::all(response),
+            Some(response) => {
+                tracing::debug!(error = response.err().map(tracing::field::display), "failed to claim work");
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(MAX_BACKOFF);
+                continue;
+            }
+        };
+        backoff = INITIAL_BACKOFF;
+        if grants.is_empty() && work.is_empty() {
+            shared.engine.trim_cache();
+        }
+        let has_waited = request.is_some_and(|request| request.value.wait_ms() > 0);
+        if grants.is_empty() && !has_waited {
+            tokio::select! {
+                Some(_) = work.join_next() => {}
+                () = tokio::time::sleep(BUSY_CLAIM_INTERVAL) => {}
+                _ = stop.wait_for(|stop| *stop) => break,
+            }
+        }
+        for grant in grants {
+            // Admit the unit before the next claim, which must not offer its resources again.
+            let permit = grant.admit(&shared.slots);
+            work.spawn(run_grants(shared.clone(), grant, permit));
+        }
+    }
+    while work.join_next().await.is_some() {}
+}
+
+/// Runs a granted work unit, then each follow-up that arrives with the response to a report.
+async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Result<UnitPermit, NotAdmitted>) {
+    loop {
+        let lease = grant.assignment.lease;
+        let admitted = match permit {
+            Err(NotAdmitted::AlreadyRunning) => return,
+            // A stopping worker starts no new work.
+            Ok(admitted) if !*shared.draining.borrow() => admitted,
+            Ok(_) | Err(NotAdmitted::NoMemory) => return release(&shared, lease).await,
+        };
+        let Slot { job, round, .. } = lease.slot;
+        let trace = Trace::new();
+        let span = move || tracing::info_span!("piece", %trace, %job, round);
+        let Some(next) = trace.scope(span, run_unit(&shared, grant, admitted)).await else { return };
+        permit = next.admit(&shared.slots);
+        grant = next;
+    }
+}
+
+/// Renews all leases in one request at regular intervals, and cancels the work units whose leases are lost.
+async fn renew_leases(shared: &WorkerState) {
+    loop {
+        shared.slots.wait_for_units().await;
+        // A third of the TTL leaves time for a second attempt.
+        let interval = shared.slots.min_ttl().map_or(Duration::ZERO, |ttl| (ttl / 3).min(HEARTBEAT_INTERVAL));
+        tokio::time::sleep(interval).await;
+        let resources = shared.slots.resources();
+        if resources.busy == 0 {
+            continue;
+        }
+        let renew = Request::Renew { worker: shared.options.name.clone(), leases: shared.slots.leases() };
+        let mut extension = Extension::default();
+        extension.resources = Some(resources);
+        match shared.link.ask_extended(&Extended::new(renew, extension)).await {
+            Ok(Extended { value: Response::Lost(lost), .. }) => shared.slots.cancel(&lost),
+            Ok(_) => {}
+            // The work goes on. Its results are accepted without a lease if nobody else has finished it.
+            Err(error) => tracing::warn!(%error, "failed to renew leases"),
+        }
+    }
+}
+
+/// Computes one work unit and reports the outcome. Returns the next grant, if any.
+async fn run_unit(shared: &Arc<WorkerState>, grant: Grant, permit: UnitPermit) -> Option<Grant> {
+    let slot = grant.assignment.lease.slot;
+    let metrics = &shared.metrics;
+    let start = Instant::now();
+    let dataset = grant.assignment.spec.work.dataset();
+    let span = metrics.spans.start(grant.assignment.lease, grant.assignment.spec.role.clone());
+    let (done, counter) = match compute(shared, grant.assignment, &permit).await {
+        Ok(done) => (done, &metrics.done),
+        Err(UnitError::Cancelled) => {
+            tracing::info!("stopped a work unit that is no longer needed here");
+            (UnitReport::without_result(slot, RELEASED), &metrics.cancelled)
+        }
+        Err(UnitError::Transient(_)) if is_deleted(shared, dataset).await => {
+            // A dataset cannot be deleted while it is in use, but a partitioned db node may not know that it
+            // is.
+            let why =
+                format!("dataset {} was deleted while in use: upload it again and restart", dataset.short());
+            (UnitReport::without_result(slot, WorkOutcome::Failed(why)), &metrics.failed)
+        }
+        Err(UnitError::Input(why)) => {
+            (UnitReport::without_result(slot, WorkOutcome::Failed(why)), &metrics.failed)
+        }
+        Err(UnitError::Transient(why)) => {
+            tracing::warn!(%why, "work unit failed temporarily; releasing it");
+            let outcome = WorkOutcome::Released { pause_ms: RETRY_DELAY.as_millis() as u64 };
+            (UnitReport::without_result(slot, outcome), &metrics.returned)
+        }
+    };
+    let outcome = match done.outcome {
+        WorkOutcome::Partial(_) | WorkOutcome::State { .. } => UnitOutcome::Succeeded,
+        WorkOutcome::Failed(_) => UnitOutcome::Failed,
+        WorkOutcome::Released { .. } => UnitOutcome::Interrupted,
+    };
+    metrics.spans.finish(span, outcome);
+    let (reported, next) = submit(shared, &permit, done).await;
+    metrics.took.observe(start.elapsed());
+    counter.inc();
+    let latest = permit.finish();
+    if latest.epoch != reported.epoch {
+        // The unit was granted again before the report was acknowledged, and no task is working on it.
+        release(shared, latest).await;
+    }
+    next
+}
+
+/// Returns true if every active holder of the resource has it marked as deleted.
+async fn is_deleted(shared: &WorkerState, id: Digest) -> bool {
+    let Ok(Response::Route(route)) = shared.link.ask(&Request::Route { id }).await else { return false };
+    let mut holders = route.holders.iter().filter(|holder| holder.active).peekable();
+    holders.peek().is_some() && holders.all(|holder| holder.held == routing::ReplicaState::Dead)
+}

@@ -1,0 +1,221 @@
+//! Fetching and caching of the inputs of work units: dataset descriptions and blobs.
+
+use std::{sync::Arc, time::Duration};
+
+use arrow_array::RecordBatch;
+use axum::body::Bytes;
+use dml_compute::{Inputs, WorkError, table};
+use dml_core::{Body, Dataset, Digest, dataset::Chunk};
+use dml_net_client::link::{LinkError, pointer_target};
+use dml_net_protocol::storage::is_damaged;
+
+use crate::{WorkerState, interrupt::Interrupt};
+
+/// The resource that a chunk of rows belongs to, whose record says where the chunk is stored.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub enum ChunkOwner {
+    Dataset(Digest),
+    /// A batch prediction. Its chunks are the results of its work units.
+    Prediction(Digest),
+}
+
+impl WorkerState {
+    /// Returns a blob from the cache, or fetches it from a db node. A model that is stored in parts is returned
+    /// whole.
+    pub async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
+        if let Some(bytes) = self.cache.blob(&digest) {
+            return Ok(bytes);
+        }
+        let bytes = self.assemble(self.link.blob(digest).await?).await?;
+        self.cache.insert_blob(digest, &bytes);
+        Ok(bytes)
+    }
+
+    /// Returns one of `count` similarly sized chunks that are being scanned once, in order.
+    ///
+    /// If they do not all fit in the cache, the chunk is not cached: the scan would evict everything else, and
+    /// then its own chunks before they are reused.
+    pub async fn chunk(&self, owner: ChunkOwner, digest: Digest, count: usize) -> Result<Bytes, LinkError> {
+        if let Some(bytes) = self.cache.blob(&digest) {
+            return Ok(bytes);
+        }
+        let bytes = match owner {
+            ChunkOwner::Dataset(id) => self.link.chunk(id, digest).await?,
+            ChunkOwner::Prediction(id) => {
+                let result = self.link.blob(digest).await?;
+                match pointer_target(&result) {
+                    Some(rows) => self.link.chunk(id, rows).await?,
+                    None => result,
+                }
+            }
+        };
+        // The last chunk may be short, so leave it out of the estimate.
+        if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
+            self.cache.insert_blob(digest, &bytes);
+        }
+        Ok(bytes)
+    }
+
+    /// Returns a blob from the cache, or fetches it with hedged requests. Fails after `timeout`.
+    pub async fn blob_hedged(&self, digest: Digest, timeout: Duration) -> Result<Bytes, LinkError> {
+        if let Some(bytes) = self.cache.blob(&digest) {
+            return Ok(bytes);
+        }
+        let bytes = self.assemble(self.link.blob_hedged(digest, timeout).await?).await?;
+        self.cache.insert_blob(digest, &bytes);
+        Ok(bytes)
+    }
+
+    /// Joins the parts of a large model, unless the worker cannot hold it both serialized and decoded.
+    async fn assemble(&self, blob: Bytes) -> Result<Bytes, LinkError> {
+        self.link.assemble(blob, self.slots.memory() / 2).await
+    }
+
+    /// Returns a dataset's description from the cache, or fetches it from a db node.
+    pub async fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, LinkError> {
+        if let Some(dataset) = self.cache.dataset(&id) {
+            return Ok(dataset);
+        }
+        let record = self.link.record(id).await?.ok_or(LinkError::NoBlob(id))?;
+        let dataset = record.body.and_then(Body::into_dataset);
+        let dataset = Arc::new(dataset.ok_or(LinkError::Garbled("a record that is not a dataset"))?);
+        self.cache.insert_dataset(id, &dataset);
+        Ok(dataset)
+    }
+}
+
+/// Blocking access to the inputs of a work unit.
+#[doc(hidden)]
+pub struct BlockingInputs {
+    shared: Arc<WorkerState>,
+    runtime: tokio::runtime::Handle,
+    /// The dataset whose chunks are read.
+    dataset: Digest,
+    /// Number of units among which a dataset's chunks are divided. Chunks are cached if one unit's share fits
+    /// in the cache.
+    units: u32,
+    interrupt: Arc<Interrupt>,
+    suspension: Suspension,
+}
+
+/// The threads that block while their work unit is suspended.
+#[derive(Clone, Copy)]
+pub(super) enum Suspension {
+    Never,
+    /// Only the thread that started the unit. Other units need the threads of the global pool, so a parallel loop
+    /// runs to its end first.
+    CallingThread,
+    /// All threads, because the unit has a pool of its own.
+    AnyThread,
+}
+
+impl BlockingInputs {
+    /// Creates the inputs. Call this on the async runtime, and use the result on a blocking thread.
+    pub fn new(shared: Arc<WorkerState>, dataset: Digest) -> Self {
+        Self::for_units(shared, dataset, 1)
+    }
+
+    /// Like [`Self::new`], for a job with `units` units per round.
+    pub(super) fn for_units(shared: Arc<WorkerState>, dataset: Digest, units: u32) -> Self {
+        Self {
+            shared,
+            runtime: tokio::runtime::Handle::current(),
+            dataset,
+            units: units.max(1),
+            interrupt: Arc::default(),
+            suspension: Suspension::Never,
+        }
+    }
+
+    /// Lets `interrupt` suspend and cancel the computation that reads these inputs.
+    pub(super) fn with_interrupt(self, interrupt: Arc<Interrupt>, suspension: Suspension) -> Self {
+        Self { interrupt, suspension, ..self }
+    }
+
+    /// Returns the rows of one of a table's `count` chunks.
+    pub fn rows(&self, chunk: &Chunk, count: usize) -> Result<RecordBatch, WorkError> {
+        table::decode_shared(self.chunk(chunk.digest, count)?)
+    }
+}
+
+impl Inputs for BlockingInputs {
+    fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
+        self.runtime.block_on(self.shared.dataset(id)).map_err(work_error)
+    }
+
+    fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
+        self.runtime.block_on(self.shared.blob(digest)).map_err(work_error)
+    }
+
+    fn chunk(&self, digest: Digest, count: usize) -> Result<Bytes, WorkError> {
+        let count = count.div_ceil(self.units as usize);
+        self.runtime
+            .block_on(self.shared.chunk(ChunkOwner::Dataset(self.dataset), digest, count))
+            .map_err(work_error)
+    }
+
+    fn check_interrupt(&self) -> Result<(), WorkError> {
+        let may_block = match self.suspension {
+            Suspension::Never => false,
+            Suspension::CallingThread => rayon::current_thread_index().is_none(),
+            Suspension::AnyThread => true,
+        };
+        if may_block {
+            self.interrupt.wait_until_resumed();
+        }
+        self.interrupt.check_cancelled()
+    }
+}
+
+/// A damaged object fails the job, because every worker would read the same one. Anything else may pass.
+fn work_error(error: LinkError) -> WorkError {
+    match &error {
+        LinkError::Problem(problem) if is_damaged(problem) => WorkError::Input(error.to_string()),
+        LinkError::Problem(_)
+        | LinkError::NoneAnswers(_)
+        | LinkError::NoBlob(_)
+        | LinkError::Garbled(_)
+        | _ => WorkError::Unavailable(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_net_client::link::Link;
+    use dml_net_db::Db;
+    use dml_net_transport::peer::Peer;
+
+    use super::*;
+    use crate::{Options, Resources};
+
+    fn worker() -> Arc<WorkerState> {
+        let link = Link::new([Peer::router(Db::in_memory().unwrap().router())]);
+        let engine = dml_compute::Engine::new(dml_compute::Registry::default());
+        WorkerState::new(link, engine.into(), Options::default(), Resources::default())
+    }
+
+    #[tokio::test]
+    async fn scans_larger_than_the_cache_bypass_it() {
+        let shared = worker();
+        let digest = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
+        for (count, cached_bytes) in [(1000, 0), (10, 1 << 20)] {
+            assert_eq!(
+                shared.chunk(ChunkOwner::Dataset(Digest::of(b"table")), digest, count).await.unwrap().len(),
+                1 << 20
+            );
+            assert_eq!(shared.cache.bytes(), cached_bytes);
+        }
+    }
+
+    #[tokio::test]
+    async fn chunks_are_cached_if_the_share_of_one_unit_fits() {
+        let shared = worker();
+        let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
+        for (units, is_cached) in [(2, false), (100, true)] {
+            let inputs = BlockingInputs::for_units(shared.clone(), Digest::of(b"table"), units);
+            tokio::task::spawn_blocking(move || inputs.chunk(chunk, 1000)).await.unwrap().unwrap();
+            assert_eq!(shared.cache.blob(&chunk).is_some(), is_cached, "{units} units");
+        }
+    }
+}

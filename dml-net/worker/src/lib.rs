@@ -1,0 +1,151 @@
+//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
+//! does not know about other workers.
+
+mod activity;
+mod claim;
+mod compute;
+mod create;
+mod drain;
+mod executor;
+mod inputs;
+mod interrupt;
+#[doc(hidden)]
+pub mod metrics;
+mod report;
+mod resources;
+mod rounds;
+pub mod serving;
+mod slots;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use dml_compute::Engine;
+use dml_core::node::Request;
+use dml_net_client::link::{InputCache, Link};
+use dml_net_protocol::random::random_name;
+use dml_net_transport::telemetry::logs::LogBuffer;
+use dml_net_workflows::{Connector, StepRunner};
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use self::{metrics::WorkerMetrics, slots::SlotTable};
+use crate::serving::{Serving, ServingResources};
+
+#[doc(hidden)]
+pub use inputs::{BlockingInputs, ChunkOwner};
+pub use resources::Resources;
+
+/// A worker's settings.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Name of the worker, which must be unique in the cluster.
+    pub name: String,
+    /// Maximum number of work units computed concurrently. With 0, the worker only serves the API. At most one
+    /// slot per 64 MiB of the memory limit is used.
+    pub slots: usize,
+    /// Address at which db nodes can check the worker's health. Without one, the work units of a failed
+    /// worker are reassigned only when their leases expire.
+    pub address: Option<SocketAddr>,
+    /// Capacity of the blob cache, in bytes. At most 1/16 of the memory limit is used.
+    pub cache_bytes: usize,
+    /// If true, the worker serves only clients that authenticate over TLS.
+    pub guarded: bool,
+    /// Buffer of this process's recent log lines, if one is kept.
+    pub logs: Option<Arc<LogBuffer>>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let slots = std::thread::available_parallelism().map_or(1, Into::into);
+        Self {
+            name: format!("worker-{}", random_name()),
+            slots,
+            address: None,
+            cache_bytes: 64 << 20,
+            guarded: false,
+            logs: None,
+        }
+    }
+}
+
+/// State shared by the REST API and the running work units.
+#[doc(hidden)]
+pub struct WorkerState {
+    pub options: Options,
+    pub link: Link,
+    pub engine: Arc<Engine>,
+    pub cache: Arc<InputCache>,
+    pub slots: Arc<SlotTable>,
+    pub metrics: WorkerMetrics,
+    pub serving: Arc<Serving>,
+    pub steps: StepRunner,
+    /// Set once the worker takes no new work units or steps.
+    draining: watch::Sender<bool>,
+    stop: watch::Sender<bool>,
+}
+
+impl WorkerState {
+    /// Completes when the worker is asked to stop. Long polls use it to return early.
+    pub async fn stopping(&self) {
+        let mut stop = self.stop.subscribe();
+        stop.wait_for(|stop| *stop).await.expect("the worker owns the sender");
+    }
+
+    /// Returns true if the worker has been asked to stop.
+    pub fn is_stopping(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    pub fn new(link: Link, engine: Arc<Engine>, options: Options, resources: Resources) -> Arc<Self> {
+        if let Some(logs) = &options.logs {
+            logs.add_node(&options.name);
+        }
+        if let Some(storage) = &resources.storage {
+            link.set_storage(storage.clone());
+        }
+        let onnx = resources.onnx.clone();
+        let workflows = resources.workflows.clone();
+        let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
+        let cache = Arc::new(InputCache::new(cache_bytes));
+        let for_serving = ServingResources { slots: idle.slots as usize, memory: idle.memory / 2, onnx };
+        let serving = Arc::new(Serving::new(
+            options.name.clone(),
+            link.clone(),
+            engine.clone(),
+            cache.clone(),
+            for_serving,
+        ));
+        let steps = StepRunner::new(options.name.clone(), link.clone(), workflows, idle.clone());
+        let slots = Arc::new(SlotTable::new(idle, engine.clone()));
+        let draining = watch::Sender::new(false);
+        let stop = watch::Sender::new(false);
+        let metrics = WorkerMetrics::default();
+        Arc::new(Self { options, link, engine, cache, slots, metrics, serving, steps, draining, stop })
+    }
+
+    /// Runs work units, tasks and steps until the worker stops. Steps reach the API through `connect`.
+    ///
+    /// The future is boxed so that it is compiled here, and not again in every crate that awaits it.
+    pub fn run(self: Arc<Self>, connect: Connector) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let serving = serving::run(self.serving.clone(), self.stop.subscribe());
+            let steps = self.steps.run(connect, self.draining.subscribe());
+            tokio::join!(executor::run(self.clone()), serving, steps);
+        })
+    }
+
+    /// Gives running work until `timeout` to finish, and releases the rest.
+    pub async fn stop(&self, timeout: Duration) {
+        self.draining.send_replace(true);
+        self.stop.send_replace(true);
+        // The executor and the step runner hold receivers until their last work has finished.
+        let idle = async { tokio::join!(self.stop.closed(), self.draining.closed()) };
+        let _ = tokio::time::timeout(timeout, idle).await;
+        self.slots.cancel(&self.slots.leases());
+        self.steps.abandon().await;
+        let leave = Request::Leave { worker: self.options.name.clone(), dead: false };
+        if let Err(error) = self.link.ask(&leave).await {
+            tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! A worker's Prometheus metrics.
+
+use std::sync::Arc;
+
+use dml_net_transport::telemetry::{
+    activity::SpanRecorder,
+    metrics::{Counter, DurationHistogram, MetricsPage, RequestMetrics, add_process_metrics},
+};
+
+use crate::WorkerState;
+
+/// The counters and histograms of a worker's requests and work units.
+#[derive(Debug, Default)]
+pub struct WorkerMetrics {
+    pub requests: Arc<RequestMetrics>,
+    pub(super) done: Counter,
+    pub(super) failed: Counter,
+    pub(super) returned: Counter,
+    pub(super) cancelled: Counter,
+    /// Duration of work units, regardless of their outcome.
+    pub(super) took: DurationHistogram,
+    pub(super) spans: SpanRecorder,
+}
+
+/// Builds the response to `GET /metrics`.
+pub fn page(worker: &WorkerState) -> MetricsPage {
+    let mut page = MetricsPage::default();
+    let metrics = &worker.metrics;
+    page.counters(
+        "dml_worker_pieces_total",
+        "Work units by outcome; returned units are run by other workers",
+        [
+            ([("outcome", "done")], metrics.done.get()),
+            ([("outcome", "failed")], metrics.failed.get()),
+            ([("outcome", "returned")], metrics.returned.get()),
+            ([("outcome", "cancelled")], metrics.cancelled.get()),
+        ],
+    );
+    let resources = worker.slots.resources();
+    page.gauge("dml_worker_busy_slots", "Slots in use by work units", resources.busy.into());
+    page.gauge(
+        "dml_worker_suspended_units",
+        "Work units that wait while others use their slots",
+        resources.suspended.into(),
+    );
+    page.gauge("dml_worker_memory_bytes", "Memory available to work units", resources.memory);
+    page.gauge(
+        "dml_worker_reserved_memory_bytes",
+        "Memory reserved by work units",
+        resources.memory - resources.free_memory,
+    );
+    page.gauge("dml_worker_slots", "Maximum number of concurrent work units", resources.slots.into());
+    page.histograms(
+        "dml_worker_piece_duration_seconds",
+        "Time from receiving a lease to reporting the outcome",
+        [([], &metrics.took)],
+    );
+    page.gauge("dml_worker_cache_bytes", "Size of the blob cache", worker.cache.bytes() as u64);
+    let models = worker.serving.model_usage();
+    page.gauge(
+        "dml_worker_deployed_model_files",
+        "Deployed models whose files this worker has fetched",
+        models.files,
+    );
+    page.gauge(
+        "dml_worker_deployed_models_loaded",
+        "Deployed models that this worker has loaded",
+        models.loaded,
+    );
+    page.gauge(
+        "dml_worker_deployed_model_bytes",
+        "Estimated memory of the deployed models and their files",
+        models.bytes,
+    );
+    let nodes = worker.link.nodes();
+    let active = nodes.iter().filter(|(_, _, is_active, _)| *is_active).count();
+    let silent = nodes.len() - active;
+    page.gauges(
+        "dml_worker_db_nodes",
+        "Db nodes ever known to this worker, by whether they responded to the last request",
+        [([("state", "active")], active as u64), ([("state", "silent")], silent as u64)],
+    );
+    metrics.requests.add_to(&mut page);
+    add_process_metrics(&mut page);
+    page
+}

@@ -1,0 +1,93 @@
+//! The counters of one version in one deployment, for the next heartbeat and for Prometheus.
+
+use std::{
+    sync::{Mutex, MutexGuard},
+    time::Duration,
+};
+
+use dml_core::serving::{BinCounts, Usage};
+use dml_net_transport::telemetry::metrics::{Counter, DurationHistogram};
+
+/// The number of rows per heartbeat that are sampled for drift, which bounds its cost.
+const MAX_SAMPLED_ROWS: u64 = 500;
+
+/// The way in which a query arrived.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Mode {
+    Online,
+    Task,
+}
+
+impl Mode {
+    pub const ALL: [Self; 2] = [Self::Online, Self::Task];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Online => "online",
+            Self::Task => "task",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct Meter {
+    unreported: Mutex<Usage>,
+    /// The totals, by [`Mode`].
+    queries: [Counter; 2],
+    errors: [Counter; 2],
+    pub latency: DurationHistogram,
+}
+
+impl Meter {
+    fn lock(&self) -> MutexGuard<'_, Usage> {
+        self.unreported.lock().expect("lock poisoned")
+    }
+
+    pub fn record_online_queries(&self, queries: u64) {
+        self.queries[Mode::Online as usize].inc_by(queries);
+        self.lock().online_queries += queries;
+    }
+
+    pub fn record_request(&self, latency: Duration, has_failed: bool) {
+        self.latency.observe(latency);
+        self.errors[Mode::Online as usize].inc_by(has_failed.into());
+        let mut usage = self.lock();
+        usage.requests += 1;
+        usage.errors += u64::from(has_failed);
+        usage.latency.record(latency);
+    }
+
+    /// Records slot time, in which `queries` got a result or failed.
+    pub(super) fn record_task_work(&self, time: Duration, queries: u64, failed: u64) {
+        self.queries[Mode::Task as usize].inc_by(queries);
+        self.errors[Mode::Task as usize].inc_by(failed);
+        let mut usage = self.lock();
+        usage.task_time += time;
+        usage.task_queries += queries;
+        usage.errors += failed;
+    }
+
+    /// Returns the number of rows that may still be sampled before the next heartbeat.
+    pub(super) fn sample_budget(&self) -> usize {
+        MAX_SAMPLED_ROWS.saturating_sub(self.lock().sample.rows()) as usize
+    }
+
+    pub(super) fn record_sample(&self, sample: BinCounts) {
+        self.lock().sample.merge(sample);
+    }
+
+    /// Returns the usage since the last call, if there was any.
+    pub(super) fn take(&self) -> Option<Usage> {
+        Some(std::mem::take(&mut *self.lock())).filter(|usage| *usage != Usage::default())
+    }
+
+    pub fn queries(&self, mode: Mode) -> u64 {
+        self.queries[mode as usize].get()
+    }
+
+    pub fn errors(&self, mode: Mode) -> u64 {
+        self.errors[mode as usize].get()
+    }
+}

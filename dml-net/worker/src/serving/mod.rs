@@ -1,0 +1,108 @@
+//! A worker's part in deployments: the models that it has loaded, its heartbeat, and the steps of tasks.
+//!
+//! The worker keeps a copy of all deployments and of their model files, so it answers online requests without any db
+//! node. [`dml_core::serving`] decides which models it keeps loaded and which steps it performs.
+
+mod agent;
+mod feature_sets;
+mod meter;
+mod model;
+mod model_store;
+pub mod onnx;
+mod part;
+mod publish;
+mod routes;
+mod step;
+#[doc(hidden)]
+pub mod task_input;
+mod turns;
+
+use std::sync::Arc;
+
+use dml_compute::Engine;
+use tokio::sync::Notify;
+
+pub(crate) use self::agent::run;
+#[doc(hidden)]
+pub use self::{
+    meter::Mode,
+    model::{LoadedVersion, ServedModel, VersionDetails},
+    part::model_columns,
+    routes::{OnlineRoute, ServedVersion},
+};
+use dml_net_client::link::{InputCache, Link};
+
+use self::{
+    feature_sets::FeatureSets,
+    model_store::{ModelStore, ModelUsage},
+    onnx::OnnxOptions,
+    routes::Routes,
+    turns::Turns,
+};
+
+/// The state that a worker's online requests and steps share.
+#[doc(hidden)]
+pub struct Serving {
+    worker: String,
+    slots: usize,
+    link: Link,
+    cache: Arc<InputCache>,
+    models: Arc<ModelStore>,
+    routes: Routes,
+    turns: Turns,
+    /// Notified when the coordinator should hear from this worker before the next heartbeat is due.
+    news: Arc<Notify>,
+}
+
+/// The resources that a worker has for deployments.
+pub(crate) struct ServingResources {
+    pub(crate) slots: usize,
+    /// The memory for model files and loaded models, in bytes.
+    pub(crate) memory: u64,
+    pub(crate) onnx: OnnxOptions,
+}
+
+impl Serving {
+    pub(crate) fn new(
+        worker: String,
+        link: Link,
+        engine: Arc<Engine>,
+        cache: Arc<InputCache>,
+        resources: ServingResources,
+    ) -> Self {
+        let ServingResources { slots, memory, onnx } = resources;
+        let news = Arc::<Notify>::default();
+        let models = Arc::new(ModelStore::new(link.clone(), engine, onnx, slots, memory, news.clone()));
+        Self {
+            worker,
+            slots,
+            routes: Routes::new(link.clone(), models.clone()),
+            link,
+            cache,
+            models,
+            turns: Turns::new(slots),
+            news,
+        }
+    }
+
+    pub fn onnx(&self) -> &OnnxOptions {
+        self.models.onnx()
+    }
+
+    pub fn feature_sets(&self) -> &FeatureSets {
+        &self.models.feature_sets
+    }
+
+    pub(crate) fn model_usage(&self) -> ModelUsage {
+        self.models.usage()
+    }
+
+    pub fn routes(&self) -> &Routes {
+        &self.routes
+    }
+
+    /// Sends the next heartbeat at once, because a deployment or a task has changed.
+    pub fn wake(&self) {
+        self.news.notify_one();
+    }
+}

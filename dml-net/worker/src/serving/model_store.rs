@@ -1,0 +1,380 @@
+//! The model files that a worker has fetched and the models that it has loaded, within a memory budget.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, Weak},
+    time::Duration,
+};
+
+use axum::body::Bytes;
+use dml_compute::{Engine, Model, model::Predictor};
+use dml_core::{
+    Digest, ErrorCode,
+    ledger::{Actor, Key, Query, Selector},
+    serving::{LoadState, ModelFile},
+};
+use dml_net_client::link::Link;
+use dml_net_protocol::{
+    format::size,
+    ledger::{Consistency, ReadRequest},
+    problem::Problem,
+};
+use tokio::{
+    sync::{Notify, OnceCell},
+    time::Instant,
+};
+
+use super::{
+    feature_sets::FeatureSets,
+    model::{LoadedVersion, ServedModel, VersionDetails},
+    onnx::{LoadError, OnnxModel, OnnxOptions},
+};
+
+/// The estimated memory of a loaded model with its file, as a multiple of the file's size.
+const LOADED_SIZE_FACTOR: u64 = 3;
+
+/// The time after which a model that failed to load is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// The same, if other models had the memory that it needs.
+const RETRY_AFTER_SHORTAGE: Duration = Duration::from_secs(3);
+
+/// The time for which a model must have been unneeded before another may take its memory.
+const MIN_IDLE: Duration = Duration::from_secs(2);
+
+/// A worker's models.
+pub(super) struct ModelStore {
+    link: Link,
+    engine: Arc<Engine>,
+    onnx: OnnxOptions,
+    threads: usize,
+    budget: u64,
+    pub(super) feature_sets: FeatureSets,
+    /// The slots by content ID. Deployments of the same version share one, and it ends with the last of them.
+    slots: Mutex<BTreeMap<Digest, Weak<ModelSlot>>>,
+    /// Notified when an attempt to load a model ends.
+    settled: Arc<Notify>,
+}
+
+/// The numbers of a worker's fetched and loaded models, and their estimated memory.
+#[derive(Default)]
+pub(crate) struct ModelUsage {
+    pub(crate) files: u64,
+    pub(crate) loaded: u64,
+    pub(crate) bytes: u64,
+}
+
+/// One registered version on this worker: unknown, fetched, loaded or failed.
+#[doc(hidden)]
+pub struct ModelSlot {
+    store: Arc<ModelStore>,
+    key: Key,
+    pub file: ModelFile,
+    description: OnceCell<Description>,
+    state: Mutex<SlotState>,
+    /// Held while the file is fetched or loaded.
+    transition: tokio::sync::Mutex<()>,
+}
+
+/// What the ledger knows about a version.
+struct Description {
+    bytes: u64,
+    details: Arc<VersionDetails>,
+}
+
+struct SlotState {
+    file: Option<Bytes>,
+    loaded: Option<Arc<LoadedVersion>>,
+    /// The latest failure to load, with the time until which it holds.
+    failure: Option<(LoadState, Instant)>,
+    /// The memory that counts against the budget, including that of a transition in progress.
+    reserved: u64,
+    needed_at: Instant,
+}
+
+impl SlotState {
+    fn unload(&mut self) {
+        self.loaded = None;
+        self.reserved = self.file.as_ref().map_or(0, |file| file.len() as u64);
+    }
+}
+
+impl ModelStore {
+    pub(super) fn new(
+        link: Link,
+        engine: Arc<Engine>,
+        onnx: OnnxOptions,
+        threads: usize,
+        budget: u64,
+        settled: Arc<Notify>,
+    ) -> Self {
+        let feature_sets = FeatureSets::new(link.clone());
+        Self { link, engine, onnx, threads, budget, feature_sets, slots: Mutex::default(), settled }
+    }
+
+    pub(super) fn onnx(&self) -> &OnnxOptions {
+        &self.onnx
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Digest, Weak<ModelSlot>>> {
+        self.slots.lock().expect("lock poisoned")
+    }
+
+    /// Returns the slot of a version of the deployment `referrer`.
+    pub(super) fn slot(self: &Arc<Self>, referrer: &Key, file: &ModelFile) -> Arc<ModelSlot> {
+        let mut slots = self.lock();
+        if let Some(slot) = slots.get(&file.content).and_then(Weak::upgrade) {
+            return slot;
+        }
+        let state =
+            SlotState { file: None, loaded: None, failure: None, reserved: 0, needed_at: Instant::now() };
+        let slot = Arc::new(ModelSlot {
+            store: self.clone(),
+            key: file.version.key(referrer),
+            file: file.clone(),
+            description: OnceCell::new(),
+            state: Mutex::new(state),
+            transition: Default::default(),
+        });
+        slots.retain(|_, slot| slot.strong_count() > 0);
+        slots.insert(file.content, Arc::downgrade(&slot));
+        slot
+    }
+
+    pub(super) fn slots(&self) -> Vec<Arc<ModelSlot>> {
+        self.lock().values().filter_map(Weak::upgrade).collect()
+    }
+
+    pub(super) fn usage(&self) -> ModelUsage {
+        let mut usage = ModelUsage::default();
+        for slot in self.slots() {
+            let state = slot.lock();
+            usage.files += u64::from(state.file.is_some());
+            usage.loaded += u64::from(state.loaded.is_some());
+            usage.bytes += state.reserved;
+        }
+        usage
+    }
+
+    /// Raises a slot's reservation to `bytes`, and returns `false` if that exceeds the budget. If `evicts` is set, it
+    /// first takes the memory of the models that have been unneeded for longest.
+    fn reserve(&self, slot: &ModelSlot, bytes: u64, evicts: bool) -> bool {
+        // The lock makes checking and reserving one step.
+        let slots = self.lock();
+        let mut others: Vec<Arc<ModelSlot>> = slots.values().filter_map(Weak::upgrade).collect();
+        others.retain(|other| other.file.content != slot.file.content);
+        others.sort_by_cached_key(|other| other.lock().needed_at);
+        let mut used: u64 = others.iter().map(|other| other.lock().reserved).sum();
+        for other in others.iter().filter(|_| evicts && bytes <= self.budget) {
+            let mut state = other.lock();
+            let is_idle = state.loaded.is_none() || state.needed_at.elapsed() >= MIN_IDLE;
+            if used + bytes > self.budget && is_idle && other.transition.try_lock().is_ok() {
+                used = used.saturating_sub(state.reserved);
+                state.file = None;
+                state.unload();
+            }
+        }
+        let fits = used + bytes <= self.budget;
+        if fits {
+            slot.lock().reserved = bytes;
+        }
+        fits
+    }
+}
+
+impl ModelSlot {
+    fn lock(&self) -> MutexGuard<'_, SlotState> {
+        self.state.lock().expect("lock poisoned")
+    }
+
+    /// Returns the model if it is loaded, and keeps it loaded for a while.
+    fn get(&self) -> Option<Arc<LoadedVersion>> {
+        let mut state = self.lock();
+        state.needed_at = Instant::now();
+        state.loaded.clone()
+    }
+
+    /// Returns the outcome of the latest attempt to load the model, unless that is out of date.
+    pub(super) fn load_state(&self) -> Option<LoadState> {
+        let state = self.lock();
+        let failure = state.failure.as_ref().filter(|(_, until)| Instant::now() < *until);
+        state.loaded.as_ref().map(|_| LoadState::Loaded).or(failure.map(|(failure, _)| failure.clone()))
+    }
+
+    pub(super) fn forget_failure(&self) {
+        self.lock().failure = None;
+    }
+
+    /// Returns the model, and loads it first if necessary. Every error is a 503.
+    pub async fn load(self: &Arc<Self>) -> Result<Arc<LoadedVersion>, Problem> {
+        if let Some(loaded) = self.get() {
+            return Ok(loaded);
+        }
+        // The task outlives a client that gives up, so the work is not lost.
+        let slot = self.clone();
+        let loading = tokio::spawn(async move { slot.load_once().await });
+        loading.await.map_err(|error| Problem::unavailable(error.to_string()))?
+    }
+
+    /// Keeps the model loaded for a while, and starts to load it if necessary.
+    pub(super) fn keep_loaded(self: &Arc<Self>) {
+        if self.get().is_none() && self.load_state().is_none() && self.transition.try_lock().is_ok() {
+            let slot = self.clone();
+            tokio::spawn(async move { slot.load_once().await.map(drop) });
+        }
+    }
+
+    async fn load_once(&self) -> Result<Arc<LoadedVersion>, Problem> {
+        let _transition = self.transition.lock().await;
+        if let Some(loaded) = self.get() {
+            return Ok(loaded);
+        }
+        let version = &self.file.version;
+        let unloadable = |why: &str| {
+            Problem::of(ErrorCode::ModelUnloadable, format!("this worker cannot load {version}: {why}"))
+        };
+        if let Some(why) = self.load_state().as_ref().and_then(LoadState::error) {
+            return Err(unloadable(why));
+        }
+        let description = self.describe().await?;
+        let needed = description.bytes.saturating_mul(LOADED_SIZE_FACTOR);
+        let budget = self.store.budget;
+        let has_memory = self.store.reserve(self, needed, true);
+        let attempt = match has_memory {
+            true => self.try_load(description).await,
+            false => Ok(Err(LoadError::Unsupported(format!(
+                "it needs about {}, which does not fit into the worker's {} for deployed models: start the worker \
+                 with a larger --memory",
+                size(needed),
+                size(budget)
+            )))),
+        };
+        let mut state = self.lock();
+        state.unload();
+        let result = match attempt? {
+            Ok(loaded) => {
+                tracing::info!(model = %version, "loaded a deployed model");
+                state.reserved *= LOADED_SIZE_FACTOR;
+                state.needed_at = Instant::now();
+                Ok(state.loaded.insert(Arc::new(loaded)).clone())
+            }
+            Err(error) => {
+                let (LoadError::Unsupported(why) | LoadError::Invalid(why)) = &error;
+                tracing::warn!(model = %version, %why, "failed to load a deployed model");
+                let problem = unloadable(why);
+                let failure = match error {
+                    LoadError::Unsupported(why) => LoadState::Unsupported(why),
+                    LoadError::Invalid(why) => LoadState::Failed(why),
+                };
+                let delay = if !has_memory && needed <= budget { RETRY_AFTER_SHORTAGE } else { RETRY_AFTER };
+                state.failure = Some((failure, Instant::now() + delay));
+                Err(problem)
+            }
+        };
+        self.store.settled.notify_one();
+        result
+    }
+
+    /// The outer error is transient, such as an outage of the db nodes.
+    async fn try_load(&self, description: &Description) -> Result<Result<LoadedVersion, LoadError>, Problem> {
+        let store = &self.store;
+        let Description { bytes, details } = description;
+        let file = self.fetch(*bytes).await?;
+        let model = if Model::has_magic(&file) {
+            let engine = store.engine.clone();
+            let decode = move || Predictor::new(Box::new(Model::from_bytes(&file)?), engine.registry());
+            let decoded = tokio::task::spawn_blocking(decode).await;
+            let decoded = decoded
+                .map_err(|panic| panic.to_string())
+                .and_then(|decoded| decoded.map_err(|e| e.to_string()));
+            decoded.map(|predictor| ServedModel::Native(Arc::new(predictor))).map_err(LoadError::Invalid)
+        } else {
+            OnnxModel::load(&store.onnx, store.threads, file).await.map(ServedModel::Onnx)
+        };
+        let feature_set = match &model {
+            Ok(ServedModel::Native(predictor)) => match store.feature_sets.of(&[predictor.model()]).await {
+                Ok(feature_set) => feature_set,
+                Err(problem) if problem.status >= 500 => return Err(Problem::unavailable(problem.detail)),
+                Err(problem) => return Ok(Err(LoadError::Invalid(problem.detail))),
+            },
+            Ok(ServedModel::Onnx(_)) | Err(_) => None,
+        };
+        Ok(model.map(|model| LoadedVersion::new(model, feature_set, details.clone())))
+    }
+
+    /// Fetches the model's file, if that fits into the budget as it is.
+    pub(super) async fn prefetch(&self) -> Result<(), Problem> {
+        let Ok(_transition) = self.transition.try_lock() else { return Ok(()) };
+        if self.lock().file.is_some() {
+            return Ok(());
+        }
+        let bytes = self.describe().await?.bytes;
+        if self.store.reserve(self, bytes, false) {
+            self.fetch(bytes).await.inspect_err(|_| self.lock().unload())?;
+        }
+        Ok(())
+    }
+
+    async fn fetch(&self, bytes: u64) -> Result<Bytes, Problem> {
+        if let Some(file) = &self.lock().file {
+            return Ok(file.clone());
+        }
+        let link = &self.store.link;
+        let fetch = async {
+            let chunks = link.content_chunks(self.file.content).await?;
+            let first = chunks.and_then(|chunks| chunks.into_iter().next()).ok_or_else(|| self.missing())?;
+            Ok(link.assemble(link.blob(first.digest).await?, bytes).await?)
+        };
+        let file: Bytes = fetch.await.map_err(|problem: Problem| Problem::unavailable(problem.detail))?;
+        Ok(self.lock().file.insert(file).clone())
+    }
+
+    fn missing(&self) -> Problem {
+        Problem::unavailable(format!("{} is on no reachable db node: see `dml cluster`", self.file.version))
+    }
+
+    /// Returns what the registry stores about the version.
+    pub async fn details(&self) -> Result<&VersionDetails, Problem> {
+        Ok(&self.describe().await?.details)
+    }
+
+    async fn describe(&self) -> Result<&Description, Problem> {
+        let read = async || {
+            let query =
+                Query::Get { key: self.key.clone(), selector: Selector::Number(self.file.version.number) };
+            let actor = Actor::new(self.key.owner(), "", false);
+            let request = ReadRequest { actor, query, consistency: Consistency::Available };
+            let listing = self.store.link.read_ledger(&request).await?.listing;
+            let item = listing
+                .ok()
+                .and_then(|listing| listing.items.into_iter().next())
+                .ok_or_else(|| self.missing())?;
+            let content = item.version.content.filter(|content| content.id == self.file.content);
+            let details = serde_json::from_str(&item.version.details).unwrap_or_default();
+            Ok(Description {
+                bytes: content.ok_or_else(|| self.missing())?.bytes,
+                details: Arc::new(details),
+            })
+        };
+        self.description.get_or_try_init(read).await
+    }
+
+    /// Unloads the model if it has been unneeded for `idle`. The file stays unless `is_retired` is set.
+    pub(super) fn release_if_idle(&self, idle: Duration, is_retired: bool) {
+        let Ok(_transition) = self.transition.try_lock() else { return };
+        let mut state = self.lock();
+        if let Some(loaded) = state.loaded.clone() {
+            if let ServedModel::Onnx(model) = &loaded.model {
+                model.trim();
+            }
+            // The slot and this function hold one reference each.
+            if Arc::strong_count(&loaded) > 2 {
+                state.needed_at = Instant::now();
+            }
+        }
+        if state.needed_at.elapsed() >= idle {
+            state.file.take_if(|_| is_retired);
+            state.unload();
+        }
+    }
+}

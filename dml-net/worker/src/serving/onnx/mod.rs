@@ -1,0 +1,198 @@
+//! Imported ONNX models. ONNX Runtime runs them in child processes, called hosts, so that a model which crashes,
+//! exhausts its memory or never returns cannot take the worker down.
+//!
+//! ```text
+//! table ──> table_input ──┐                                ┌──> predictions ──> table
+//! tensors ────────────────┼──> pool ──> host process ──────┤
+//! image files ────────────┘                                └──> tensors
+//! ```
+//!
+//! This crate does not link ONNX Runtime. The host is part of the programs `dml` and `worker`.
+
+#[doc(hidden)]
+pub mod batch;
+mod declaration;
+mod host;
+mod image_input;
+mod options;
+mod pool;
+mod predictions;
+#[doc(hidden)]
+pub mod protobuf;
+mod signature;
+mod table_input;
+#[cfg(test)]
+mod tests;
+#[doc(hidden)]
+pub mod wire;
+
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use axum::body::Bytes;
+use dml_core::{ColumnType, ErrorCode, Task};
+use dml_net_protocol::{
+    format::size,
+    problem::Problem,
+    tensor::{ElementType, Tensor, TensorSpec},
+};
+
+use self::{
+    pool::Pool,
+    signature::Signature,
+    wire::{ImagePipeline, Request},
+};
+
+pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
+#[doc(hidden)]
+pub use host::LoadError;
+#[doc(hidden)]
+pub use options::MAX_FILE_BYTES;
+pub use options::OnnxOptions;
+
+/// Maximum number of images in one request.
+const MAX_IMAGES: usize = 1_024;
+
+/// Maximum size of an image file.
+const MAX_IMAGE_BYTES: usize = 64 << 20;
+
+/// The number of images in one run of a model whose batch size varies. It bounds the memory for activations.
+const IMAGES_PER_RUN: usize = 8;
+
+/// The number of values up to which a conversion costs less than moving to a blocking thread.
+const SMALL_CONVERSION_VALUES: usize = 16 << 10;
+
+/// Returns `true` if `bytes` start like an ONNX file, whose first field is the version of its format.
+pub fn has_magic(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&0x08)
+}
+
+/// A loaded ONNX model. Dropping it stops its hosts, once their current runs have ended.
+#[doc(hidden)]
+pub struct OnnxModel {
+    signature: Arc<Signature>,
+    pool: Arc<Pool>,
+}
+
+impl OnnxModel {
+    /// Loads a model in its first host. Under load, the hosts use up to `slots` threads together.
+    pub async fn load(options: &OnnxOptions, slots: usize, bytes: Bytes) -> Result<Self, LoadError> {
+        let (pool, description) = Pool::start(options, slots, bytes).await?;
+        let signature = Signature::new(description).map_err(LoadError::Invalid)?;
+        Ok(Self { signature: Arc::new(signature), pool })
+    }
+
+    /// Returns the graph's inputs.
+    pub fn inputs(&self) -> &[TensorSpec] {
+        &self.signature.inputs
+    }
+
+    /// Returns the graph's outputs. The output of a `ZipMap` is a tensor with one column per class.
+    pub fn outputs(&self) -> &[TensorSpec] {
+        &self.signature.outputs
+    }
+
+    /// Returns `true` if the model declares how to turn an image file into its input.
+    pub fn takes_images(&self) -> bool {
+        self.signature.image.is_some()
+    }
+
+    /// Returns the columns that a table must have, or `None` if the model takes them by position or takes no tables.
+    pub fn columns(&self) -> Option<&[(String, ColumnType)]> {
+        self.signature.table.as_ref()?.columns()
+    }
+
+    /// Returns classification if the predictions are classes, and otherwise regression.
+    pub fn task(&self) -> Task {
+        self.signature.predictions.task()
+    }
+
+    /// Runs the graph and returns all its outputs. An image model also accepts one `BYTES` tensor of image files.
+    pub async fn infer(&self, inputs: Vec<Tensor>) -> Result<Vec<Tensor>, Problem> {
+        if let (Some(pipeline), [files]) = (&self.signature.image, inputs.as_slice())
+            && files.datatype() == ElementType::Bytes
+        {
+            let files = files.strings().take(MAX_IMAGES + 1).map(|file| files.data().slice_ref(file));
+            return self.run_images(pipeline, files.collect()).await;
+        }
+        self.signature.check(&inputs)?;
+        self.pool.run(Request::Run { batch_size: None }, inputs).await
+    }
+
+    /// Predicts the rows of a table, whose columns are cast to the types of the model's inputs.
+    pub async fn predict_rows(&self, rows: &RecordBatch) -> Result<RecordBatch, Problem> {
+        let signature = self.signature.clone();
+        let table = rows.clone();
+        let inputs = convert(rows.num_rows() * rows.num_columns(), move || signature.tensors(&table)).await?;
+        if rows.num_rows() == 0 {
+            return Ok(predictions::empty());
+        }
+        let outputs = self.pool.run(Request::Run { batch_size: self.signature.batch_size }, inputs).await?;
+        self.predictions(outputs, rows.num_rows()).await
+    }
+
+    /// Predicts one row for each JPEG or PNG file.
+    pub async fn predict_images(&self, files: Vec<Bytes>) -> Result<RecordBatch, Problem> {
+        let Some(pipeline) = &self.signature.image else {
+            return Err(bad_image("this model takes no images: register it with an `image` declaration"));
+        };
+        let rows = files.len();
+        let outputs = self.run_images(pipeline, files).await?;
+        self.predictions(outputs, rows).await
+    }
+
+    /// Stops a surplus host that has been idle. Call it about once a second.
+    pub fn trim(&self) {
+        self.pool.trim();
+    }
+
+    async fn run_images(&self, pipeline: &ImagePipeline, files: Vec<Bytes>) -> Result<Vec<Tensor>, Problem> {
+        if !(1..=MAX_IMAGES).contains(&files.len()) {
+            return Err(bad_image(format!("a request must have 1 to {MAX_IMAGES} images")));
+        }
+        // Names the image that caused a problem, given the number of those in earlier runs.
+        let locate = |problem: Problem, earlier: u64| match problem.row.map(|row| earlier + row) {
+            Some(row) if files.len() > 1 => {
+                Problem { detail: format!("image {row}: {problem}"), row: Some(row), ..problem }
+            }
+            Some(_) | None => problem,
+        };
+        if let Some(index) = files.iter().position(|file| file.len() > MAX_IMAGE_BYTES) {
+            let detail = format!("an image file may have at most {}", size(MAX_IMAGE_BYTES as u64));
+            return Err(locate(bad_image(detail).at(Some(index as u64 + 1), None), 0));
+        }
+        let batch_size = self.signature.batch_size;
+        let mut outputs = batch::Concatenation::default();
+        let mut done = 0;
+        for files in files.chunks(batch_size.unwrap_or(IMAGES_PER_RUN)) {
+            let request = Request::RunImages { pipeline: pipeline.clone(), batch_size };
+            let result = self.pool.run(request, files.iter().cloned().map(wire::file).collect()).await;
+            let part = result.map_err(|problem| locate(problem, done))?;
+            outputs.push(&part, files.len(), files.len()).map_err(pool::inference_failed)?;
+            done += files.len() as u64;
+        }
+        outputs.finish().map_err(pool::inference_failed)
+    }
+
+    async fn predictions(&self, outputs: Vec<Tensor>, rows: usize) -> Result<RecordBatch, Problem> {
+        let signature = self.signature.clone();
+        let values = outputs.iter().map(|output| output.shape().iter().product::<usize>()).sum();
+        convert(values, move || signature.predictions.table(&outputs, rows).map_err(pool::inference_failed))
+            .await
+    }
+}
+
+fn bad_image(detail: impl Into<String>) -> Problem {
+    Problem::of(ErrorCode::BadImage, detail)
+}
+
+/// Runs a conversion of this many values, on a blocking thread unless it is small.
+async fn convert<T: Send + 'static>(
+    values: usize,
+    conversion: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    if values <= SMALL_CONVERSION_VALUES {
+        return conversion();
+    }
+    tokio::task::spawn_blocking(conversion).await.map_err(|error| Problem::internal(error.to_string()))?
+}

@@ -1,0 +1,201 @@
+//! The hosts of one model. The pool grows while requests wait, shrinks when idle, and replaces hosts that fail.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use axum::body::Bytes;
+use dml_core::ErrorCode;
+use dml_net_protocol::{
+    format::{size, span},
+    problem::Problem,
+    tensor::Tensor,
+};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout},
+};
+
+use super::{
+    host::{Host, HostError, LoadError},
+    options::OnnxOptions,
+    wire::{Failure, ModelDescription, Request, Response},
+};
+
+/// Maximum number of hosts per model. Each holds a copy of the weights.
+const MAX_HOSTS: usize = 4;
+
+/// The time after which an idle host is stopped, unless it is the last.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time for which the pool does not grow after a host failed to start.
+const GROWTH_BACKOFF: Duration = Duration::from_secs(10);
+
+pub(super) struct Pool {
+    options: OnnxOptions,
+    model: Bytes,
+    max_hosts: usize,
+    threads_per_host: usize,
+    /// One permit for each idle host, and one for each host that has failed. A permit holder that finds no idle
+    /// host starts the replacement.
+    permits: Arc<Semaphore>,
+    state: Mutex<PoolState>,
+}
+
+struct PoolState {
+    /// The idle hosts with the end of their last run, most recent last.
+    idle: Vec<(Host, Instant)>,
+    /// The number of permits, including those that are held.
+    capacity: usize,
+    is_growing: bool,
+}
+
+impl Pool {
+    /// Starts a pool with one host.
+    pub(super) async fn start(
+        options: &OnnxOptions,
+        slots: usize,
+        model: Bytes,
+    ) -> Result<(Arc<Self>, ModelDescription), LoadError> {
+        if model.len() as u64 > options.max_model_bytes() {
+            return Err(LoadError::Invalid(format!(
+                "this worker loads ONNX models of at most {}, which is half of --onnx-memory",
+                size(options.max_model_bytes())
+            )));
+        }
+        let max_hosts = slots.clamp(1, MAX_HOSTS);
+        let threads_per_host = (slots / max_hosts).max(1);
+        let (host, library, description) = Host::start(options, threads_per_host, model.clone()).await?;
+        // Later hosts skip the search for the library.
+        let options = OnnxOptions { runtime: Some(library), ..options.clone() };
+        let state = PoolState { idle: vec![(host, Instant::now())], capacity: 1, is_growing: false };
+        let permits = Arc::new(Semaphore::new(1));
+        let pool = Self { options, model, max_hosts, threads_per_host, permits, state: Mutex::new(state) };
+        Ok((Arc::new(pool), description))
+    }
+
+    /// Runs a request on the next free host, and returns the outputs.
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        request: Request,
+        tensors: Vec<Tensor>,
+    ) -> Result<Vec<Tensor>, Problem> {
+        let permit = self.acquire().await?;
+        let pool = self.clone();
+        // A task of its own reads the response even if the caller is cancelled, which keeps the host usable.
+        let run = tokio::spawn(async move {
+            let outputs = pool.run_on_host(&request, &tensors).await;
+            drop(permit);
+            outputs
+        });
+        run.await.map_err(|error| Problem::internal(error.to_string()))?
+    }
+
+    /// Stops the host that has been idle for the longest time, if it is surplus.
+    pub(super) fn trim(&self) {
+        let mut state = self.state();
+        let is_surplus = state.capacity > 1
+            && state.idle.len() > 1
+            && state.idle.first().is_some_and(|(_, since)| since.elapsed() >= IDLE_TIMEOUT);
+        if is_surplus && let Ok(permit) = self.permits.try_acquire() {
+            permit.forget();
+            state.capacity -= 1;
+            state.idle.remove(0);
+        }
+    }
+
+    async fn acquire(self: &Arc<Self>) -> Result<OwnedSemaphorePermit, Problem> {
+        if let Ok(permit) = self.permits.clone().try_acquire_owned() {
+            return Ok(permit);
+        }
+        self.grow();
+        // Without a limit, the requests to a model that never returns would time out one after the other.
+        let limit = self.options.timeout;
+        let permit = timeout(limit, self.permits.clone().acquire_owned()).await.map_err(|_| {
+            model_timeout(format!(
+                "the model was busy with other requests for {} (--onnx-timeout): retry, or send fewer",
+                span(limit.as_secs())
+            ))
+        })?;
+        Ok(permit.expect("the semaphore is never closed"))
+    }
+
+    /// Starts another host in the background, so that no request waits for it while a running one becomes free.
+    fn grow(self: &Arc<Self>) {
+        let mut state = self.state();
+        if state.is_growing || state.capacity == self.max_hosts {
+            return;
+        }
+        state.is_growing = true;
+        let pool = self.clone();
+        tokio::spawn(async move {
+            match pool.start_host().await {
+                Ok(host) => {
+                    let mut state = pool.state();
+                    state.idle.push((host, Instant::now()));
+                    state.capacity += 1;
+                    pool.permits.add_permits(1);
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot start another process for an ONNX model");
+                    tokio::time::sleep(GROWTH_BACKOFF).await;
+                }
+            }
+            pool.state().is_growing = false;
+        });
+    }
+
+    async fn run_on_host(&self, request: &Request, tensors: &[Tensor]) -> Result<Vec<Tensor>, Problem> {
+        let mut host = match self.take_idle() {
+            Some(host) => host,
+            None => self.start_host().await.map_err(|error| model_crashed(error.to_string()))?,
+        };
+        let result = match host.exchange(request, tensors, self.options.timeout).await {
+            Ok((Response::Outputs, outputs)) => Ok(outputs),
+            Ok((Response::Failed(Failure::Rejected(why)), _)) => Err(inference_failed(why)),
+            Ok((Response::Failed(Failure::BadImage { index, reason }), _)) => {
+                Err(Problem::of(ErrorCode::BadImage, reason).at(Some(index as u64 + 1), None))
+            }
+            Ok(_) => return Err(host_failed(&HostError::unexpected())),
+            Err(error) => return Err(host_failed(&error)),
+        };
+        self.state().idle.push((host, Instant::now()));
+        result
+    }
+
+    fn take_idle(&self) -> Option<Host> {
+        let mut state = self.state();
+        std::iter::from_fn(|| state.idle.pop()).find_map(|(mut host, _)| host.is_running().then_some(host))
+    }
+
+    async fn start_host(&self) -> Result<Host, LoadError> {
+        Ok(Host::start(&self.options, self.threads_per_host, self.model.clone()).await?.0)
+    }
+
+    fn state(&self) -> MutexGuard<'_, PoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the error for queries that the model cannot answer, although they have the right names and types.
+pub(super) fn inference_failed(detail: String) -> Problem {
+    Problem::of(ErrorCode::InferenceFailed, detail)
+}
+
+fn model_timeout(detail: String) -> Problem {
+    Problem::of(ErrorCode::ModelTimeout, detail)
+}
+
+fn model_crashed(detail: String) -> Problem {
+    Problem::of(ErrorCode::ModelCrashed, detail)
+}
+
+fn host_failed(error: &HostError) -> Problem {
+    tracing::warn!(%error, "stopped the process of an ONNX model");
+    let detail = format!("the model was stopped: {error}; send fewer queries at a time, or raise the limit");
+    match error {
+        HostError::Timeout(_) => model_timeout(detail),
+        HostError::OutOfMemory(_) | HostError::Exited(_) | HostError::Protocol(_) => model_crashed(detail),
+    }
+}

@@ -1,0 +1,334 @@
+//! Converts the output tensors of a model to the columns that DML's own models return.
+
+use std::{collections::HashSet, sync::Arc};
+
+use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, RecordBatch, StringArray};
+use dml_compute::table::Limits;
+use dml_core::Task;
+use dml_net_protocol::tensor::{ElementType, Tensor, TensorSpec};
+
+use super::{batch::row_width, declaration::Declaration};
+
+const PREDICTION: &str = "prediction";
+
+/// Maximum number of values in the predictions of one request. Each takes eight bytes.
+const MAX_VALUES: usize = 32 << 20;
+
+type Columns = Vec<(String, ArrayRef)>;
+
+/// The roles of a model's outputs, which are identified by their positions.
+#[derive(Debug)]
+pub(super) enum PredictionColumns {
+    Classifier(Classifier),
+    /// The first of these outputs is the prediction, and the others keep their names.
+    Values(Vec<usize>),
+}
+
+/// A model with an output for the predicted class, one for the scores of all classes, or both.
+#[derive(Debug)]
+pub(super) struct Classifier {
+    label_output: Option<usize>,
+    score_output: Option<usize>,
+    /// The values of the label output, in the order of the scores. Without them, those values are positions.
+    classes: Option<Vec<String>>,
+    /// The declared names of the classes.
+    labels: Option<Vec<String>>,
+    softmax: bool,
+    top_k: Option<usize>,
+}
+
+impl PredictionColumns {
+    pub(super) fn new(
+        outputs: &[TensorSpec],
+        classes: Option<Vec<String>>,
+        declaration: Declaration,
+    ) -> Result<Self, String> {
+        let Declaration { output, labels, softmax, top_k, image, .. } = declaration;
+        let softmax = softmax.unwrap_or(false);
+        let selected: Vec<usize> = match &output {
+            Some(name) => {
+                let index = outputs.iter().position(|output| output.name == *name);
+                vec![index.ok_or_else(|| format!("the model has no output {name:?}"))?]
+            }
+            None => (0..outputs.len()).collect(),
+        };
+        let (floats, others): (Vec<usize>, Vec<usize>) =
+            selected.iter().partition(|index| is_float(outputs[**index].datatype));
+        let score_output = floats.first().copied();
+        let label_output = others.first().copied();
+        let score_width = score_output.and_then(|index| fixed_width(&outputs[index]));
+        let has_roles = floats.len() <= 1
+            && others.len() <= 1
+            && label_output.is_none_or(|index| fixed_width(&outputs[index]).is_none_or(|width| width == 1));
+
+        let is_declared = labels.is_some() || softmax || top_k.is_some();
+        // A single score beside a label is not a probability, but for example that of an outlier.
+        let is_evident =
+            score_width != Some(1) && (classes.is_some() || selected.len() == 2 || image.is_some());
+        if is_declared && !has_roles {
+            return Err("it is unclear which output holds the scores of the classes: set `output`".into());
+        }
+        if !has_roles || !(is_declared || is_evident) {
+            return Ok(Self::Values(selected));
+        }
+        if score_output.is_none() && (softmax || top_k.is_some()) {
+            return Err("`softmax` and `top_k` need an output with the scores of the classes".into());
+        }
+        let class_count = score_width.map(|width| width.max(2)).or(classes.as_ref().map(Vec::len));
+        if let (Some(labels), Some(count)) = (&labels, class_count)
+            && labels.len() != count
+        {
+            return Err(format!("there are {} labels, but the model has {count} classes", labels.len()));
+        }
+        Ok(Self::Classifier(Classifier { label_output, score_output, classes, labels, softmax, top_k }))
+    }
+
+    pub(super) fn task(&self) -> Task {
+        match self {
+            Self::Classifier(_) => Task::Classification,
+            Self::Values(_) => Task::Regression,
+        }
+    }
+
+    /// Converts the outputs of a run on `rows` queries.
+    pub(super) fn table(&self, outputs: &[Tensor], rows: usize) -> Result<RecordBatch, String> {
+        let mut columns = Columns::new();
+        match self {
+            Self::Classifier(classifier) => columns = classifier.columns(outputs, rows)?,
+            Self::Values(selected) => {
+                for (position, index) in selected.iter().enumerate() {
+                    let matrix = Matrix::new(outputs, *index, rows)?;
+                    let name = if position == 0 { PREDICTION } else { outputs[*index].name() };
+                    check_width(columns.len() + matrix.width)?;
+                    columns.extend((0..matrix.width).map(|column| match matrix.width {
+                        1 => (name.into(), matrix.column(column)),
+                        _ => (format!("{name}_{column}"), matrix.column(column)),
+                    }));
+                }
+            }
+        }
+        let mut taken = HashSet::new();
+        let columns = columns.into_iter().map(|(mut name, values)| {
+            while !taken.insert(name.clone()) {
+                name.push('_');
+            }
+            (name, values, true)
+        });
+        RecordBatch::try_from_iter_with_nullable(columns).map_err(|_| "the model returned no values".into())
+    }
+}
+
+/// Returns the predictions for a table without rows.
+pub(super) fn empty() -> RecordBatch {
+    let column: ArrayRef = Arc::new(Float64Array::from_iter_values([]));
+    RecordBatch::try_from_iter_with_nullable([(PREDICTION, column, true)]).expect("there is one column")
+}
+
+impl Classifier {
+    fn columns(&self, outputs: &[Tensor], rows: usize) -> Result<Columns, String> {
+        let predicted = self.label_output.map(|index| self.predicted_labels(outputs, index, rows));
+        let predicted = predicted.transpose()?;
+        let Some(index) = self.score_output else {
+            return Ok(predicted.into_iter().map(|values| (PREDICTION.into(), values)).collect());
+        };
+        let (scores, width) = self.probabilities(Matrix::new(outputs, index, rows)?)?;
+        let names = self.names(width)?;
+        let rows = || scores.chunks_exact(width);
+        let predicted = predicted
+            .unwrap_or_else(|| strings(rows().map(|row| Some(&names[*top_classes(row, 1).first()?]))));
+        let mut columns = vec![(PREDICTION.into(), predicted)];
+        let Some(top_k) = self.top_k.map(|top_k| top_k.min(width)) else {
+            check_width(width + 1)?;
+            for (class, name) in names.iter().enumerate() {
+                columns.push((format!("probability_{name}"), floats(rows().map(|row| row[class]))));
+            }
+            return Ok(columns);
+        };
+        check_width(2 * top_k + 1)?;
+        let ranked: Vec<Vec<usize>> = rows().map(|row| top_classes(row, top_k)).collect();
+        for rank in 0..top_k {
+            let classes = || ranked.iter().map(|classes| classes.get(rank).copied());
+            let probabilities = rows().zip(classes()).map(|(row, class)| class.map_or(f64::NAN, |c| row[c]));
+            let name = format!("top_{}", rank + 1);
+            columns.push((name.clone(), strings(classes().map(|class| Some(&names[class?])))));
+            columns.push((format!("{name}_probability"), floats(probabilities)));
+        }
+        Ok(columns)
+    }
+
+    /// Returns the label output as strings, translated to the declared labels.
+    fn predicted_labels(&self, outputs: &[Tensor], index: usize, rows: usize) -> Result<ArrayRef, String> {
+        let matrix = Matrix::new(outputs, index, rows)?;
+        if matrix.width != 1 {
+            return Err(format!("output '{}' must have one class per query", outputs[index].name()));
+        }
+        let values = matrix.values.into_strings();
+        let declared = |value: &String| {
+            let labels = self.labels.as_ref()?;
+            match &self.classes {
+                Some(classes) => labels.get(classes.iter().position(|class| class == value)?),
+                None => labels.get(value.parse::<usize>().ok()?),
+            }
+        };
+        Ok(strings(values.iter().map(|value| declared(value).or(Some(value)))))
+    }
+
+    /// Returns the probabilities in row-major order, and the number of classes.
+    fn probabilities(&self, matrix: Matrix) -> Result<(Vec<f64>, usize), String> {
+        let (Values::Floats(mut scores), 1..) = (matrix.values, matrix.width) else {
+            return Err("the model returned no scores".into());
+        };
+        if matrix.width == 1 {
+            // A single score is that of the second of two classes. The softmax of [0, x] is the sigmoid of x.
+            let first = |score: f64| if self.softmax { 0.0 } else { 1.0 - score };
+            scores = scores.into_iter().flat_map(|score| [first(score), score]).collect();
+        }
+        let width = matrix.width.max(2);
+        if self.softmax {
+            scores.chunks_exact_mut(width).for_each(softmax);
+        }
+        Ok((scores, width))
+    }
+
+    fn names(&self, count: usize) -> Result<Vec<String>, String> {
+        match (&self.labels, &self.classes) {
+            (Some(labels), _) if labels.len() != count => {
+                Err(format!("the model returned {count} scores per query, but has {} labels", labels.len()))
+            }
+            (Some(names), _) | (None, Some(names)) if names.len() == count => Ok(names.clone()),
+            _ => Ok((0..count).map(|class| class.to_string()).collect()),
+        }
+    }
+}
+
+fn is_float(datatype: ElementType) -> bool {
+    matches!(datatype, ElementType::Fp32 | ElementType::Fp64)
+}
+
+/// Returns the number of values per query, if the graph fixes it.
+fn fixed_width(output: &TensorSpec) -> Option<usize> {
+    let (_, row_shape) = output.shape.split_first()?;
+    row_shape.iter().try_fold(1_usize, |width, size| width.checked_mul(usize::try_from(*size).ok()?))
+}
+
+fn check_width(columns: usize) -> Result<(), String> {
+    let limit = Limits::default().max_columns;
+    if columns > limit {
+        return Err(format!(
+            "the predictions would have more than {limit} columns: declare `top_k` or `output`, or send tensors to /v2/models/NAME/infer"
+        ));
+    }
+    Ok(())
+}
+
+fn softmax(scores: &mut [f64]) {
+    let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    scores.iter_mut().for_each(|score| *score = (*score - max).exp());
+    let sum: f64 = scores.iter().sum();
+    scores.iter_mut().for_each(|score| *score /= sum);
+}
+
+/// Returns the `count` classes with the highest scores, best first. The lower class wins a tie, and NaN never wins.
+fn top_classes(scores: &[f64], count: usize) -> Vec<usize> {
+    let order = |a: &usize, b: &usize| scores[*b].total_cmp(&scores[*a]).then(a.cmp(b));
+    let mut classes: Vec<usize> = (0..scores.len()).filter(|class| !scores[*class].is_nan()).collect();
+    if count < classes.len() {
+        classes.select_nth_unstable_by(count, order);
+        classes.truncate(count);
+        classes.shrink_to_fit();
+    }
+    classes.sort_unstable_by(order);
+    classes
+}
+
+/// Builds a float column. Tables hold only finite numbers, so the others become missing values.
+fn floats(values: impl Iterator<Item = f64>) -> ArrayRef {
+    let values = Float64Array::from_iter_values(values);
+    if values.values().iter().all(|value| value.is_finite()) {
+        return Arc::new(values);
+    }
+    Arc::new(
+        values.unary_opt::<_, arrow_array::types::Float64Type>(|value| value.is_finite().then_some(value)),
+    )
+}
+
+fn strings<'a>(values: impl Iterator<Item = Option<&'a String>>) -> ArrayRef {
+    Arc::new(values.collect::<StringArray>())
+}
+
+/// An output with one row per query.
+struct Matrix {
+    values: Values,
+    width: usize,
+}
+
+/// The elements of a tensor, widened to the types of table columns.
+enum Values {
+    Booleans(Vec<bool>),
+    Integers(Vec<i64>),
+    Floats(Vec<f64>),
+    Strings(Vec<String>),
+}
+
+impl Matrix {
+    fn new(outputs: &[Tensor], index: usize, rows: usize) -> Result<Self, String> {
+        let tensor = outputs.get(index).ok_or("the model returned too few outputs")?;
+        let width = row_width(tensor, rows)?;
+        if rows * width > MAX_VALUES {
+            return Err(format!("the predictions exceed {MAX_VALUES} values: send fewer rows at a time"));
+        }
+        Ok(Self { values: Values::of(tensor), width })
+    }
+
+    fn column(&self, index: usize) -> ArrayRef {
+        fn column<T>(values: &[T], index: usize, width: usize) -> impl Iterator<Item = &T> {
+            values.iter().skip(index).step_by(width)
+        }
+        match &self.values {
+            Values::Booleans(values) => {
+                Arc::new(column(values, index, self.width).map(|v| Some(*v)).collect::<BooleanArray>())
+            }
+            Values::Integers(values) => {
+                Arc::new(Int64Array::from_iter_values(column(values, index, self.width).copied()))
+            }
+            Values::Floats(values) => floats(column(values, index, self.width).copied()),
+            Values::Strings(values) => strings(column(values, index, self.width).map(Some)),
+        }
+    }
+}
+
+impl Values {
+    fn of(tensor: &Tensor) -> Self {
+        fn widen<T: Into<U>, U, const N: usize>(data: &[u8], decode: impl Fn([u8; N]) -> T) -> Vec<U> {
+            data.as_chunks().0.iter().map(|bytes| decode(*bytes).into()).collect()
+        }
+        let data = tensor.data();
+        match tensor.datatype() {
+            ElementType::Bool => Self::Booleans(widen(data, |[byte]| byte != 0)),
+            ElementType::Uint8 => Self::Integers(widen(data, u8::from_le_bytes)),
+            ElementType::Uint16 => Self::Integers(widen(data, u16::from_le_bytes)),
+            ElementType::Uint32 => Self::Integers(widen(data, u32::from_le_bytes)),
+            // Integer columns are signed. Text keeps every value exact.
+            ElementType::Uint64 => Self::Strings(widen(data, |bytes| u64::from_le_bytes(bytes).to_string())),
+            ElementType::Int8 => Self::Integers(widen(data, i8::from_le_bytes)),
+            ElementType::Int16 => Self::Integers(widen(data, i16::from_le_bytes)),
+            ElementType::Int32 => Self::Integers(widen(data, i32::from_le_bytes)),
+            ElementType::Int64 => Self::Integers(widen(data, i64::from_le_bytes)),
+            ElementType::Fp32 => Self::Floats(widen(data, f32::from_le_bytes)),
+            ElementType::Fp64 => Self::Floats(widen(data, f64::from_le_bytes)),
+            ElementType::Bytes => {
+                Self::Strings(tensor.strings().map(|string| String::from_utf8_lossy(string).into()).collect())
+            }
+            _ => unreachable!("every element type is listed"),
+        }
+    }
+
+    fn into_strings(self) -> Vec<String> {
+        match self {
+            Self::Booleans(values) => values.iter().map(bool::to_string).collect(),
+            Self::Integers(values) => values.iter().map(i64::to_string).collect(),
+            Self::Floats(values) => values.iter().map(f64::to_string).collect(),
+            Self::Strings(values) => values,
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! What a model takes and returns: its graph's inputs and outputs, combined with its declaration.
+
+use arrow_array::RecordBatch;
+use dml_core::{ColumnType, ErrorCode};
+use dml_net_protocol::{
+    problem::Problem,
+    tensor::{Tensor, TensorSpec},
+};
+use serde::{Deserialize, de::DeserializeOwned};
+
+use super::{
+    declaration::Declaration,
+    image_input,
+    predictions::PredictionColumns,
+    table_input::TableInput,
+    wire::{ImagePipeline, ModelDescription},
+};
+
+/// Maximum number of names that an error message lists.
+const MAX_LISTED_NAMES: usize = 20;
+
+#[derive(Debug)]
+pub(super) struct Signature {
+    pub(super) inputs: Vec<TensorSpec>,
+    pub(super) outputs: Vec<TensorSpec>,
+    /// The number of rows in every run, if the graph fixes it.
+    pub(super) batch_size: Option<usize>,
+    /// `None` if an input has more than two dimensions.
+    pub(super) table: Option<TableInput>,
+    pub(super) image: Option<ImagePipeline>,
+    pub(super) predictions: PredictionColumns,
+}
+
+/// An entry of `dml.schema`, in a model that DML exported.
+#[derive(Deserialize)]
+struct ExportedColumn {
+    name: String,
+    r#type: ColumnType,
+}
+
+impl Signature {
+    /// Fails if the declaration is invalid or contradicts the graph.
+    pub(super) fn new(model: ModelDescription) -> Result<Self, String> {
+        if model.inputs.is_empty() || model.outputs.is_empty() {
+            return Err("the ONNX model must have at least one input and one output".into());
+        }
+        let texts = model.metadata.get(Declaration::KEY).map_or(&[][..], Vec::as_slice);
+        let declaration = Declaration::merge(texts)
+            .map_err(|error| format!("the model's declaration ({}) is invalid: {error}", Declaration::KEY))?;
+        let mismatch = |why| format!("the declaration does not fit the model: {why}");
+
+        let exported: Vec<ExportedColumn> = metadata(&model, "dml.schema").unwrap_or_default();
+        let exported: Vec<_> = exported.into_iter().map(|column| (column.name, column.r#type)).collect();
+        let table =
+            TableInput::new(&model.inputs, declaration.columns.as_deref(), &exported).map_err(mismatch)?;
+        let image = declaration.image.as_ref().map(|image| image_input::pipeline(image, &model.inputs));
+        let image = image.transpose().map_err(mismatch)?;
+        let classes = metadata(&model, "dml.classes").or(model.classes);
+        let classes = classes.filter(|classes| !classes.is_empty());
+        let predictions = PredictionColumns::new(&model.outputs, classes, declaration).map_err(mismatch)?;
+        let first_dimensions = model.inputs.iter().filter_map(|input| input.shape.first());
+        let batch_size = first_dimensions.filter(|size| **size > 0).map(|size| *size as usize).next();
+        Ok(Self { inputs: model.inputs, outputs: model.outputs, batch_size, table, image, predictions })
+    }
+
+    /// Checks that `tensors` are exactly the graph's inputs, with their types and shapes.
+    pub(super) fn check(&self, tensors: &[Tensor]) -> Result<(), Problem> {
+        let bad_tensor = |detail| Err(Problem::of(ErrorCode::BadTensor, detail));
+        let mut is_given = vec![false; self.inputs.len()];
+        for tensor in tensors {
+            let name = tensor.name();
+            let Some(index) = self.inputs.iter().position(|input| input.name == name) else {
+                let names = list_names(&self.inputs);
+                return bad_tensor(format!("the model has no input '{name}': its inputs are {names}"));
+            };
+            if std::mem::replace(&mut is_given[index], true) {
+                return bad_tensor(format!("input '{name}' is given twice"));
+            }
+            let TensorSpec { datatype, shape, .. } = &self.inputs[index];
+            if tensor.datatype() != *datatype {
+                let found = tensor.datatype().name();
+                return bad_tensor(format!("input '{name}' must be {}, not {found}", datatype.name()));
+            }
+            if !fits(tensor.shape(), shape) {
+                return bad_tensor(format!(
+                    "input '{name}' must have the shape {shape:?}, where -1 is any size, not {:?}",
+                    tensor.shape()
+                ));
+            }
+        }
+        match self.inputs.iter().zip(is_given).find(|(_, is_given)| !is_given) {
+            Some((TensorSpec { name, datatype, shape, .. }, _)) => {
+                bad_tensor(format!("input '{name}' is missing: add it as {} {shape:?}", datatype.name()))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Converts a table to the graph's inputs.
+    pub(super) fn tensors(&self, rows: &RecordBatch) -> Result<Vec<Tensor>, Problem> {
+        let Some(table) = &self.table else {
+            let remedy = match self.image {
+                Some(_) => "send JPEG or PNG files",
+                None => "send tensors to /v2/models/NAME/infer, or register it with an `image` declaration",
+            };
+            return Err(Problem::of(ErrorCode::BadTensor, format!("this model takes no tables: {remedy}")));
+        };
+        table.tensors(&self.inputs, rows)
+    }
+}
+
+/// ONNX Runtime reports an unknown rank like a scalar, so it is left to check inputs without dimensions.
+fn fits(shape: &[usize], expected: &[i64]) -> bool {
+    let fits = |(size, expected): (&usize, &i64)| *expected < 0 || *size as i64 == *expected;
+    expected.is_empty() || (shape.len() == expected.len() && shape.iter().zip(expected).all(fits))
+}
+
+fn list_names(specs: &[TensorSpec]) -> String {
+    let names: Vec<_> = specs.iter().take(MAX_LISTED_NAMES).map(|spec| format!("'{}'", spec.name)).collect();
+    let ellipsis = if specs.len() > names.len() { ", …" } else { "" };
+    format!("{}{ellipsis}", names.join(", "))
+}
+
+fn metadata<T: DeserializeOwned>(model: &ModelDescription, key: &str) -> Option<T> {
+    serde_json::from_str(model.metadata.get(key)?.last()?).ok()
+}

@@ -1,0 +1,229 @@
+//! A worker's copy of all deployments, by which it routes online requests.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use dml_core::{
+    Digest,
+    ledger::Key,
+    serving::{HEARTBEAT_INTERVAL, LINGER, ModelFile, RouteTable, TableVersion},
+};
+use dml_net_client::link::Link;
+use dml_net_protocol::{
+    problem::Problem,
+    serving::{RoutesRequest, StatusQuery, StatusRequest},
+};
+use tokio::time::{Instant, timeout};
+
+use super::{
+    meter::Meter,
+    model_store::{ModelSlot, ModelStore},
+};
+
+/// The time for which the counters of a version remain after its last use, so that Prometheus gets their final values.
+const RETIRED_COUNTERS: Duration = Duration::from_secs(120);
+
+/// The time for which a version that no deployment has any more stays loaded, which spans the gap between two parts of
+/// a task that is pinned to it.
+const RETIRED_MODELS: Duration = Duration::from_secs(2);
+
+/// The time for which a request waits for a fresh table.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// One version in one deployment.
+#[doc(hidden)]
+pub struct ServedVersion {
+    pub deployment: Key,
+    pub slot: Arc<ModelSlot>,
+    pub meter: Arc<Meter>,
+}
+
+/// The versions of one deployment.
+#[doc(hidden)]
+pub struct OnlineRoute {
+    pub serving: Option<Arc<ServedVersion>>,
+    /// The canary, with its percentage.
+    pub canary: Option<(Arc<ServedVersion>, u8)>,
+    /// The version of the rollout in progress.
+    next: Option<Arc<ServedVersion>>,
+}
+
+impl OnlineRoute {
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Arc<ServedVersion>> {
+        self.serving.iter().chain(self.canary.iter().map(|(version, _)| version)).chain(&self.next)
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    version: Option<TableVersion>,
+    routes: BTreeMap<Key, Arc<OnlineRoute>>,
+}
+
+/// The versions by deployment and content ID, each with the last time at which something else referred to it.
+type Versions = BTreeMap<(Key, Digest), (Arc<ServedVersion>, Instant)>;
+
+#[doc(hidden)]
+pub struct Routes {
+    link: Link,
+    models: Arc<ModelStore>,
+    table: RwLock<Table>,
+    versions: Mutex<Versions>,
+    /// Set while a heartbeat keeps the table current.
+    is_followed: AtomicBool,
+    /// The time at which the latest refresh started, and whether it succeeded. Locked during one.
+    refreshed: tokio::sync::Mutex<Option<(Instant, bool)>>,
+}
+
+impl Routes {
+    pub(super) fn new(link: Link, models: Arc<ModelStore>) -> Self {
+        Self {
+            link,
+            models,
+            table: RwLock::default(),
+            versions: Mutex::default(),
+            is_followed: AtomicBool::new(false),
+            refreshed: Default::default(),
+        }
+    }
+
+    fn table(&self) -> RwLockReadGuard<'_, Table> {
+        self.table.read().expect("lock poisoned")
+    }
+
+    fn lock_versions(&self) -> MutexGuard<'_, Versions> {
+        self.versions.lock().expect("lock poisoned")
+    }
+
+    pub(super) fn table_version(&self) -> Option<TableVersion> {
+        self.table().version
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.table().routes.is_empty()
+    }
+
+    pub(super) fn all(&self) -> Vec<(Key, Arc<OnlineRoute>)> {
+        self.table().routes.iter().map(|(key, route)| (key.clone(), route.clone())).collect()
+    }
+
+    pub(super) fn set_followed(&self, is_followed: bool) {
+        self.is_followed.store(is_followed, Ordering::Relaxed);
+    }
+
+    /// Returns a deployment's route, or `None` if it does not exist. The db nodes are asked only if the table may be
+    /// out of date, and are needed only if this worker has never reached them.
+    pub async fn find(&self, key: &Key) -> Result<Option<Arc<OnlineRoute>>, Problem> {
+        let known = || self.table().routes.get(key).cloned();
+        let max_age = match known().filter(|route| route.serving.is_some()) {
+            Some(route) if self.is_followed.load(Ordering::Relaxed) => return Ok(Some(route)),
+            Some(_) => HEARTBEAT_INTERVAL,
+            None => Duration::ZERO,
+        };
+        let has_refreshed = self.refresh(max_age).await;
+        if self.table_version().is_none() {
+            // The db node has no replica of the ledger, or is still replaying it. The leader knows whether there is one.
+            let query = StatusQuery::Deployment { key: key.clone(), samples: false };
+            let request = StatusRequest { query, allows_stale: false };
+            if has_refreshed && self.link.serving_status(&request).await?.deployments.is_empty() {
+                return Ok(None);
+            }
+            self.refresh(Duration::ZERO).await;
+            if self.table_version().is_none() {
+                return Err(Problem::unavailable(
+                    "this worker has not received the deployments from a db node yet",
+                ));
+            }
+        }
+        Ok(known())
+    }
+
+    /// Fetches the table unless an attempt started within `max_age`. Returns `true` if the latest attempt succeeded.
+    pub async fn refresh(&self, max_age: Duration) -> bool {
+        let arrived = Instant::now();
+        let mut refreshed = self.refreshed.lock().await;
+        if let Some((at, has_succeeded)) = *refreshed {
+            // During an outage, most requests should not wait for yet another attempt.
+            let max_age = if has_succeeded { max_age } else { 5 * REFRESH_TIMEOUT };
+            if at + max_age >= arrived {
+                return has_succeeded;
+            }
+        }
+        let started = Instant::now();
+        let has_succeeded = matches!(timeout(REFRESH_TIMEOUT, self.fetch(Duration::ZERO)).await, Ok(Ok(())));
+        *refreshed = Some((started, has_succeeded));
+        self.release_idle();
+        has_succeeded
+    }
+
+    /// Asks any db node for a newer table, and waits up to `wait` for one.
+    pub(super) async fn fetch(&self, wait: Duration) -> Result<(), Problem> {
+        if let Some(table) = self.link.routes(&RoutesRequest { known: self.table_version(), wait }).await? {
+            self.install(&table);
+        }
+        Ok(())
+    }
+
+    /// Replaces the table, unless a newer one has arrived in the meantime.
+    pub(super) fn install(&self, new: &RouteTable) {
+        let mut table = self.table.write().expect("lock poisoned");
+        if !new.version.supersedes(table.version) {
+            return;
+        }
+        let routes = new.routes.iter().map(|(key, route)| {
+            let version = |file| self.version(key, file);
+            let next = route.next.as_ref().map(version);
+            let earlier = table.routes.get(key).and_then(|route| route.next.as_ref());
+            // The user may have removed the cause of an earlier failure.
+            if let Some(next) =
+                next.as_ref().filter(|next| earlier.is_none_or(|earlier| !Arc::ptr_eq(earlier, next)))
+            {
+                next.slot.forget_failure();
+            }
+            let serving = route.serving.as_ref().map(version);
+            let canary = route.canary.as_ref().map(|(file, percent)| (version(file), *percent));
+            (key.clone(), Arc::new(OnlineRoute { serving, canary, next }))
+        });
+        *table = Table { version: Some(new.version), routes: routes.collect() };
+    }
+
+    /// Returns a version of a deployment, whether or not it is serving.
+    pub fn version(&self, deployment: &Key, file: &ModelFile) -> Arc<ServedVersion> {
+        let new = || {
+            let slot = self.models.slot(deployment, file);
+            (
+                Arc::new(ServedVersion { deployment: deployment.clone(), slot, meter: Arc::default() }),
+                Instant::now(),
+            )
+        };
+        self.lock_versions().entry((deployment.clone(), file.content)).or_insert_with(new).0.clone()
+    }
+
+    /// Returns the versions that are serving or did recently.
+    pub fn versions(&self) -> Vec<Arc<ServedVersion>> {
+        self.lock_versions().values().map(|(version, _)| version.clone()).collect()
+    }
+
+    /// Unloads the models that have not been needed for a while, and forgets retired versions.
+    pub(super) fn release_idle(&self) {
+        let routes = self.all();
+        let deployed = routes.iter().flat_map(|(_, route)| route.versions());
+        let deployed: BTreeSet<Digest> = deployed.map(|version| version.slot.file.content).collect();
+        for slot in self.models.slots() {
+            let is_retired = !deployed.contains(&slot.file.content);
+            slot.release_if_idle(if is_retired { RETIRED_MODELS } else { LINGER }, is_retired);
+        }
+        self.lock_versions().retain(|_, (version, referenced_at)| {
+            if Arc::strong_count(version) > 1 {
+                *referenced_at = Instant::now();
+            }
+            referenced_at.elapsed() < RETIRED_COUNTERS
+        });
+    }
+}

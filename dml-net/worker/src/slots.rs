@@ -1,0 +1,473 @@
+//! The work units on a worker: admission by memory, and time slicing when there are more of them than slots.
+//!
+//! A worker whose slots are all taken by long work units still claims work of other trainings, studies and
+//! predictions, and suspends a unit to run it. Higher priorities run first. Within a priority, the resource that
+//! has had the least time runs first (least attained service), so a short job finishes almost as if it were alone
+//! and long jobs alternate. A suspended unit keeps its memory, its lease and its progress.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
+};
+
+use dml_compute::Engine;
+use dml_core::{
+    Digest, WorkerResources,
+    lease::{Lease, Slot},
+    node::{Extension, JobClass, Preemption},
+};
+use tokio::{sync::watch, time::Instant};
+
+use crate::interrupt::Interrupt;
+
+/// The interval at which work units of equal priority take turns.
+const TIME_SLICE: Duration = Duration::from_millis(250);
+
+/// The running time from which a work unit counts as long. Waiting for shorter ones is cheaper than suspending them.
+const LONG_UNIT: Duration = Duration::from_millis(100);
+
+/// The most service by which a resource can be behind another. A new one runs this long before it must share.
+const MAX_LAG: Duration = Duration::from_secs(1);
+
+/// The number of work units beyond its slots that a worker accepts at the priority of those it is running. Higher
+/// priorities can take every slot in addition.
+const MAX_SHARING_UNITS: u32 = 3;
+
+/// A work unit is given back once it has been suspended without a break for this long plus [`SUSPENSION_FACTOR`] times
+/// its running time. Another worker may be idle, and the lost work is small compared to the wait.
+const MIN_SUSPENSION_LIMIT: Duration = Duration::from_secs(60);
+const SUSPENSION_FACTOR: u32 = 4;
+
+/// The work units that a worker has accepted and not finished.
+#[doc(hidden)]
+pub struct SlotTable {
+    /// The worker's resources when it has no work.
+    idle: WorkerResources,
+    engine: Arc<Engine>,
+    state: Mutex<SlotState>,
+    /// Set while there is any work unit.
+    has_units: watch::Sender<bool>,
+}
+
+struct SlotState {
+    units: BTreeMap<Slot, ActiveUnit>,
+    /// The slot time that each resource has had recently, by root ID.
+    service: BTreeMap<Digest, Duration>,
+    /// The time up to which `service` is counted.
+    charged_at: Instant,
+}
+
+struct ActiveUnit {
+    /// The latest lease on the unit.
+    lease: Lease,
+    ttl: Duration,
+    class: JobClass,
+    started: Instant,
+    /// The time for which it has run, and the time since it last did.
+    running_time: Duration,
+    waiting_time: Duration,
+    interrupt: Arc<Interrupt>,
+}
+
+/// The reason why an assignment is not started.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum NotAdmitted {
+    /// The worker is already computing the unit, under a lease that the db node has forgotten. That computation
+    /// continues under the new lease.
+    AlreadyRunning,
+    /// Concurrent claims offered the same free memory, and another one has taken it.
+    NoMemory,
+}
+
+/// A work unit's place in the table. Dropping it frees the place and cancels the computation.
+pub(super) struct UnitPermit {
+    table: Arc<SlotTable>,
+    slot: Slot,
+    pub(super) interrupt: Arc<Interrupt>,
+    /// The size of the thread pool that the unit needs to itself, if any. In the shared pool, each of its parallel
+    /// loops would wait behind the long tasks of another resource.
+    pub(super) own_threads: Option<usize>,
+}
+
+impl SlotTable {
+    pub(super) fn new(idle: WorkerResources, engine: Arc<Engine>) -> Self {
+        let state =
+            SlotState { units: BTreeMap::new(), service: BTreeMap::new(), charged_at: Instant::now() };
+        Self { idle, engine, state: Mutex::new(state), has_units: watch::Sender::new(false) }
+    }
+
+    /// Returns the worker's resources and their current use.
+    pub fn resources(&self) -> WorkerResources {
+        self.resources_with(self.lock().units.values())
+    }
+
+    /// Returns the memory for work units, in bytes.
+    pub(super) fn memory(&self) -> u64 {
+        self.idle.memory
+    }
+
+    fn resources_with<'a>(&self, units: impl Iterator<Item = &'a ActiveUnit>) -> WorkerResources {
+        let mut resources = self.idle.clone();
+        for unit in units {
+            let needs = &unit.class.requirements;
+            resources.free_memory = resources.free_memory.saturating_sub(needs.memory);
+            resources.busy = resources.busy.saturating_add(needs.slots).min(resources.slots);
+            resources.suspended += u32::from(unit.interrupt.is_suspended());
+        }
+        resources
+    }
+
+    /// Returns the number of slots to claim and the claim's extension, or `None` if the worker can take no work.
+    /// The unit in `finishing` is about to be reported, so it counts as gone.
+    pub(super) fn claim_terms(&self, finishing: Option<Slot>) -> Option<(u32, Extension)> {
+        let state = self.lock();
+        let units = state.units.iter().filter(|(slot, _)| Some(**slot) != finishing);
+        let units: Vec<&ActiveUnit> = units.map(|(_, unit)| unit).collect();
+        let resources = self.resources_with(units.iter().copied());
+        let free_slots = resources.slots - resources.busy;
+        let mut extension = Extension::default();
+        extension.resources = Some(resources);
+        if free_slots == 0 {
+            extension.preemption = Some(preemption(units, self.idle.slots)?);
+        }
+        Some((free_slots.max(1), extension))
+    }
+
+    /// Accepts an assigned work unit, and suspends others if it takes their slot.
+    pub(super) fn admit(
+        self: &Arc<Self>,
+        lease: Lease,
+        ttl: Duration,
+        class: JobClass,
+    ) -> Result<UnitPermit, NotAdmitted> {
+        let mut state = self.lock();
+        if let Some(unit) = state.units.get_mut(&lease.slot) {
+            unit.lease = lease;
+            return Err(NotAdmitted::AlreadyRunning);
+        }
+        if class.requirements.memory > self.resources_with(state.units.values()).free_memory {
+            return Err(NotAdmitted::NoMemory);
+        }
+        let competes = state.units.values().any(|unit| unit.lease.root != lease.root && unit.is_long());
+        let own_threads = competes.then(|| {
+            let threads = self.idle.threads as usize;
+            let running = (state.units.len() + 1).min(self.idle.slots as usize).max(1);
+            // An equal share of the cores, but enough to stay parallel on a machine with a slot per core.
+            (threads / running).max(threads.min(4))
+        });
+        let interrupt = Arc::<Interrupt>::default();
+        state.charge();
+        let unit = ActiveUnit {
+            lease,
+            ttl,
+            class,
+            started: Instant::now(),
+            running_time: Duration::ZERO,
+            waiting_time: Duration::ZERO,
+            interrupt: interrupt.clone(),
+        };
+        state.units.insert(lease.slot, unit);
+        self.on_changed(&mut state);
+        Ok(UnitPermit { table: self.clone(), slot: lease.slot, interrupt, own_threads })
+    }
+
+    fn on_changed(&self, state: &mut SlotState) {
+        state.choose_running(self.idle.slots);
+        let free_memory = self.resources_with(state.units.values()).free_memory;
+        self.engine.limit_cache(usize::try_from(free_memory).unwrap_or(usize::MAX));
+        let has_units = !state.units.is_empty();
+        self.has_units.send_if_modified(|had_units| std::mem::replace(had_units, has_units) != has_units);
+    }
+
+    /// Lets work units of equal priority take turns. Never completes.
+    pub(super) async fn rotate(&self) {
+        loop {
+            self.wait_for_units().await;
+            tokio::time::sleep(TIME_SLICE).await;
+            let mut state = self.lock();
+            state.charge();
+            state.cancel_stalled();
+            state.choose_running(self.idle.slots);
+        }
+    }
+
+    /// Completes when there is a work unit.
+    pub(super) async fn wait_for_units(&self) {
+        self.has_units.subscribe().wait_for(|has_units| *has_units).await.expect("the table owns the sender");
+    }
+
+    /// Returns the shortest TTL among the leases.
+    pub(super) fn min_ttl(&self) -> Option<Duration> {
+        self.lock().units.values().map(|unit| unit.ttl).min()
+    }
+
+    /// Returns the leases of all work units. A cancelled unit keeps its lease until it has stopped.
+    pub(super) fn leases(&self) -> Vec<Lease> {
+        self.lock().units.values().map(|unit| unit.lease).collect()
+    }
+
+    /// Cancels the work units that are still running under these leases.
+    pub(super) fn cancel(&self, leases: &[Lease]) {
+        let state = self.lock();
+        let units = leases
+            .iter()
+            .filter_map(|lease| state.units.get(&lease.slot).filter(|unit| unit.lease == *lease));
+        units.for_each(|unit| unit.interrupt.cancel());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SlotState> {
+        self.state.lock().expect("lock poisoned")
+    }
+}
+
+/// Returns the jobs for which a worker whose slots are all taken by `units` would suspend one, if any.
+fn preemption(mut units: Vec<&ActiveUnit>, slots: u32) -> Option<Preemption> {
+    let mut taken = 0;
+    units.sort_by_key(|unit| Reverse(unit.class.priority));
+    let last_running = units.iter().find(|unit| {
+        taken += unit.class.requirements.slots;
+        taken >= slots
+    })?;
+    let priority = last_running.class.priority;
+    let extra = units.iter().map(|unit| unit.class.requirements.slots).sum::<u32>() - slots;
+    if extra >= slots + MAX_SHARING_UNITS || !units.iter().any(|unit| unit.is_long()) {
+        return None;
+    }
+    let min_priority = if extra < MAX_SHARING_UNITS { priority } else { priority.checked_add(1)? };
+    let mut except: Vec<Digest> =
+        units.iter().filter(|unit| unit.class.priority <= priority).map(|unit| unit.lease.root).collect();
+    except.sort();
+    except.dedup();
+    Some(Preemption::new(min_priority, except))
+}
+
+impl ActiveUnit {
+    fn is_long(&self) -> bool {
+        self.started.elapsed() >= LONG_UNIT
+    }
+}
+
+impl SlotState {
+    /// Adds the time since the last call to the service of the resources that were running.
+    fn charge(&mut self) {
+        let elapsed = std::mem::replace(&mut self.charged_at, Instant::now()).elapsed();
+        for unit in self.units.values_mut() {
+            if unit.interrupt.is_suspended() {
+                unit.waiting_time += elapsed;
+            } else {
+                unit.waiting_time = Duration::ZERO;
+                unit.running_time += elapsed;
+                *self.service.entry(unit.lease.root).or_default() += elapsed * unit.class.requirements.slots;
+            }
+        }
+    }
+
+    /// Cancels the work units that have been suspended for too long, which releases them.
+    fn cancel_stalled(&self) {
+        let is_stalled = |unit: &&ActiveUnit| {
+            unit.waiting_time > MIN_SUSPENSION_LIMIT + unit.running_time * SUSPENSION_FACTOR
+        };
+        self.units.values().filter(is_stalled).for_each(|unit| unit.interrupt.cancel());
+    }
+
+    /// Fills the slots in order of priority, service and age, and suspends the remaining work units.
+    fn choose_running(&mut self, slots: u32) {
+        let floor = self.service.values().max().map_or(Duration::ZERO, |most| most.saturating_sub(MAX_LAG));
+        // A resource at the floor is like a new one, so only the others need to be remembered.
+        self.service.retain(|_, service| *service > floor);
+        if self.units.is_empty() {
+            self.service.clear();
+        }
+        for unit in self.units.values() {
+            self.service.entry(unit.lease.root).or_insert(floor);
+        }
+        let mut units: Vec<&ActiveUnit> = self.units.values().collect();
+        units
+            .sort_by_key(|unit| (Reverse(unit.class.priority), self.service[&unit.lease.root], unit.started));
+        let mut taken = 0;
+        for unit in units {
+            unit.interrupt.set_suspended(taken >= slots);
+            taken += unit.class.requirements.slots;
+        }
+    }
+}
+
+impl UnitPermit {
+    /// Returns the latest lease on the work unit.
+    pub(super) fn lease(&self) -> Lease {
+        self.table.lock().units[&self.slot].lease
+    }
+
+    /// Frees the work unit's place, and returns the latest lease on it.
+    pub(super) fn finish(mut self) -> Lease {
+        self.remove().expect("only the permit removes its unit")
+    }
+
+    fn remove(&mut self) -> Option<Lease> {
+        let mut state = self.table.lock();
+        // After `finish`, the slot may already belong to another permit.
+        state.units.get(&self.slot).filter(|unit| Arc::ptr_eq(&unit.interrupt, &self.interrupt))?;
+        state.charge();
+        let unit = state.units.remove(&self.slot)?;
+        self.table.on_changed(&mut state);
+        Some(unit.lease)
+    }
+
+    /// Returns the number of slots that the work unit occupies.
+    pub(super) fn slots(&self) -> u32 {
+        self.table.lock().units[&self.slot].class.requirements.slots
+    }
+}
+
+impl Drop for UnitPermit {
+    fn drop(&mut self) {
+        self.remove();
+        self.interrupt.cancel();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_compute::Registry;
+    use dml_core::lease::WorkUnit;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    fn table(slots: u32) -> Arc<SlotTable> {
+        let mut idle = WorkerResources::default();
+        idle.slots = slots;
+        idle.memory = 100;
+        idle.free_memory = 100;
+        let table = Arc::new(SlotTable::new(idle, Arc::new(Engine::new(Registry::empty()))));
+        let rotating = table.clone();
+        tokio::spawn(async move { rotating.rotate().await });
+        table
+    }
+
+    fn lease(root: &str, unit: u32) -> Lease {
+        let root = Digest::of(root.as_bytes());
+        Lease { slot: Slot { job: root, round: 0, piece: WorkUnit::Unit(unit) }, root, epoch: 1 }
+    }
+
+    fn admit(
+        table: &Arc<SlotTable>,
+        lease: Lease,
+        priority: i32,
+        memory: u64,
+    ) -> Result<UnitPermit, NotAdmitted> {
+        let mut class = JobClass::default();
+        class.priority = priority;
+        class.requirements.memory = memory;
+        table.admit(lease, Duration::from_secs(20), class)
+    }
+
+    fn start(table: &Arc<SlotTable>, root: &str, unit: u32, priority: i32) -> UnitPermit {
+        admit(table, lease(root, unit), priority, 0).unwrap()
+    }
+
+    fn preemption_terms(table: &SlotTable) -> Option<Preemption> {
+        table.claim_terms(None)?.1.preemption
+    }
+
+    /// Returns the number of the next 100 time slices in which each unit runs.
+    async fn shares<const N: usize>(units: [&UnitPermit; N]) -> [u32; N] {
+        let mut shares = [0; N];
+        for _ in 0..100 {
+            sleep(TIME_SLICE).await;
+            for (share, unit) in shares.iter_mut().zip(units) {
+                *share += u32::from(!unit.interrupt.is_suspended());
+            }
+        }
+        shares
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_job_runs_first_and_then_shares_equally() {
+        let table = table(1);
+        let old = start(&table, "old", 0, 0);
+        assert!(table.claim_terms(None).is_none(), "a short unit is not suspended");
+        sleep(Duration::from_secs(600)).await;
+        assert_eq!(preemption_terms(&table), Some(Preemption::new(0, vec![lease("old", 0).root])));
+        let new = start(&table, "new", 0, 0);
+        sleep(MAX_LAG - TIME_SLICE).await;
+        assert!(old.interrupt.is_suspended() && !new.interrupt.is_suspended());
+        assert_eq!((table.resources().busy, table.resources().suspended), (1, 1));
+        assert!(shares([&old, &new]).await.iter().all(|share| (48..=52).contains(share)));
+        drop(new);
+        assert!(!old.interrupt.is_suspended());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_of_short_units_gets_no_more_than_its_share() {
+        let table = table(1);
+        let long = start(&table, "long", 0, 0);
+        let mut turns = 0;
+        for unit in 0..200 {
+            let _short = start(&table, "short", unit, 0);
+            turns += u32::from(!long.interrupt.is_suspended());
+            sleep(TIME_SLICE / 2).await;
+        }
+        assert!((90..=110).contains(&turns), "{turns}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_higher_priority_takes_every_slot() {
+        let table = table(2);
+        let low = [0, 1].map(|unit| start(&table, "low", unit, 0));
+        sleep(LONG_UNIT).await;
+        let first = start(&table, "high", 0, 1);
+        assert_eq!(preemption_terms(&table), Some(Preemption::new(0, vec![lease("low", 0).root])));
+        let second = start(&table, "high", 1, 1);
+        assert_eq!(preemption_terms(&table).map(|terms| terms.min_priority), Some(1));
+        assert_eq!(shares([&low[0], &low[1], &first, &second]).await, [0, 0, 100, 100]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_unit_is_given_back_after_waiting_much_longer_than_it_ran() {
+        let table = table(1);
+        let low = start(&table, "low", 0, 0);
+        sleep(Duration::from_secs(10)).await;
+        let _high = start(&table, "high", 0, 1);
+        sleep(Duration::from_secs(99)).await;
+        assert!(low.interrupt.check_cancelled().is_ok());
+        sleep(Duration::from_secs(2)).await;
+        assert!(low.interrupt.check_cancelled().is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_number_of_suspended_units_is_limited() {
+        let table = table(1);
+        let _sharing = ["a", "b", "c", "d"].map(|root| start(&table, root, 0, 0));
+        sleep(LONG_UNIT).await;
+        assert_eq!(preemption_terms(&table).map(|terms| terms.min_priority), Some(1));
+        let _urgent = start(&table, "e", 0, 1);
+        assert!(table.claim_terms(None).is_none());
+    }
+
+    #[tokio::test]
+    async fn memory_is_reserved_until_the_unit_ends() {
+        let table = table(4);
+        let first = admit(&table, lease("a", 0), 0, 60).unwrap();
+        assert_eq!(admit(&table, lease("a", 1), 0, 60).err(), Some(NotAdmitted::NoMemory));
+        let free_memory = |finishing| table.claim_terms(finishing).unwrap().1.resources.unwrap().free_memory;
+        assert_eq!((free_memory(None), free_memory(Some(lease("a", 0).slot))), (40, 100));
+        drop(first);
+        assert!(admit(&table, lease("a", 1), 0, 100).is_ok());
+    }
+
+    #[tokio::test]
+    async fn only_the_loss_of_the_latest_lease_cancels_a_unit() {
+        let table = table(1);
+        let unit = start(&table, "a", 0, 0);
+        let renewed = Lease { epoch: 2, ..lease("a", 0) };
+        assert_eq!(admit(&table, renewed, 0, 0).err(), Some(NotAdmitted::AlreadyRunning));
+        table.cancel(&[lease("a", 0)]);
+        assert!(unit.interrupt.check_cancelled().is_ok());
+        table.cancel(&[renewed]);
+        assert!(unit.interrupt.check_cancelled().is_err());
+        assert_eq!(table.resources().busy, 1, "it is busy until it has stopped");
+    }
+}

@@ -1,0 +1,64 @@
+//! One attempt at a command: its inputs, its process or container, and its outputs.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    path::{Path, PathBuf},
+};
+
+use super::{
+    CommandOutputs,
+    arguments::CommandArguments,
+    container::{Container, MOUNT_POINT},
+    environment, process, programs,
+    scratch::Scratch,
+};
+use crate::{StepContext, StepError};
+
+/// Runs a command whose arguments have no errors.
+pub(super) async fn run(
+    arguments: &CommandArguments,
+    context: &StepContext,
+) -> Result<CommandOutputs, StepError> {
+    let program = context.options().programs.locate(arguments.program().expect("the program was checked"))?;
+    let scratch = Scratch::new(arguments.format().expect("the format was checked"))?;
+    for (name, dataset) in &arguments.inputs {
+        scratch.download(context, name, dataset).await?;
+    }
+    let args = environment::command_line(arguments)?;
+    if let Some(image) = &arguments.image {
+        let variables = environment::variables(arguments, context, &scratch, Path::new(MOUNT_POINT))?;
+        Container::new(program, context).run(image, &args, &variables, scratch.path(), context).await?;
+    } else {
+        let mut command = host_command(program, arguments, scratch.path()).await?;
+        command.args(args).envs(environment::variables(arguments, context, &scratch, scratch.path())?);
+        process::run(command, scratch.path(), &[], context).await?;
+    }
+    let result = scratch.result().await?;
+    let mut datasets = BTreeMap::new();
+    for name in &arguments.outputs {
+        datasets.insert(name.clone(), scratch.upload(context, name).await?);
+    }
+    Ok(CommandOutputs { datasets, result })
+}
+
+/// Prepares to run a program in `directory`, with the script if there is one, and without the worker's environment.
+async fn host_command(
+    program: PathBuf,
+    arguments: &CommandArguments,
+    directory: &Path,
+) -> Result<tokio::process::Command, StepError> {
+    let mut command = tokio::process::Command::new(program);
+    let path = env::join_paths(programs::search_path()).map_err(StepError::new)?;
+    command.current_dir(directory).env_clear();
+    command.env("PATH", path).env("HOME", directory).env("TMPDIR", directory).env("LANG", "C.UTF-8");
+    // `-e` stops a shell script at the first failure, and `-u` makes Python's output appear in the log at once.
+    for (script, option, file) in [(&arguments.shell, "-e", "step.sh"), (&arguments.python, "-u", "step.py")]
+    {
+        if let Some(script) = script {
+            tokio::fs::write(directory.join(file), script).await?;
+            command.args([option, file]);
+        }
+    }
+    Ok(command)
+}

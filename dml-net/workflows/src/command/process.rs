@@ -1,0 +1,119 @@
+//! Runs a child process in a process group of its own, and copies its output to the attempt's log.
+
+use std::{ffi::OsStr, io, path::Path, pin::pin, process::Stdio, sync::Mutex, time::Duration};
+
+use dml_net_protocol::format::abbreviate;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt},
+    process::Command,
+};
+
+use super::watchdog::Watchdog;
+use crate::{StepContext, StepError};
+
+/// The length at which a line of output is cut.
+const MAX_LINE_BYTES: usize = 2048;
+
+/// The time for which output is still read after the command has ended. A process that has left the group can keep the
+/// pipes open forever.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Kills a process group on drop.
+struct ProcessGroup(Pid);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // This fails only if all processes have already exited.
+        let _ = kill_process_group(self.0, Signal::KILL);
+    }
+}
+
+/// Runs a command to its end, and fails unless it exits with status 0. All processes in its group are killed when it
+/// ends, the future is dropped or the worker dies. In the last case, `cleanup` runs and `directory` is removed.
+pub(super) async fn run(
+    mut command: Command,
+    directory: &Path,
+    cleanup: &[&OsStr],
+    context: &StepContext,
+) -> Result<(), StepError> {
+    let path = Path::new(command.as_std().get_program());
+    let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .process_group(0)
+        .kill_on_drop(true);
+    let mut child =
+        command.spawn().map_err(|error| StepError::new(format!("cannot start {name}: {error}")))?;
+    let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).map(ProcessGroup);
+    let watchdog = group.as_ref().and_then(|group| Watchdog::start(group.0, directory, cleanup));
+    context.progress(format!("running {name}"));
+
+    let last_error = Mutex::new(String::new());
+    let log = |line: &str| {
+        context.log(line);
+        context.progress(line);
+    };
+    let stdout = read_lines(child.stdout.take().expect("stdout is piped"), log);
+    let stderr = read_lines(child.stderr.take().expect("stderr is piped"), |line| {
+        log(line);
+        line.clone_into(&mut last_error.lock().expect("lock poisoned"));
+    });
+    let mut output = pin!(futures_util::future::try_join(stdout, stderr));
+    let mut is_drained = false;
+    let status = loop {
+        tokio::select! {
+            status = child.wait() => break status?,
+            read = &mut output, if !is_drained => {
+                read?;
+                is_drained = true;
+            }
+        }
+    };
+    // Background processes hold the pipes open until they are killed.
+    drop(group);
+    drop(watchdog);
+    if !is_drained && let Ok(read) = tokio::time::timeout(DRAIN_TIMEOUT, output).await {
+        read?;
+    }
+    if status.success() {
+        return Ok(());
+    }
+    let outcome = match status.code() {
+        Some(code) => format!("exited with status {code}"),
+        None => format!("was killed by {}", status.to_string().replace("signal:", "signal")),
+    };
+    let reason = abbreviate(&last_error.lock().expect("lock poisoned"), 300);
+    let reason = if reason.is_empty() { "see the step's log" } else { &reason };
+    Err(StepError::new(format!("{name} {outcome}: {reason}")))
+}
+
+/// Calls `on_line` with each line that is not empty. A carriage return also ends a line, as in a progress bar.
+async fn read_lines(mut pipe: impl AsyncRead + Unpin, on_line: impl Fn(&str)) -> io::Result<()> {
+    let mut buffer = vec![0; 8192];
+    let mut line = Vec::new();
+    let finish = |line: &mut Vec<u8>| {
+        let ellipsis = if line.len() > MAX_LINE_BYTES { "…" } else { "" };
+        line.truncate(MAX_LINE_BYTES);
+        if !line.is_empty() {
+            on_line(&format!("{}{ellipsis}", String::from_utf8_lossy(line)));
+        }
+        line.clear();
+    };
+    loop {
+        let length = pipe.read(&mut buffer).await?;
+        if length == 0 {
+            finish(&mut line);
+            return Ok(());
+        }
+        for &byte in &buffer[..length] {
+            if byte == b'\n' || byte == b'\r' {
+                finish(&mut line);
+            } else if line.len() <= MAX_LINE_BYTES {
+                line.push(byte);
+            }
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! A command's working directory, through which datasets and its result pass as files.
+
+use std::{fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
+
+use axum::body::Bytes;
+use dml_compute::table::OutputFormat;
+use dml_net_protocol::{
+    format::{counted, size},
+    routes::FILE_PREFIX,
+    view::UploadOptions,
+};
+use futures_util::{StreamExt, stream};
+use rustix::{
+    fs::{Mode, OFlags},
+    io::Errno,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::{
+    fs::File,
+    io::{AsyncReadExt, AsyncWriteExt},
+};
+
+use crate::{StepContext, StepError};
+
+/// The file in which a command leaves its result.
+pub(super) const RESULT_FILE: &str = "result.json";
+
+/// The maximum size of the result. It leaves room for the IDs of datasets within the limit on a step's outputs.
+const MAX_RESULT_BYTES: u64 = 24 << 10;
+
+const READ_BYTES: usize = 256 << 10;
+
+/// A temporary directory that is removed on drop.
+///
+/// The worker reads only files directly in it. A container could replace a subdirectory with a link to the host's files.
+pub(super) struct Scratch {
+    directory: TempDir,
+    format: OutputFormat,
+}
+
+impl Scratch {
+    /// Creates a directory that only the worker's account can read, for tables in `format`.
+    pub(super) fn new(format: OutputFormat) -> Result<Self, StepError> {
+        let private = Permissions::from_mode(0o700);
+        let directory = tempfile::Builder::new().prefix("dml-command-").permissions(private).tempdir();
+        let directory = directory.map_err(|error| {
+            StepError::new(format!("cannot create a working directory: {error}; check the worker's TMPDIR"))
+        })?;
+        Ok(Self { directory, format })
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        self.directory.path()
+    }
+
+    pub(super) fn input_file(&self, name: &str) -> String {
+        format!("input-{name}.{}", self.format.name())
+    }
+
+    pub(super) fn output_file(&self, name: &str) -> String {
+        format!("output-{name}.{}", self.format.name())
+    }
+
+    /// Writes a dataset to the file of the input `name`.
+    pub(super) async fn download(
+        &self,
+        context: &StepContext,
+        name: &str,
+        dataset: &str,
+    ) -> Result<(), StepError> {
+        let client = context.client();
+        let dataset = match dataset.strip_prefix(FILE_PREFIX) {
+            Some(file) => client.import_file(file, &UploadOptions::default()).await?.view,
+            None => client.dataset(dataset).await?,
+        };
+        let body = client.content_in(&dataset.id.to_string(), self.format.media_type()).await?;
+        let mut chunks = body.into_data_stream();
+        let mut file = File::create(self.path().join(self.input_file(name))).await?;
+        let mut written = 0;
+        while let Some(chunk) = chunks.next().await {
+            let chunk =
+                chunk.map_err(|error| StepError::new(format!("cannot read the input '{name}': {error}")))?;
+            file.write_all(&chunk).await?;
+            written += chunk.len() as u64;
+            context.progress(format!("writing the input {name}: {}", size(written)));
+        }
+        file.flush().await?;
+        context.log(format!("input {name}: {} of the dataset {}", counted(dataset.rows, "row"), dataset.id));
+        Ok(())
+    }
+
+    /// Stores the file of the output `name` as a dataset, and returns its ID.
+    pub(super) async fn upload(&self, context: &StepContext, name: &str) -> Result<String, StepError> {
+        let Some(file) = self.open(&self.output_file(name))? else {
+            return Err(StepError::new(format!(
+                "the command did not write the output '{name}': write it to the file $DML_OUTPUT_{}",
+                name.to_ascii_uppercase()
+            )));
+        };
+        context.progress(format!("storing the output {name}"));
+        let chunks = stream::try_unfold(file, async |mut file| {
+            let mut chunk = Vec::with_capacity(READ_BYTES);
+            let length = file.read_buf(&mut chunk).await?;
+            io::Result::Ok((length > 0).then(|| (Bytes::from(chunk), file)))
+        });
+        let dataset_name = format!("{}.{name}", context.default_name());
+        let uploaded = context.client().upload(&dataset_name, self.format.media_type(), chunks).await;
+        let dataset = uploaded.map_err(|error| StepError::new(format!("the output '{name}': {error}")))?;
+        context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
+        Ok(dataset.id.to_string())
+    }
+
+    /// Returns the JSON value that the command has written, or null.
+    pub(super) async fn result(&self) -> Result<Value, StepError> {
+        let Some(file) = self.open(RESULT_FILE)? else { return Ok(Value::Null) };
+        let mut json = Vec::new();
+        file.take(MAX_RESULT_BYTES + 1).read_to_end(&mut json).await?;
+        if json.len() as u64 > MAX_RESULT_BYTES {
+            return Err(StepError::permanent(format!(
+                "the file $DML_RESULT is larger than {} KiB: return large results as datasets, through outputs",
+                MAX_RESULT_BYTES >> 10
+            )));
+        }
+        serde_json::from_slice(&json)
+            .map_err(|error| StepError::permanent(format!("the file $DML_RESULT is not valid JSON: {error}")))
+    }
+
+    /// Opens a file that the command has written, if it exists. It neither follows a link nor waits on a pipe.
+    fn open(&self, name: &str) -> Result<Option<File>, StepError> {
+        let irregular =
+            || StepError::permanent(format!("{name} must be a regular file, not a link or a directory"));
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = match rustix::fs::open(self.path().join(name), flags, Mode::empty()) {
+            Ok(descriptor) => std::fs::File::from(descriptor),
+            Err(Errno::NOENT) => return Ok(None),
+            Err(Errno::LOOP) => return Err(irregular()),
+            Err(error) => return Err(StepError::new(format!("cannot open {name}: {error}"))),
+        };
+        if file.metadata()?.is_file() { Ok(Some(file.into())) } else { Err(irregular()) }
+    }
+}

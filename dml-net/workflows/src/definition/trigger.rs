@@ -1,0 +1,94 @@
+//! The `[trigger]` table.
+
+use dml_core::{
+    ledger::{Namespace, check_alias},
+    workflow::{RunState, Schedule, Triggers},
+};
+use dml_net_protocol::{
+    calendar::{CronCalendar, is_zone, parse_cron},
+    clock::now,
+};
+
+use super::{
+    check_name,
+    document::{Document, child},
+    duration_ms,
+    syntax::TriggerSyntax,
+};
+
+fn at(keys: &[&str]) -> Vec<String> {
+    child(&["trigger".into()], keys)
+}
+
+pub(super) fn compile(document: &mut Document, workflow: &str, syntax: TriggerSyntax) -> Triggers {
+    let mut triggers = Triggers::default();
+    triggers.schedule = schedule(document, &syntax);
+    triggers.catch_up = syntax.catch_up;
+    triggers.overlap = syntax.overlap;
+    triggers.webhook = syntax.webhook;
+    if let Some(file) = &syntax.file {
+        check_name(document, &at(&["file"]), Namespace::File, file.strip_suffix('/').unwrap_or(file));
+    }
+    if let Some(text) = &syntax.alias {
+        match text.split_once('@').filter(|(_, alias)| check_alias(alias).is_ok()) {
+            Some((model, alias)) => {
+                check_name(document, &at(&["alias"]), Namespace::Model, model);
+                triggers.alias = Some((model.into(), alias.into()));
+            }
+            None => document.error(&at(&["alias"]), "write the alias as MODEL@ALIAS, such as churn@champion"),
+        }
+    }
+    if let Some(run) = &syntax.run {
+        check_name(document, &at(&["run", "workflow"]), Namespace::Workflow, &run.workflow);
+        if run.workflow == workflow {
+            document.error(&at(&["run", "workflow"]), "a workflow cannot trigger itself: use a schedule");
+        }
+        if run.state.is_some_and(|state| !state.is_final() || state == RunState::Skipped) {
+            document.error(&at(&["run", "state"]), "the state must be succeeded, failed or cancelled");
+        }
+    }
+    if let Some(drift) = &syntax.drift {
+        check_name(document, &at(&["drift", "deployment"]), Namespace::Deployment, &drift.deployment);
+        if drift.threshold <= 0.0 {
+            document.error(&at(&["drift", "threshold"]), "the threshold must be positive, such as 0.25");
+        }
+    }
+    triggers.file = syntax.file;
+    triggers.run = syntax.run;
+    triggers.drift = syntax.drift;
+    triggers
+}
+
+fn schedule(document: &mut Document, syntax: &TriggerSyntax) -> Option<Schedule> {
+    let Some(expression) = &syntax.cron else {
+        if syntax.zone.is_some() {
+            document.error(&at(&["zone"]), "a zone applies only to cron");
+        }
+        return duration_ms(document, &at(&["every"]), syntax.every.as_ref()?).map(Schedule::Every);
+    };
+    let zone = syntax.zone.as_deref().unwrap_or("UTC");
+    let schedule = Schedule::Cron { expression: expression.clone(), zone: zone.into() };
+    if syntax.every.is_some() {
+        document.error(&at(&["every"]), "give either cron or every");
+    }
+    if !is_zone(zone) {
+        document.error(&at(&["zone"]), format!("{zone:?} is not an IANA time zone such as Europe/Lisbon"));
+    }
+    if let Err(error) = parse_cron(expression) {
+        let message =
+            format!("expected minute, hour, day, month and weekday, such as \"0 3 * * MON\": {error}");
+        document.error(&at(&["cron"]), message);
+    } else if is_zone(zone) && schedule.after(&CronCalendar, now().as_millis() as u64).next().is_none() {
+        document.error(&at(&["cron"]), "no date matches this expression");
+    }
+    Some(schedule)
+}
+
+/// Returns `true` if a trigger starts runs that nobody gives parameters to.
+pub(super) fn uses_defaults(triggers: &Triggers) -> bool {
+    triggers.schedule.is_some()
+        || triggers.file.is_some()
+        || triggers.alias.is_some()
+        || triggers.run.is_some()
+        || triggers.drift.is_some()
+}

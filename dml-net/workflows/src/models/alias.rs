@@ -1,0 +1,61 @@
+//! The `alias` step.
+
+use async_trait::async_trait;
+use dml_core::ledger::{Reference, check_alias};
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+use super::{once::once, register::VersionOutputs};
+use crate::{Step, StepCheck, StepContext, StepError};
+
+/// Points an alias to a registered version.
+pub(crate) struct Alias;
+
+/// Points an alias of a registered model to one of its versions.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AliasArguments {
+    /// The version, such as `churn@3`, `churn@challenger` or the `model` of a register step.
+    model: String,
+    /// The alias, such as `champion`.
+    alias: String,
+    /// Move the alias only if it points to this version. 0 requires a new alias.
+    expect: Option<u64>,
+}
+
+#[async_trait]
+impl Step for Alias {
+    const NAME: &'static str = "alias";
+    type Arguments = AliasArguments;
+    type Outputs = VersionOutputs;
+
+    fn check(&self, arguments: &AliasArguments, check: &mut StepCheck) {
+        if let Err(error) = check_alias(&arguments.alias) {
+            check.error("alias", error);
+        }
+    }
+
+    async fn run(
+        &self,
+        arguments: AliasArguments,
+        context: &StepContext,
+    ) -> Result<VersionOutputs, StepError> {
+        let AliasArguments { model, alias, expect } = &arguments;
+        let Ok(Reference { name, selector: Some(selector), .. }) = Reference::parse(model) else {
+            return Err(StepError::permanent(format!(
+                "{model:?} is not a registered version: give NAME@NUMBER, such as the model of a register step"
+            )));
+        };
+        let version = context.client().model_version(name, &selector.to_string()).await?;
+        let number = version.version;
+        let request = (name, alias, number, expect);
+        once(
+            context,
+            &request,
+            |client| async move { Ok(client.set_alias(name, alias, number, *expect).await?) },
+        )
+        .await?;
+        context.log(format!("pointed {name}@{alias} to version {number}"));
+        Ok(version.into())
+    }
+}

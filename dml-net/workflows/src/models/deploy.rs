@@ -1,0 +1,143 @@
+//! The `deploy` step.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dml_core::ledger::Reference;
+use dml_net_client::{Client, client::FILE_PREFIX};
+use dml_net_protocol::{
+    literal,
+    view::{DeploymentView, ModelVersionView, NewDeployment, NewModelVersion},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    if_found,
+    once::{ChangeError, once},
+    register::{VersionOutputs, register_once},
+};
+use crate::{Step, StepCheck, StepContext, StepError};
+
+/// The longest time between two updates of a rollout's progress.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rolls a model out to a deployment.
+pub(crate) struct Deploy;
+
+/// Creates a deployment or rolls a model out to it, and waits until that model serves.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DeployArguments {
+    /// The deployment's name.
+    name: String,
+    /// A registered version such as `churn@3`, or an alias to follow such as `churn@champion`. Any other model is first
+    /// registered under the deployment's name.
+    model: String,
+    /// Send only this percentage of online requests to the model, from 1 to 99.
+    canary: Option<u8>,
+    /// The number of workers that keep the model loaded while it is idle. Defaults to the current setting, or to 2.
+    min_workers: Option<u16>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct DeployOutputs {
+    /// The deployment's name.
+    deployment: String,
+    /// The version that was deployed, as `NAME@NUMBER`.
+    model: String,
+    /// The number of that version.
+    version: u64,
+    /// The version that served before the serving one, or null.
+    previous: Option<String>,
+}
+
+#[async_trait]
+impl Step for Deploy {
+    const NAME: &'static str = "deploy";
+    type Arguments = DeployArguments;
+    type Outputs = DeployOutputs;
+
+    fn check(&self, arguments: &DeployArguments, check: &mut StepCheck) {
+        if arguments.canary.is_some_and(|percent| !(1..=99).contains(&percent)) {
+            check.error("canary", "a canary must get from 1 to 99 percent of the requests");
+        }
+    }
+
+    async fn run(
+        &self,
+        arguments: DeployArguments,
+        context: &StepContext,
+    ) -> Result<DeployOutputs, StepError> {
+        let DeployArguments { name, model, canary, min_workers } = arguments;
+        if canary.is_some() {
+            // A canary needs an existing deployment, so fail before a version is registered in vain.
+            context.client().deployment(&name, Duration::ZERO).await?;
+        }
+        let (version, reference) = match own_version(context.client(), &model).await? {
+            Some(version) => (version, Some(model)),
+            None => (register_once(context, &name, NewModelVersion::new(model)).await?, None),
+        };
+        let number = version.version;
+        let VersionOutputs { model, .. } = version.into();
+        // An alias is passed on as it is, so that the deployment follows it.
+        let new = literal!(NewDeployment {
+            model: reference.unwrap_or_else(|| model.clone()),
+            canary,
+            min_workers
+        });
+        let deployment =
+            once(context, &(&name, &new), |client| roll_out(context, client, &name, &new, &model)).await?;
+        context.log(format!("{name} serves {model}"));
+        Ok(DeployOutputs {
+            deployment: deployment.name,
+            model,
+            version: number,
+            previous: deployment.previous,
+        })
+    }
+}
+
+/// Returns the version in the owner's registry that `text` names, if it names one.
+async fn own_version(client: &Client, text: &str) -> Result<Option<ModelVersionView>, StepError> {
+    match Reference::parse(text) {
+        Ok(Reference { name, selector: Some(selector), .. }) if !text.starts_with(FILE_PREFIX) => {
+            let version = if_found(client.model_version(name, &selector.to_string()).await)?;
+            // Another owner's version is copied, since that owner may purge it.
+            Ok(version.filter(|version| !version.name.contains(':')))
+        }
+        Ok(_) | Err(_) => Ok(None),
+    }
+}
+
+/// Starts a rollout through `keyed`, and waits without holding a slot until `model` serves.
+async fn roll_out(
+    context: &StepContext,
+    keyed: Client,
+    name: &str,
+    new: &NewDeployment,
+    model: &str,
+) -> Result<DeploymentView, ChangeError> {
+    let mut deployment = keyed.deploy(name, new).await?;
+    context.release_slot();
+    while deployment.loading.as_deref() == Some(model) {
+        let loaded = deployment.assignments.iter().filter(|worker| worker.loaded).count();
+        context.progress(format!("{loaded} of {} workers have loaded {model}", deployment.assignments.len()));
+        deployment = context.client().deployment(name, POLL_INTERVAL).await?;
+    }
+    let canary =
+        deployment.canary.as_ref().filter(|_| new.canary.is_some()).map(|canary| canary.model.as_str());
+    if [deployment.serving.as_deref(), canary].contains(&Some(model)) {
+        return Ok(deployment);
+    }
+    Err(match deployment.failure.filter(|failure| failure.model == model) {
+        Some(failure) => {
+            ChangeError::Failed(StepError::new(format!("{model} failed to load: {}", failure.reason)))
+        }
+        // A retry must not undo another user's change to the deployment.
+        None => ChangeError::Unsettled(StepError::permanent(format!(
+            "the rollout of {model} was stopped or replaced by {}: to repeat it, use `dml deploy` or a new run",
+            deployment.author
+        ))),
+    })
+}

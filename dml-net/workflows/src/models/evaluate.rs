@@ -1,0 +1,60 @@
+//! The `evaluate` step.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use dml_net_protocol::format::{evaluated_rows, metric};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::predict::{ResolvedModel, resolve_model};
+use crate::{Step, StepContext, StepError};
+
+/// Evaluates a model on a dataset.
+pub(crate) struct Evaluate;
+
+/// Evaluates a model on a dataset that contains its target column.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct EvaluateArguments {
+    /// A model, a training, or a registered version such as `churn@champion`.
+    model: String,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    dataset: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct EvaluateOutputs {
+    /// The model that was evaluated: its ID, or `NAME@NUMBER`.
+    model: String,
+    /// The metrics, such as `accuracy`, `roc_auc` or `rmse`.
+    #[schemars(schema_with = "super::metrics_schema")]
+    metrics: BTreeMap<String, f64>,
+    /// The number of evaluated rows.
+    rows: u64,
+}
+
+#[async_trait]
+impl Step for Evaluate {
+    const NAME: &'static str = "evaluate";
+    type Arguments = EvaluateArguments;
+    type Outputs = EvaluateOutputs;
+
+    async fn run(
+        &self,
+        arguments: EvaluateArguments,
+        context: &StepContext,
+    ) -> Result<EvaluateOutputs, StepError> {
+        let ResolvedModel::Single(model) = resolve_model(context.client(), &arguments.model).await? else {
+            return Err(StepError::permanent(
+                "an ensemble can be evaluated only as a registered version: add a register step, and use its model",
+            ));
+        };
+        context.progress(format!("evaluating {model}"));
+        let report = context.client().evaluate(&model, &arguments.dataset).await?;
+        let scores =
+            Vec::from_iter(report.metric_names().map(|name| format!("{name} {}", metric(&report, name))));
+        context.log(format!("{model} on {}: {}", evaluated_rows(&report), scores.join(", ")));
+        Ok(EvaluateOutputs { model, rows: report.rows, metrics: report.values })
+    }
+}

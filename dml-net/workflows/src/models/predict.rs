@@ -1,0 +1,232 @@
+//! The `predict` step.
+
+use std::{io, time::Duration};
+
+use async_trait::async_trait;
+use dml_compute::table::OutputFormat;
+use dml_core::{RecordKind, training::State};
+use dml_net_client::{Client, ClientError};
+use dml_net_protocol::{
+    format::{count, counted},
+    literal,
+    view::{
+        DatasetView, DownloadOptions, NewPrediction, NewRequirements, NewTask, PredictionView, TaskState,
+        TaskView, UploadOptions,
+    },
+};
+use futures_util::TryStreamExt;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    if_found,
+    once::{ChangeError, once},
+};
+use crate::{Step, StepCheck, StepContext, StepError};
+
+/// The longest time between two updates of a task's progress.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+const PREDICTOR_ERROR: &str = "give either a model or a deployment";
+
+/// Predicts a dataset with a model or a deployment.
+pub(crate) struct Predict;
+
+/// Predicts the rows of a dataset, and stores the predictions as a dataset. Give either `model` or `deployment`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PredictArguments {
+    /// A model, a training, or a registered version such as `churn@champion`.
+    model: Option<String>,
+    /// A deployment, whose serving version makes the predictions.
+    deployment: Option<String>,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    dataset: String,
+    /// The input columns to copy in front of the predictions, such as an ID.
+    #[serde(default)]
+    keep: Vec<String>,
+    /// The name of the resulting dataset. Defaults to `WORKFLOW.STEP`.
+    name: Option<String>,
+    /// The resources that each work unit needs, if a `model` predicts.
+    #[serde(default)]
+    requires: NewRequirements,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct PredictOutputs {
+    /// The ID of the dataset with the kept columns, `prediction` and, for a classifier, `probability_CLASS`.
+    dataset: String,
+    /// The number of rows.
+    rows: u64,
+    /// The number of rows that a deployment could not predict. The column `error` has the reasons.
+    failed_rows: u64,
+    /// The model that made the predictions: its ID, or `NAME@NUMBER`.
+    model: String,
+}
+
+#[async_trait]
+impl Step for Predict {
+    const NAME: &'static str = "predict";
+    type Arguments = PredictArguments;
+    type Outputs = PredictOutputs;
+
+    fn check(&self, arguments: &PredictArguments, check: &mut StepCheck) {
+        if arguments.model.is_some() == arguments.deployment.is_some() {
+            check.error("", PREDICTOR_ERROR);
+        } else if arguments.deployment.is_some() && arguments.requires != NewRequirements::default() {
+            check.error("requires", "a deployment predicts on its own workers: remove requires");
+        }
+    }
+
+    async fn run(
+        &self,
+        arguments: PredictArguments,
+        context: &StepContext,
+    ) -> Result<PredictOutputs, StepError> {
+        let name = arguments.name.unwrap_or_else(|| context.default_name());
+        let mut upload = literal!(UploadOptions { name: Some(name), ..UploadOptions::default() });
+        for column in &arguments.keep {
+            upload.read.set("keep", column).map_err(StepError::permanent)?;
+        }
+        let batch = Batch { context, dataset: arguments.dataset, keep: arguments.keep, upload };
+        match (arguments.model, arguments.deployment) {
+            (Some(model), None) => batch.with_model(&model, arguments.requires).await,
+            (None, Some(deployment)) => batch.with_deployment(&deployment).await,
+            (Some(_), Some(_)) | (None, None) => Err(StepError::permanent(PREDICTOR_ERROR)),
+        }
+    }
+}
+
+/// A reference that keeps its meaning when a name or an alias moves.
+pub(super) enum ResolvedModel {
+    /// A model's ID, or `NAME@NUMBER`.
+    Single(String),
+    /// The ID of a training whose models predict together.
+    Ensemble(String),
+}
+
+/// Resolves the text that names a model.
+pub(super) async fn resolve_model(client: &Client, text: &str) -> Result<ResolvedModel, ClientError> {
+    let model = client.model(text).await?;
+    // A training resolves to its best model even if it is an ensemble.
+    if !model.is_registered() && if_found(client.training(text).await)?.is_some() {
+        let training = model.training.to_string();
+        if client.training(&training).await?.ensemble.is_some() {
+            return Ok(ResolvedModel::Ensemble(training));
+        }
+    }
+    Ok(ResolvedModel::Single(model.reference()))
+}
+
+/// The rows to predict, and the way to store their predictions.
+struct Batch<'a> {
+    context: &'a StepContext,
+    dataset: String,
+    keep: Vec<String>,
+    upload: UploadOptions,
+}
+
+impl Batch<'_> {
+    async fn with_model(&self, model: &str, requires: NewRequirements) -> Result<PredictOutputs, StepError> {
+        let client = self.context.client();
+        let arrow = OutputFormat::Arrow.media_type();
+        let options = literal!(DownloadOptions { keep: self.keep.clone(), ..DownloadOptions::default() });
+        let (model, rows) = match resolve_model(client, model).await? {
+            ResolvedModel::Single(model) => {
+                let id = self.run_prediction(&model, requires).await?;
+                (model, client.results_with(&id, arrow, &options).await?)
+            }
+            ResolvedModel::Ensemble(training) => {
+                let (rows, members) =
+                    client.ensemble_results_with(&training, &self.dataset, arrow, &options).await?;
+                if let Some(members) = members {
+                    self.context.log(format!("only {members} members of the ensemble are available"));
+                }
+                (training, rows)
+            }
+        };
+        self.context.progress("storing the predictions");
+        let stored = client
+            .upload_with(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
+            .await?;
+        Ok(self.outputs(&stored, model, 0))
+    }
+
+    /// Runs a batch prediction without holding a slot, and returns its ID.
+    async fn run_prediction(&self, model: &str, requires: NewRequirements) -> Result<String, StepError> {
+        let client = self.context.client();
+        let new = NewPrediction {
+            model: model.into(),
+            dataset: self.dataset.clone(),
+            name: self.upload.name.clone(),
+        };
+        let mut prediction = client.predict_with(&new, requires.clone()).await?;
+        if prediction.state == State::Failed {
+            // An identical request returns the stored failure.
+            client.delete(RecordKind::Prediction, &prediction.id.to_string()).await?;
+            prediction = client.predict_with(&new, requires).await?;
+        }
+        self.context.release_slot();
+        let id = prediction.id.to_string();
+        let show = |view: &PredictionView| {
+            self.context.progress(format!("predicting: {:.0}%", view.progress * 100.0))
+        };
+        match client.watch_prediction(&id, show).await?.error {
+            Some(error) => Err(StepError::new(format!("the prediction failed: {error}"))),
+            None => Ok(id),
+        }
+    }
+
+    async fn with_deployment(&self, deployment: &str) -> Result<PredictOutputs, StepError> {
+        let new = literal!(NewTask {
+            keep: self.keep.clone(),
+            format: Some("feather".into()),
+            ..NewTask::dataset(&self.dataset)
+        });
+        let task =
+            once(self.context, &(deployment, &new), |client| self.run_task(client, deployment, &new)).await?;
+        let file = task.outputs.first().ok_or_else(|| StepError::new("the task has no output"))?;
+        self.context.progress("storing the predictions");
+        let stored = self.context.client().import_file(file, &self.upload).await?;
+        Ok(self.outputs(&stored, task.model, task.queries_failed))
+    }
+
+    /// Submits a task through `keyed`, and waits for it without holding a slot.
+    async fn run_task(
+        &self,
+        keyed: Client,
+        deployment: &str,
+        new: &NewTask,
+    ) -> Result<TaskView, ChangeError> {
+        // A 404 can also mean that an earlier attempt's task has been removed. A second task changes no name.
+        let mut task = match keyed.submit_task(deployment, new).await {
+            Err(ClientError::Problem(problem)) if problem.status == 404 => {
+                return Err(ChangeError::Failed(StepError::new(problem)));
+            }
+            submitted => submitted?,
+        };
+        let client = self.context.client().clone();
+        let id = task.id.clone();
+        self.context.log(format!("task {id}: {}", task.state.name()));
+        self.context.on_cancel(async move { drop(client.cancel_task(&id).await) });
+        self.context.release_slot();
+        while !task.state.is_final() {
+            self.context.progress(format!("{} of {} rows", count(task.queries_done), count(task.queries)));
+            task = self.context.client().task(&task.id, POLL_INTERVAL).await?;
+        }
+        if task.state == TaskState::Success {
+            return Ok(task);
+        }
+        let reason = task.error.map_or_else(|| "was cancelled".into(), |error| format!("failed: {error}"));
+        Err(ChangeError::Failed(StepError::new(format!("the task {} {reason}", task.id))))
+    }
+
+    fn outputs(&self, stored: &DatasetView, model: String, failed_rows: u64) -> PredictOutputs {
+        self.context
+            .log(format!("{model} predicted {}", counted(stored.rows.saturating_sub(failed_rows), "row")));
+        if failed_rows > 0 {
+            self.context.log(format!("{} failed: see the column 'error'", counted(failed_rows, "row")));
+        }
+        PredictOutputs { dataset: stored.id.to_string(), rows: stored.rows, failed_rows, model }
+    }
+}

@@ -1,0 +1,150 @@
+//! The `register` step.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use async_trait::async_trait;
+use dml_core::ledger::Annotations;
+use dml_net_protocol::{
+    literal,
+    view::{ModelVersionView, NameQuery, NewModelVersion, RunLineage},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{if_found, is_version_conflict, lineage};
+use crate::{Step, StepCheck, StepContext, StepError};
+
+/// The most by which the clocks of two leaders may differ without a version being registered twice.
+const MAX_CLOCK_SKEW_MS: u64 = 24 * 3600 * 1000;
+
+/// Registers a model.
+pub(crate) struct Register;
+
+/// Registers a model as the next version of a name.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct RegisterArguments {
+    /// The name in the registry.
+    name: String,
+    /// A model, a training, a registered version such as `staging@3`, or a versioned file as `file:NAME[@VERSION]`.
+    model: String,
+    /// The version's description.
+    #[serde(default)]
+    description: String,
+    /// The version's tags.
+    #[serde(default)]
+    tags: BTreeMap<String, String>,
+    /// Register only if this is the newest version. 0 requires a new name.
+    expect: Option<u64>,
+}
+
+/// A registered version.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct VersionOutputs {
+    /// The version as `NAME@NUMBER`.
+    pub(super) model: String,
+    /// The name in the registry.
+    name: String,
+    /// The version number.
+    version: u64,
+}
+
+impl From<ModelVersionView> for VersionOutputs {
+    fn from(view: ModelVersionView) -> Self {
+        Self { model: format!("{}@{}", view.name, view.version), name: view.name, version: view.version }
+    }
+}
+
+#[async_trait]
+impl Step for Register {
+    const NAME: &'static str = "register";
+    type Arguments = RegisterArguments;
+    type Outputs = VersionOutputs;
+
+    fn check(&self, arguments: &RegisterArguments, check: &mut StepCheck) {
+        if arguments.tags.keys().any(|key| key.starts_with("dml.")) {
+            check.error("tags", "tags that start with 'dml.' record the lineage: choose another prefix");
+        }
+        if let Err(error) = Annotations::new(arguments.description.clone(), arguments.tags.clone()).check() {
+            check.error("", error);
+        }
+    }
+
+    async fn run(
+        &self,
+        arguments: RegisterArguments,
+        context: &StepContext,
+    ) -> Result<VersionOutputs, StepError> {
+        let RegisterArguments { name, model, description, tags, expect } = arguments;
+        Ok(register_once(context, &name, literal!(NewModelVersion { model, description, tags, expect }))
+            .await?
+            .into())
+    }
+}
+
+/// Registers a version with its lineage, unless another attempt at this step already has.
+///
+/// An attempt looks for a version with the step's tag, and otherwise writes on the condition that no version has been
+/// added since it looked. Of two overlapping attempts, one therefore gets a conflict, and then finds the other's version.
+pub(super) async fn register_once(
+    context: &StepContext,
+    name: &str,
+    mut new: NewModelVersion,
+) -> Result<ModelVersionView, StepError> {
+    let client = context.client();
+    let run = client.run(context.run_id(), Duration::ZERO).await?;
+    let required = new.expect;
+    new.tags.extend(lineage::tags(context));
+    let version = loop {
+        let newest = match search(context, name, run.summary.created_ms).await? {
+            Search::Found(version) => break *version,
+            Search::Missing { newest } => newest,
+        };
+        if let Some(required) = required.filter(|required| *required != newest) {
+            return Err(StepError::permanent(format!(
+                "the newest version of '{name}' is {newest}, not {required}"
+            )));
+        }
+        new.expect = Some(newest);
+        context.progress(format!("registering {name}"));
+        match client.register(name, &new).await {
+            Ok(registered) => break client.model_version(name, &registered.version.to_string()).await?,
+            Err(error) if is_version_conflict(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
+    };
+    context.log(format!("registered {} as {}@{}", new.model, version.name, version.version));
+    lineage::store(context, &run, &version).await?;
+    Ok(version)
+}
+
+enum Search {
+    Found(Box<ModelVersionView>),
+    /// `newest` is the number of the newest version, or 0.
+    Missing {
+        newest: u64,
+    },
+}
+
+/// Looks for this step's version among those that were added since its run was created.
+async fn search(context: &StepContext, name: &str, since_ms: u64) -> Result<Search, StepError> {
+    let file = lineage::file_name(context);
+    let mut query = NameQuery::default();
+    let mut newest = 0;
+    while let Some(page) = if_found(context.client().model_versions(name, &query).await)? {
+        for version in page.items {
+            newest = newest.max(version.version);
+            if version.tags.get(RunLineage::FILE_TAG) == Some(&file) {
+                return Ok(Search::Found(Box::new(version)));
+            }
+            if version.created_ms + MAX_CLOCK_SKEW_MS < since_ms {
+                return Ok(Search::Missing { newest });
+            }
+        }
+        query.cursor = page.next_cursor;
+        if query.cursor.is_none() {
+            break;
+        }
+    }
+    Ok(Search::Missing { newest })
+}

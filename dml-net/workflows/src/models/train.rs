@@ -1,0 +1,245 @@
+//! The `train` step.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use dml_compute::metrics::Report;
+use dml_core::{Effort, Params, RecordKind, Task, Threshold, ledger::Reference, training::State};
+use dml_net_protocol::{
+    format::{counted, metric},
+    literal,
+    routes::FILE_PREFIX,
+    view::{
+        NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, RecipeOptions, TrainingDetails,
+        TrainingView, UploadOptions, report,
+    },
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Step, StepContext, StepError, sql::apply_feature_set};
+
+/// Trains models and returns the best one.
+pub(crate) struct Train;
+
+/// Trains models on a dataset and compares them.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TrainArguments {
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    dataset: String,
+    /// The target column.
+    target: String,
+    /// The models to train. Defaults to a portfolio that depends on the effort.
+    #[serde(default)]
+    models: Vec<NewModel>,
+    /// The amount of model selection. Defaults to `default`, or to `fast` with `models` or `ensemble`.
+    effort: Option<Effort>,
+    /// The ensemble settings, to combine the models into an ensemble.
+    ensemble: Option<NewEnsemble>,
+    /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
+    features: Option<Features>,
+    /// Regression or classification. Inferred from the target by default.
+    task: Option<Task>,
+    /// The column whose equal values stay on one side of the train/test split.
+    group: Option<String>,
+    /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
+    validation: Option<NewValidation>,
+    /// The metric that ranks the models. Defaults to log loss or RMSE, or to accuracy for `models` with effort `fast`.
+    metric: Option<String>,
+    /// The column of sample weights.
+    weight: Option<String>,
+    /// The column that orders the rows in time. Models are then validated on later rows.
+    time: Option<String>,
+    /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
+    threshold: Option<Threshold>,
+    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
+    positive: Option<String>,
+    /// The version of the training procedure. Defaults to 2.
+    recipe: Option<u32>,
+    /// The random seed. Defaults to 0.
+    seed: Option<u64>,
+    /// The training's name. Defaults to `WORKFLOW.STEP`.
+    name: Option<String>,
+    /// The training's priority among other trainings. Defaults to 0.
+    priority: Option<i32>,
+    /// The resources that each work unit of the training needs.
+    #[serde(default)]
+    requires: NewRequirements,
+}
+
+/// The features of a training.
+#[derive(Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "features must be a feature set as NAME[@VERSION], or a list of columns")]
+pub(super) enum Features {
+    /// A feature set as `NAME[@VERSION]`, which is applied to the dataset first.
+    Set(String),
+    /// The feature columns.
+    Columns(Vec<String>),
+}
+
+/// The table that a step trains on.
+pub(super) struct TrainingData {
+    pub(super) dataset: String,
+    /// The feature columns, if they are listed.
+    pub(super) columns: Option<Vec<String>>,
+    /// The version of the feature set that derived the dataset.
+    pub(super) feature_set: Option<String>,
+}
+
+impl TrainingData {
+    pub(super) async fn prepare(
+        context: &StepContext,
+        dataset: String,
+        features: Option<Features>,
+    ) -> Result<Self, StepError> {
+        match features {
+            None => Ok(Self { dataset, columns: None, feature_set: None }),
+            Some(Features::Columns(columns)) => {
+                Ok(Self { dataset, columns: Some(columns), feature_set: None })
+            }
+            Some(Features::Set(name)) => {
+                let client = context.client();
+                let number = client.feature_set(&name).await?.0.number();
+                let version =
+                    format!("{}@{number}", Reference::parse(&name).map_err(StepError::permanent)?.name);
+                let raw = match dataset.strip_prefix(FILE_PREFIX) {
+                    Some(file) => client.import_file(file, &UploadOptions::default()).await?.id.to_string(),
+                    None => dataset,
+                };
+                let dataset = apply_feature_set(context, &version, &raw).await?;
+                Ok(Self { dataset, columns: None, feature_set: Some(version) })
+            }
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct TrainOutputs {
+    /// The ID of the best model. With the argument `ensemble`, the ID of the training, which stands for all its members.
+    model: String,
+    /// The model's algorithm, or `ensemble`.
+    kind: String,
+    /// The model's hyperparameters.
+    params: Params,
+    /// The model's metrics on held-out rows, such as `accuracy`, `roc_auc` or `rmse`.
+    #[schemars(schema_with = "super::metrics_schema")]
+    metrics: BTreeMap<String, f64>,
+    /// The training's ID.
+    training: String,
+    /// The ID of the training dataset.
+    dataset: String,
+    /// The feature set that derived that dataset, as `NAME@NUMBER`, or null.
+    feature_set: Option<String>,
+}
+
+#[async_trait]
+impl Step for Train {
+    const NAME: &'static str = "train";
+    type Arguments = TrainArguments;
+    type Outputs = TrainOutputs;
+
+    async fn run(&self, arguments: TrainArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {
+        let data = TrainingData::prepare(context, arguments.dataset, arguments.features).await?;
+        let new = NewTraining {
+            task: arguments.task,
+            dataset: data.dataset,
+            target: arguments.target,
+            models: arguments.models,
+            features: data.columns,
+            group: arguments.group,
+            validation: arguments.validation,
+            seed: arguments.seed,
+            priority: arguments.priority,
+            name: Some(arguments.name.unwrap_or_else(|| context.default_name())),
+            ensemble: arguments.ensemble,
+            metric: arguments.metric,
+        };
+        let options = literal!(RecipeOptions {
+            effort: arguments.effort,
+            weight: arguments.weight,
+            time: arguments.time,
+            threshold: arguments.threshold,
+            positive: arguments.positive,
+            recipe: arguments.recipe,
+        });
+        let training = submit(context, &new, &options, &arguments.requires).await?;
+        finish(context, &training, data.feature_set).await
+    }
+}
+
+/// Starts a training, or joins or resumes an identical one.
+pub(super) async fn submit(
+    context: &StepContext,
+    new: &NewTraining,
+    options: &RecipeOptions,
+    requires: &NewRequirements,
+) -> Result<TrainingView, StepError> {
+    let client = context.client();
+    let training = client.train_with_options(new, options, requires.clone()).await?.training;
+    if training.state != State::Failed {
+        return Ok(training);
+    }
+    // An identical request returns the stored failure. Such a training has no model, so deleting it loses nothing.
+    context.log(format!("the training {} failed earlier: starting it over", training.id));
+    client.delete(RecordKind::Training, &training.id.to_string()).await?;
+    Ok(client.train_with_options(new, options, requires.clone()).await?.training)
+}
+
+/// Waits for a training without holding a slot, and describes its best model.
+pub(super) async fn finish(
+    context: &StepContext,
+    training: &TrainingView,
+    feature_set: Option<String>,
+) -> Result<TrainOutputs, StepError> {
+    let id = training.id.to_string();
+    context.log(format!(
+        "training {id}: {} of {}",
+        counted(training.models.len() as u64, "model"),
+        training.target
+    ));
+    let client = context.client().clone();
+    let cancelled = id.clone();
+    // This fails only if the training has already ended or the cluster is unreachable.
+    context.on_cancel(async move { drop(client.cancel(&cancelled).await) });
+    context.release_slot();
+    let show =
+        |training: &TrainingDetails| context.progress(format!("training: {:.0}%", training.progress * 100.0));
+    let training = context.client().watch_details(&id, show).await?;
+    for note in &training.notes {
+        context.log(format!("{}: {note}", if note.warning { "warning" } else { "note" }));
+    }
+    for model in &training.models {
+        let ranked_by = training.ranked_by();
+        let score = report(model.metrics.as_ref())
+            .map(|report| format!("{ranked_by} {}", metric(&report, ranked_by)));
+        if let Some(outcome) = model.error.as_ref().or(score.as_ref()) {
+            context.log(format!("{}: {outcome}", model.name));
+        }
+    }
+    if training.state == State::Cancelled {
+        return Err(StepError::new(format!("the training {id} was cancelled: a retry resumes it")));
+    }
+    let Some(best) = training.models.iter().find(|model| Some(model.id) == training.best) else {
+        let failure = training
+            .models
+            .iter()
+            .find_map(|model| Some(format!("{}: {}", model.name, model.error.as_ref()?)));
+        return Err(StepError::new(format!("every model failed; {}", failure.unwrap_or_default())));
+    };
+    let numbers = |report: Option<Report>| report.unwrap_or_default().values;
+    let outputs = TrainOutputs {
+        model: best.id.to_string(),
+        kind: best.kind.clone(),
+        params: best.params.hyperparameters(),
+        metrics: numbers(report(best.metrics.as_ref())),
+        training: id.clone(),
+        dataset: training.dataset.to_string(),
+        feature_set,
+    };
+    if training.ensemble.is_none() {
+        return Ok(outputs);
+    }
+    let metrics = numbers(context.client().evaluate_ensemble(&id).await?.quality);
+    Ok(TrainOutputs { model: id, kind: "ensemble".into(), params: Params::default(), metrics, ..outputs })
+}

@@ -1,0 +1,251 @@
+//! The `import` step, which creates a dataset from a database, a bucket, an HTTP service or a versioned file.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use dml_compute::table::{OutputFormat, ReadOptions};
+use dml_net_protocol::{
+    format::counted,
+    literal,
+    view::{DatasetView, FileQuery, UploadOptions, WithNotes},
+};
+use dml_net_transport::{
+    external::{chunks, has_known_end},
+    rpc::OCTET_STREAM,
+};
+use hyper::{Method, header};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{
+    database::{Query, Source, check_query, check_table},
+    http::{Call, parse_headers, plain_text},
+    location::{Address, Location, Remote, reject_unused, require_unset},
+    upload,
+};
+use crate::{
+    connection::Service,
+    context::StepContext,
+    step::{PLACEHOLDER, Step, StepCheck, StepError},
+};
+
+/// Creates a dataset.
+pub(crate) struct ImportStep;
+
+/// Creates a dataset. The source is one of `query`, `table`, `path`, `url`, `file` and `dataset`.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ImportArguments {
+    /// The name of a connection.
+    connection: Option<String>,
+    /// A query for the connection's database. `:NAME` is a bound value: a parameter, `interval_start`, `interval_end`,
+    /// `item` or an entry of `bind`.
+    query: Option<String>,
+    /// Further values for the query's placeholders.
+    #[serde(default)]
+    bind: BTreeMap<String, Value>,
+    /// A table of the connection's database, as `TABLE` or `SCHEMA.TABLE`.
+    table: Option<String>,
+    /// Succeed without a dataset if the query or the table has no rows, instead of failing.
+    #[serde(default)]
+    allow_empty: bool,
+    /// A path below the connection's bucket or URL. In a bucket, it may be a prefix of parts.
+    path: Option<String>,
+    /// An `s3://` or `https://` URL that lies below a connection.
+    url: Option<String>,
+    /// Headers of an HTTP request, in addition to those of the connection.
+    #[serde(default)]
+    headers: BTreeMap<String, Value>,
+    /// Accept an HTTP response that has neither a length nor chunks, although its truncation cannot be detected.
+    #[serde(default)]
+    allow_unknown_length: bool,
+    /// A versioned file, as `NAME` or `NAME@VERSION`.
+    file: Option<String>,
+    /// An existing dataset, by name or ID. Later steps get the dataset that the name has at this moment.
+    dataset: Option<String>,
+    /// The name of the new dataset. Defaults to `WORKFLOW.STEP`.
+    name: Option<String>,
+    /// Reading options, such as `delimiter = ";"` or `type = ["zip=category"]`.
+    #[serde(default)]
+    read: BTreeMap<String, Value>,
+}
+
+/// The dataset that an import produced.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+pub(crate) struct ImportOutputs {
+    /// The dataset's ID. Null if there are no rows.
+    #[schemars(with = "String")]
+    dataset: Option<String>,
+    /// The number of rows.
+    rows: u64,
+    /// The number of columns.
+    columns: usize,
+    /// The version of the file that was read. Null for other sources.
+    version: Option<u64>,
+}
+
+impl ImportArguments {
+    fn address(&self) -> Address<'_> {
+        Address {
+            connection: self.connection.as_deref(),
+            path: self.path.as_deref(),
+            url: self.url.as_deref(),
+        }
+    }
+
+    fn is_from_database(&self) -> bool {
+        self.query.is_some() || self.table.is_some()
+    }
+
+    fn http_arguments(&self) -> [(&str, bool); 2] {
+        [("headers", !self.headers.is_empty()), ("allow_unknown_length", self.allow_unknown_length)]
+    }
+
+    fn read_options(&self) -> Result<ReadOptions, String> {
+        let pairs = self.read.iter().flat_map(|(name, value)| {
+            let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            values.iter().map(move |value| (name, plain_text(value)))
+        });
+        ReadOptions::from_pairs(pairs).map_err(|error| error.to_string())
+    }
+}
+
+#[async_trait]
+impl Step for ImportStep {
+    const NAME: &'static str = "import";
+    const VERBATIM: &'static [&'static str] = &["connection", "query", "table"];
+    const URLS: &'static [&'static str] = &["path", "url"];
+    type Arguments = ImportArguments;
+    type Outputs = ImportOutputs;
+
+    fn check(&self, arguments: &ImportArguments, check: &mut StepCheck) {
+        let address = arguments.address();
+        let has_location = address.path.is_some() || address.url.is_some();
+        let is_remote = has_location || address.is_given() && !arguments.is_from_database();
+        let given = [&arguments.query, &arguments.table, &arguments.file, &arguments.dataset];
+        if given.into_iter().flatten().count() + usize::from(is_remote) != 1 {
+            let forms = "a connection with a query, a table or a path; a url; a file; or a dataset";
+            return check.error("", format!("an import needs exactly one source: {forms}"));
+        }
+        address.check(check);
+        if arguments.is_from_database() && address.connection.is_none() {
+            check.error("", "a query or a table needs the connection of its database");
+        }
+        match &arguments.query {
+            Some(query) => check_query(query, &arguments.bind, check),
+            None => reject_unused(check, "without a query", &[("bind", !arguments.bind.is_empty())]),
+        }
+        if let Some(table) = &arguments.table {
+            check_table(table, check);
+        }
+        if !arguments.is_from_database() {
+            reject_unused(check, "without a query or a table", &[("allow_empty", arguments.allow_empty)]);
+        }
+        if !is_remote {
+            reject_unused(check, "without an HTTP connection", &arguments.http_arguments());
+        }
+        if arguments.dataset.is_some() {
+            let unused = [("name", arguments.name.is_some()), ("read", !arguments.read.is_empty())];
+            reject_unused(check, "with an existing dataset", &unused);
+        }
+        if let Err(why) = parse_headers(&arguments.headers) {
+            check.error("headers", why);
+        }
+        let is_known = !arguments.read.values().any(|value| value.to_string().contains(PLACEHOLDER));
+        if is_known && let Err(why) = arguments.read_options() {
+            check.error("read", why);
+        }
+    }
+
+    async fn run(
+        &self,
+        arguments: ImportArguments,
+        context: &StepContext,
+    ) -> Result<ImportOutputs, StepError> {
+        let options = literal!(UploadOptions {
+            name: Some(arguments.name.clone().unwrap_or_else(|| context.default_name())),
+            read: arguments.read_options().map_err(StepError::permanent)?,
+            ..UploadOptions::default()
+        });
+        let mut version = None;
+        let dataset = if let Some(dataset) = &arguments.dataset {
+            WithNotes::new(context.client().dataset(dataset).await?, Vec::new())
+        } else if let Some(file) = &arguments.file {
+            // Pin the version first, so that the outputs name the one that was read.
+            let number = context.client().get_file(file, &FileQuery::default()).await?.version;
+            let pinned =
+                format!("{}@{number}", file.rsplit_once('@').map_or(file.as_str(), |(name, _)| name));
+            version = Some(number);
+            context.log(format!("reading the file {pinned}"));
+            context.client().import_file(&pinned, &options).await?
+        } else if arguments.is_from_database() {
+            let source = Source::of(arguments.connection.as_deref(), context)?;
+            let query = match (&arguments.query, &arguments.table) {
+                (Some(query), _) => Query::new(query, &arguments.bind, context),
+                (None, table) => source.select_all(table.as_deref().unwrap_or_default())?,
+            };
+            context.log(format!("querying the connection '{}'", source.name));
+            match upload::from_query(source, &query, &options, context).await? {
+                Some(dataset) => dataset,
+                None if arguments.allow_empty => return Ok(ImportOutputs::default()),
+                None => {
+                    return Err(StepError::new(
+                        "the query returned no rows, but a dataset needs at least one: check its conditions, or \
+                         set allow_empty = true in the step",
+                    ));
+                }
+            }
+        } else {
+            match arguments.address().resolve(context)? {
+                Remote::Object(object) => {
+                    require_unset("with a bucket", &arguments.http_arguments())?;
+                    context.log(format!("reading {}", object.url()?));
+                    let content_type = content_type(object.file_name(), None);
+                    let table = object.get(&options.read).await?;
+                    upload::from_chunks(table, content_type, &options, context).await?
+                }
+                Remote::Resource(resource) => from_service(&resource, &arguments, &options, context).await?,
+            }
+        };
+        for note in &dataset.notes {
+            context.log(format!("note: {}", note.message));
+        }
+        let DatasetView { id, rows, columns, .. } = dataset.view;
+        context.log(format!("dataset {} has {}", id.short(), counted(rows, "row")));
+        Ok(ImportOutputs { dataset: Some(id.to_string()), rows, columns: columns.len(), version })
+    }
+}
+
+async fn from_service(
+    resource: &Location<'_, Service>,
+    arguments: &ImportArguments,
+    options: &UploadOptions,
+    context: &StepContext,
+) -> Result<WithNotes<DatasetView>, StepError> {
+    context.log(format!("GET {}", resource.describe()));
+    let call = Call { method: Method::GET, query: &[], headers: &arguments.headers };
+    let response = resource.send(call, None, context).await?;
+    // Another successful status, such as 206, does not carry the whole table.
+    if response.status() != 200 {
+        return Err(resource.rejection(response, context).await);
+    }
+    if !arguments.allow_unknown_length && !has_known_end(&response) {
+        return Err(StepError::permanent(format!(
+            "{} sent neither a Content-Length nor chunks, so an interrupted response would look complete: set \
+             allow_unknown_length = true to accept that",
+            resource.describe()
+        )));
+    }
+    let declared = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let content_type = content_type(resource.file_name(), declared);
+    upload::from_chunks(chunks(response), content_type, options, context).await
+}
+
+/// Returns the media type for the upload. The format is detected from the content, but a hint that it is JSON gives
+/// better errors.
+fn content_type(file_name: &str, declared: Option<&str>) -> &'static str {
+    let is_json = file_name.split('.').skip(1).any(|extension| matches!(extension, "ndjson" | "jsonl"))
+        || declared.is_some_and(|declared| declared.contains("json"));
+    if is_json { OutputFormat::NdJson.media_type() } else { OCTET_STREAM }
+}

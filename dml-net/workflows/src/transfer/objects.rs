@@ -1,0 +1,204 @@
+//! Transfers with the bucket of an S3 connection.
+
+use std::{borrow::Cow, io};
+
+use axum::body::Bytes;
+use dml_compute::table::ReadOptions;
+use dml_net_client::source::{SourceError, TableSource};
+use dml_net_protocol::{format::size, literal};
+use dml_net_transport::s3::{self, PART_BYTES, S3Failure, S3Url};
+use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
+use hyper::{
+    HeaderMap,
+    header::{self, HeaderValue},
+};
+use object_store::{
+    Attribute, Attributes, Error, GetOptions, GetResult, ObjectMeta, ObjectStore, PutMode, PutOptions,
+    UpdateVersion, aws::AmazonS3, path::Path,
+};
+use tokio::{fs::File, io::AsyncReadExt};
+
+use super::{download::EncodedTable, location::Location};
+use crate::{connection::Bucket, context::StepContext, step::StepError};
+
+/// The `x-amz-meta-dml-export` metadata key, which holds the idempotency key of the export that wrote an object.
+const EXPORT_METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("dml-export"));
+
+/// Maximum number of keys that a sensor looks at in one poll.
+const MAX_LISTED_KEYS: usize = 100_000;
+
+impl Location<'_, Bucket> {
+    pub(super) fn key(&self) -> Result<Path, StepError> {
+        Ok(self.target.key(&self.path)?)
+    }
+
+    /// Returns the location as `s3://BUCKET/KEY`.
+    pub(super) fn url(&self) -> Result<String, StepError> {
+        Ok(self.target.url(&self.key()?))
+    }
+
+    fn open(&self, completion_headers: HeaderMap) -> Result<AmazonS3, StepError> {
+        let bucket = self.target;
+        let store = bucket.settings.open_with(&bucket.name, completion_headers);
+        store.map_err(|failure| self.explain(&failure))
+    }
+
+    /// Streams the object, or the parts below the prefix. The stream fails if an object is cut short or replaced.
+    pub(super) async fn get(
+        &self,
+        options: &ReadOptions,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, StepError> {
+        let url = literal!(S3Url { bucket: self.target.name.clone(), path: self.key()? });
+        match TableSource::open_in_bucket(&url, self.is_prefix(), &self.target.settings, options).await {
+            Ok(source) => Ok(source.map_err(io::Error::other).boxed()),
+            Err(SourceError::Store { failure, .. }) => Err(self.explain(&failure)),
+            Err(error) => Err(StepError::permanent(error)),
+        }
+    }
+
+    async fn head(&self) -> Result<Option<GetResult>, StepError> {
+        match self.open(HeaderMap::new())?.get_opts(&self.key()?, GetOptions::new().with_head(true)).await {
+            Ok(object) => Ok(Some(object)),
+            Err(Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed(&error)),
+        }
+    }
+
+    /// Returns the object's metadata if it exists. For a prefix, returns that of the newest object below it.
+    pub(super) async fn newest(&self) -> Result<Option<ObjectMeta>, StepError> {
+        if !self.is_prefix() {
+            return Ok(self.head().await?.map(|object| object.meta));
+        }
+        let prefix = self.key()?;
+        let mut objects = self.open(HeaderMap::new())?.list(Some(&prefix)).enumerate();
+        let mut newest: Option<ObjectMeta> = None;
+        while let Some((position, object)) = objects.next().await {
+            if position == MAX_LISTED_KEYS {
+                let why =
+                    format!("{} has more than {MAX_LISTED_KEYS} objects: use a longer prefix", self.url()?);
+                return Err(StepError::permanent(why));
+            }
+            let object = object.map_err(|error| self.failed(&error))?;
+            // Consoles create an empty object for a directory.
+            let is_directory = object.location == prefix;
+            if !is_directory
+                && newest.as_ref().is_none_or(|newest| newest.last_modified <= object.last_modified)
+            {
+                newest = Some(object);
+            }
+        }
+        Ok(newest)
+    }
+
+    /// Writes the object, unless an earlier attempt has. Returns `true` if this attempt wrote it.
+    ///
+    /// The write is conditional on the state that was just read, so of two overlapping attempts only one succeeds.
+    pub(super) async fn put(
+        &self,
+        table: &EncodedTable,
+        replace: bool,
+        context: &StepContext,
+    ) -> Result<bool, StepError> {
+        let key = context.idempotency_key();
+        let is_ours =
+            |object: &GetResult| object.attributes.get(&EXPORT_METADATA).is_some_and(|tag| **tag == *key);
+        let previous = match self.head().await? {
+            Some(object) if is_ours(&object) => return Ok(false),
+            Some(_) if !replace => {
+                return Err(StepError::permanent(format!(
+                    "{} already exists: set mode = \"replace\", or end the path with '/' to get a new key in each run",
+                    self.url()?
+                )));
+            }
+            Some(object) => {
+                Some(object.meta.e_tag.ok_or_else(|| StepError::permanent("the store sent no ETag"))?)
+            }
+            None => None,
+        };
+        let attributes = Attributes::from_iter([
+            (Attribute::ContentType, table.content_type.to_string()),
+            (EXPORT_METADATA, key.to_string()),
+        ]);
+        let written = match table.bytes <= PART_BYTES {
+            true => self.put_whole(table, attributes, previous).await,
+            false => self.put_parts(table, attributes, previous, context).await,
+        };
+        match written {
+            // The response may have been lost, or an overlapping attempt may have won.
+            Err(_) if matches!(self.head().await, Ok(Some(object)) if is_ours(&object)) => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
+    async fn put_whole(
+        &self,
+        table: &EncodedTable,
+        attributes: Attributes,
+        previous: Option<String>,
+    ) -> Result<(), StepError> {
+        let mut content = Vec::new();
+        File::from_std(table.reopen()?).read_to_end(&mut content).await?;
+        let update = |e_tag| PutMode::Update(UpdateVersion { e_tag: Some(e_tag), version: None });
+        let options = PutOptions {
+            mode: previous.map_or(PutMode::Create, update),
+            attributes,
+            ..PutOptions::default()
+        };
+        let put = self.open(HeaderMap::new())?.put_opts(&self.key()?, content.into(), options).await;
+        put.map(drop).map_err(|error| self.failed(&error))
+    }
+
+    async fn put_parts(
+        &self,
+        table: &EncodedTable,
+        attributes: Attributes,
+        previous: Option<String>,
+        context: &StepContext,
+    ) -> Result<(), StepError> {
+        let condition = match previous {
+            Some(e_tag) => (header::IF_MATCH, HeaderValue::try_from(e_tag).map_err(StepError::new)?),
+            None => (header::IF_NONE_MATCH, HeaderValue::from_static("*")),
+        };
+        let store = self.open(HeaderMap::from_iter([condition]))?;
+        let file = File::from_std(table.reopen()?);
+        let report = |sent| context.progress(format!("{} of {} sent", size(sent), size(table.bytes)));
+        let put = s3::put_parts(&store, &self.key()?, attributes, file, table.bytes, report).await;
+        put.map_err(|error| self.failed(&error))
+    }
+
+    fn failed(&self, error: &Error) -> StepError {
+        match matches!(error, Error::AlreadyExists { .. } | Error::Precondition { .. }) {
+            true => {
+                self.explain(&S3Failure::Other("another writer changed the object during the export".into()))
+            }
+            false => self.explain(&S3Failure::of(error)),
+        }
+    }
+
+    fn explain(&self, failure: &S3Failure) -> StepError {
+        let (hint, is_permanent) = match failure {
+            S3Failure::Tls(_) => (": set ca_file", true),
+            S3Failure::Unreachable(why) if why.contains("certificate") => (": set ca_file", false),
+            S3Failure::Unreachable(_) => (": check endpoint and that the store is running", false),
+            S3Failure::NoSuchBucket => (": create it first", true),
+            S3Failure::UnknownKey => (": check access_key_id", true),
+            S3Failure::WrongSecret => (": check secret_access_key and region", true),
+            S3Failure::InvalidToken => (": renew session_token", true),
+            S3Failure::ClockSkew => (": set the worker's clock", false),
+            S3Failure::WrongRegion(_) | S3Failure::WrongEndpoint => (": check region and endpoint", true),
+            S3Failure::Denied => {
+                (": check the keys, which need s3:GetObject, s3:PutObject and s3:ListBucket", true)
+            }
+            S3Failure::NoCredentials(_) => (": set access_key_id and secret_access_key, or profile", false),
+            S3Failure::Throttled
+            | S3Failure::ServerError(_)
+            | S3Failure::Credentials(_)
+            | S3Failure::NotFound
+            | S3Failure::Other(_)
+            | _ => ("", false),
+        };
+        let url = self.url().unwrap_or_default();
+        let message = format!("{url} of the connection '{}': {failure}{hint}", self.name);
+        if is_permanent { StepError::permanent(message) } else { StepError::new(message) }
+    }
+}
