@@ -8,6 +8,7 @@
 
 pub mod api;
 pub mod cluster;
+mod services;
 pub mod snapshot;
 pub mod worker;
 

@@ -6,13 +6,12 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, middleware::from_fn_with_state};
+use axum::Router;
 use dml_compute::Engine;
-use dml_net_client::{Client, link::Link};
-use dml_net_transport::{peer::Peer, telemetry::metrics::instrument};
+use dml_net_client::link::Link;
 use dml_net_worker::WorkerState;
 
-use crate::api::{self, state::ApiState};
+use crate::api::Routers;
 
 pub use dml_net_worker::{Options, Resources};
 
@@ -22,13 +21,6 @@ pub struct Worker {
     shared: Arc<WorkerState>,
     /// Built when they are first needed.
     routers: Arc<OnceLock<Routers>>,
-}
-
-struct Routers {
-    /// The REST API and the console, behind authentication.
-    public: Router,
-    /// The REST API alone, for the steps of workflows.
-    api: Router,
 }
 
 impl Worker {
@@ -59,7 +51,7 @@ impl Worker {
     /// worker serves the API even if this is never called.
     pub async fn run(&self) {
         let worker = self.clone();
-        let connect = Arc::new(move |actor| api::client_for(worker.routers().api.clone(), actor));
+        let connect = Arc::new(move |actor| worker.routers().client_for(actor));
         self.shared.clone().run(connect).await;
     }
 
@@ -80,23 +72,6 @@ impl Worker {
     }
 
     fn routers(&self) -> &Routers {
-        self.routers.get_or_init(|| build_routers(&self.shared))
+        self.routers.get_or_init(|| Routers::new(self.shared.clone()))
     }
-}
-
-fn build_routers(worker: &Arc<WorkerState>) -> Routers {
-    let state = ApiState::new(worker.clone());
-    let api = api::router(state.clone());
-    // The console's client bypasses the middleware, which the browser's request has already passed.
-    let client = Client::new([Peer::router(api.clone())]);
-    let stopping = worker.clone();
-    let console = dml_net_console::router(
-        client,
-        Arc::new(move || {
-            let worker = stopping.clone();
-            Box::pin(async move { worker.stopping().await })
-        }),
-    );
-    let router = api.clone().merge(console).layer(from_fn_with_state(state, api::middleware));
-    Routers { public: instrument(router, worker.metrics.requests.clone()), api }
 }

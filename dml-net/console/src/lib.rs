@@ -51,10 +51,20 @@ use axum::{
     routing::{get, post},
 };
 use dml_net_client::Client;
+use dml_net_protocol::permission::Permission;
 
-/// Returns the console's routes. Pages get their data through `client`, and stream live updates until the worker
-/// stops.
-pub fn router(client: Client, stopping: live::Stopping) -> Router {
+/// Returns the console's routes, by the permission that they need. Pages get their data through `client`, and stream
+/// live updates until the worker stops.
+pub fn routers(client: &Client, stopping: live::Stopping) -> [(Permission, Router); 3] {
+    // Predicting a row stores nothing.
+    let try_model = Router::new().route("/models/{id}", get(models::page).post(models::predict_row));
+    let logs = Router::new().route("/logs", get(logs::page));
+    let live = middleware::from_fn_with_state(stopping, live::follow);
+    [(Permission::ByMethod, pages()), (Permission::Read, try_model), (Permission::Admin, logs)]
+        .map(|(permission, router)| (permission, router.layer(live.clone()).with_state(client.clone())))
+}
+
+fn pages() -> Router<Client> {
     Router::new()
         .route("/", get(overview::page))
         .route("/datasets", get(datasets::list).post(upload::submit))
@@ -75,7 +85,6 @@ pub fn router(client: Client, stopping: live::Stopping) -> Router {
         .route("/trainings/{id}/cancel", post(trainings::cancel))
         .route("/trainings/{id}/delete", post(trainings::delete))
         .route("/models", get(models::list))
-        .route("/models/{id}", get(models::page).post(models::predict_row))
         .route("/models/{id}/plot.svg", get(models::plot))
         .route("/predictions", get(predictions::list).post(predictions::create))
         .route("/predictions/{id}", get(predictions::page))
@@ -90,14 +99,11 @@ pub fn router(client: Client, stopping: live::Stopping) -> Router {
         .route("/jobs", get(jobs::page))
         .route("/jobs/{id}", get(jobs::timeline::page))
         .route("/cluster", get(cluster::page))
-        .route("/logs", get(logs::page))
         .route("/docs", get(reference::page))
         .route("/console.css", get(async || static_asset("text/css", include_str!("console.css"))))
         .route("/pages.css", get(async || static_asset("text/css", include_str!("pages.css"))))
         .route("/console.js", get(async || static_asset("text/javascript", include_str!("console.js"))))
         .route("/console.svg", get(async || static_asset("image/svg+xml", include_str!("console.svg"))))
-        .layer(middleware::from_fn_with_state(stopping, live::follow))
-        .with_state(client)
 }
 
 fn static_asset(content_type: &'static str, text: &'static str) -> Response {

@@ -3,10 +3,11 @@
 use axum::{
     body::Bytes,
     extract::{FromRequest, Request, rejection::JsonRejection},
+    http::header,
     response::{IntoResponse, Response},
 };
 use dml_core::ErrorCode;
-use hyper::{StatusCode, header};
+use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::problem::Problem;
@@ -49,7 +50,7 @@ fn malformed(error: &serde_json::Error) -> Problem {
 }
 
 /// Converts a rejection of axum's JSON extractor to a problem. The detail names the offending field.
-pub fn rejection_to_problem(rejection: &JsonRejection) -> Problem {
+fn rejection_to_problem(rejection: &JsonRejection) -> Problem {
     let status = rejection.status();
     match rejection {
         JsonRejection::JsonDataError(_) => Problem::of(ErrorCode::BadField, rejection.body_text()),
@@ -66,6 +67,35 @@ pub fn rejection_to_problem(rejection: &JsonRejection) -> Problem {
 fn not_json() -> Problem {
     let detail = "this route takes JSON: send it with content-type application/json";
     Problem::of(ErrorCode::NotJson, detail)
+}
+
+/// An extractor for a user's JSON body. Unlike [`Json`], its errors give the path of the invalid field.
+pub struct JsonBody<T>(pub T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        match axum::Json::<T>::from_request(request, state).await {
+            Ok(axum::Json(value)) => Ok(Self(value)),
+            Err(rejection) => Err(rejection_to_problem(&rejection)),
+        }
+    }
+}
+
+/// Parses a user's JSON, with the errors of [`JsonBody`].
+pub fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Problem> {
+    let parsed = axum::Json::from_bytes(json.as_bytes());
+    parsed.map(|axum::Json(value)| value).map_err(|rejection| rejection_to_problem(&rejection))
+}
+
+/// A resource's view, serialized as JSON.
+pub struct CachedJson(pub Bytes);
+
+impl IntoResponse for CachedJson {
+    fn into_response(self) -> Response {
+        ([(header::CONTENT_TYPE, "application/json")], self.0).into_response()
+    }
 }
 
 #[cfg(test)]

@@ -29,6 +29,8 @@ mod literal;
 #[cfg(feature = "compute")]
 #[doc(hidden)]
 pub mod model_spec;
+#[doc(hidden)]
+pub mod permission;
 pub mod problem;
 #[doc(hidden)]
 pub mod random;

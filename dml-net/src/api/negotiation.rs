@@ -8,7 +8,7 @@ use dml_net_protocol::problem::Problem;
 /// Returns the offered media type that the client prefers (RFC 9110, section 12.5.1).
 ///
 /// Ties go to the type that `Accept` lists first, then to the first offer.
-pub(super) fn negotiate<'a>(headers: &axum::http::HeaderMap, offers: &[&'a str]) -> Result<&'a str, Problem> {
+pub(crate) fn negotiate<'a>(headers: &axum::http::HeaderMap, offers: &[&'a str]) -> Result<&'a str, Problem> {
     let accept =
         headers.get(axum::http::header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("*/*");
     let accept = accept.to_ascii_lowercase();

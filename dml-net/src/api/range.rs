@@ -20,13 +20,13 @@ use dml_net_protocol::problem::Problem;
 use dml_net_transport::gzip;
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
-use super::{
+use crate::services::{
+    Context,
     download::{Coding, StoredTable},
-    state::ApiState,
 };
 
 /// A downloadable representation of a resource.
-pub(super) struct Download {
+pub(crate) struct Download {
     etags: EntityTags,
     headers: Vec<(HeaderName, String)>,
 }
@@ -83,12 +83,12 @@ enum Selection {
 }
 
 impl Download {
-    pub(super) fn new(tag: &str, headers: impl IntoIterator<Item = (HeaderName, String)>) -> Self {
+    pub(crate) fn new(tag: &str, headers: impl IntoIterator<Item = (HeaderName, String)>) -> Self {
         Self { etags: EntityTags::new(tag), headers: headers.into_iter().collect() }
     }
 
     /// Serves a body that is in memory.
-    pub(super) async fn bytes(mut self, request: &HeaderMap, bytes: Bytes) -> Result<Response, Problem> {
+    pub(crate) async fn bytes(mut self, request: &HeaderMap, bytes: Bytes) -> Result<Response, Problem> {
         let is_large = bytes.len() as u64 >= gzip::MIN_BYTES;
         let bytes = if is_large && self.negotiate_coding(request) == Coding::Gzip {
             let compressed = tokio::task::spawn_blocking(move || gzip::parts::compress_whole(&bytes)).await;
@@ -101,7 +101,7 @@ impl Download {
     }
 
     /// Serves `total` bytes, of which `read` returns any range as a stream.
-    pub(super) fn stream(
+    pub(crate) fn stream(
         mut self,
         request: &HeaderMap,
         total: u64,
@@ -122,10 +122,10 @@ impl Download {
     }
 
     /// Streams the rows of a table. Their encoded length is computed only for a range request.
-    pub(super) async fn rows(
+    pub(crate) async fn rows(
         mut self,
         request: &HeaderMap,
-        api: ApiState,
+        cx: Context,
         table: StoredTable,
     ) -> Result<Response, Problem> {
         let table = Arc::new(table);
@@ -134,11 +134,11 @@ impl Download {
             Selection::NotModified(etag) => not_modified(etag),
             Selection::PreconditionFailed => precondition_failed().into_response(),
             Selection::Full => {
-                let rows = table.stream(api.worker.clone(), coding, &[], 0..u64::MAX);
+                let rows = table.stream(cx.worker.clone(), coding, &[], 0..u64::MAX);
                 self.respond(StatusCode::OK, Body::from_stream(rows))
             }
             Selection::Partial(requested) => {
-                let parts = table.summaries(&api.worker, coding, &api.encoded_lengths).await;
+                let parts = table.summaries(&cx.worker, coding, &cx.encoded_lengths).await;
                 let parts = parts.map_err(|error| Problem::internal(error.to_string()))?;
                 let total = parts.iter().map(|part| part.length).sum();
                 let Some(range) = requested.resolve(total) else { return Ok(range_not_satisfiable(total)) };
@@ -150,7 +150,7 @@ impl Download {
                     first += 1;
                 }
                 let relative = range.start - offset..range.end - offset;
-                let rows = table.stream(api.worker.clone(), coding, &parts[..first], relative);
+                let rows = table.stream(cx.worker.clone(), coding, &parts[..first], relative);
                 self.partial_content(&range, total, Body::from_stream(rows))
             }
         })
@@ -244,7 +244,7 @@ fn decode<H: Header>(text: &str) -> Option<H> {
 
 /// Adds an ETag, the digest of the body, to a buffered JSON response, and evaluates the request's `If-Match` and
 /// `If-None-Match` against it. [`gzip::compress`] changes the ETag if it compresses the response.
-pub(super) async fn with_etag(
+pub(crate) async fn with_etag(
     response: Response,
     [if_match, if_none_match]: [Option<HeaderValue>; 2],
     accepts_gzip: bool,

@@ -8,7 +8,7 @@ use dml_net_protocol::{literal, problem::Problem, view::DownloadOptions};
 use super::extract::QueryParams;
 
 /// An extractor for a query string whose parameters may repeat.
-pub(super) struct TableQuery(Vec<(String, String)>);
+pub(crate) struct TableQuery(Vec<(String, String)>);
 
 impl<S: Send + Sync> FromRequestParts<S> for TableQuery {
     type Rejection = Problem;
@@ -20,7 +20,7 @@ impl<S: Send + Sync> FromRequestParts<S> for TableQuery {
 
 impl TableQuery {
     /// Returns a parameter that may occur at most once.
-    pub(super) fn get(&self, name: &str) -> Result<Option<&str>, Problem> {
+    pub(crate) fn get(&self, name: &str) -> Result<Option<&str>, Problem> {
         let mut values = self.all(name);
         let first = values.next();
         match values.next() {
@@ -32,19 +32,19 @@ impl TableQuery {
     }
 
     /// Returns all values of a parameter.
-    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
     /// Fails if a parameter is neither a reading option nor one of `others`.
-    pub(super) fn deny_unknown(&self, others: &[&str]) -> Result<(), Problem> {
+    pub(crate) fn deny_unknown(&self, others: &[&str]) -> Result<(), Problem> {
         let known: Vec<&str> =
             others.iter().copied().chain(ReadOptions::NAMES.map(|(name, _)| name)).collect();
         self.allow_only(&known)
     }
 
     /// Fails if a parameter is not one of `known`.
-    pub(super) fn allow_only(&self, known: &[&str]) -> Result<(), Problem> {
+    pub(crate) fn allow_only(&self, known: &[&str]) -> Result<(), Problem> {
         match self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) {
             Some(_) if known.is_empty() => {
                 Err(Problem::of(ErrorCode::BadQuery, "this request takes no parameters"))
@@ -58,13 +58,13 @@ impl TableQuery {
         }
     }
 
-    pub(super) fn read_options(&self) -> Result<ReadOptions, Problem> {
+    pub(crate) fn read_options(&self) -> Result<ReadOptions, Problem> {
         let is_option = |name: &str| ReadOptions::NAMES.iter().any(|(option, _)| *option == name);
         let pairs = self.0.iter().filter(|(name, _)| is_option(name));
         Ok(ReadOptions::from_pairs(pairs.map(|(name, value)| (name, value)))?)
     }
 
-    pub(super) fn download_options(&self) -> Result<DownloadOptions, Problem> {
+    pub(crate) fn download_options(&self) -> Result<DownloadOptions, Problem> {
         let escape_formulas = match self.get("escape")? {
             None | Some("none") => false,
             Some("formulas") => true,

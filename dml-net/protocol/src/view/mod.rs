@@ -33,6 +33,8 @@ mod task;
 #[cfg(feature = "compute")]
 mod training;
 mod workflow;
+#[cfg(feature = "compute")]
+mod wrapper_bodies;
 
 use std::{net::SocketAddr, time::Duration};
 

@@ -21,6 +21,9 @@ use tokio_rustls::rustls::{SignatureScheme, pki_types::CertificateDer};
 
 use super::{Identity, Principal, principal_of, verify};
 
+/// The token or proof that a user presented, which a worker forwards to the db nodes.
+pub type Credential = HeaderValue;
+
 /// The header in which a client sends the proof to a worker.
 pub(crate) const HEADER: &str = "dml-administrator";
 

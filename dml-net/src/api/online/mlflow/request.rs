@@ -1,0 +1,192 @@
+//! The JSON input forms of `/invocations`: two for pandas data frames, and two from TensorFlow Serving.
+
+use arrow_array::RecordBatch;
+use axum::body::Bytes;
+use dml_compute::Model;
+use dml_net_protocol::{
+    problem::Problem,
+    tensor::{Tensor, TensorSpec},
+};
+use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::onnx::OnnxModel;
+use serde::Deserialize;
+
+use super::response::PredictMethod;
+use crate::api::online::{
+    frame::{Frame, bad_field},
+    images,
+    json::{Datum, JsonText},
+    tables::ImportedColumns,
+    tensors::{self, Strings, bad_tensor},
+};
+
+const FORMS: &str = "an object with exactly one of dataframe_split, dataframe_records, instances and inputs";
+
+/// A request body. Like MLflow, this ignores unknown fields and parameters.
+#[derive(Deserialize)]
+struct Invocation<D> {
+    dataframe_split: Option<SplitFrame<D>>,
+    dataframe_records: Option<Vec<D>>,
+    instances: Option<D>,
+    inputs: Option<D>,
+    params: Option<Params>,
+}
+
+/// A data frame in pandas' `split` orientation. Its `index` is ignored.
+#[derive(Deserialize)]
+struct SplitFrame<D> {
+    columns: Option<Vec<D>>,
+    data: Vec<D>,
+}
+
+#[derive(Deserialize)]
+struct Params {
+    predict_method: Option<String>,
+}
+
+/// The queries of a request, in any of its forms.
+pub(crate) enum Input<'a> {
+    /// Named columns. A cell may be an array.
+    Columns(Frame<'a>),
+    /// One unnamed value or array per query.
+    Rows(Vec<Datum<'a>>),
+}
+
+/// Returns the queries, and the method if `params` has one.
+pub(crate) fn parse<'a>(text: &'a JsonText<'_>) -> Result<(Input<'a>, Option<PredictMethod>), Problem> {
+    let body: Invocation<Datum<'a>> = text.parse(FORMS)?;
+    let method = body.params.and_then(|params| params.predict_method);
+    let method = method.as_deref().map(PredictMethod::parse).transpose()?;
+    let input = match (body.dataframe_split, body.dataframe_records, body.instances, body.inputs) {
+        (Some(split), None, None, None) => from_split(split)?,
+        (None, Some(records), None, None) => Input::Columns(Frame::from_records(records)?),
+        (None, None, Some(data), None) | (None, None, None, Some(data)) => from_tensor_form(data)?,
+        _ => return Err(bad_field(format!("the body must be {FORMS}"))),
+    };
+    Ok((input, method))
+}
+
+fn from_split(split: SplitFrame<Datum<'_>>) -> Result<Input<'_>, Problem> {
+    // pandas numbers the columns of a data frame that was made from an array.
+    let is_position = |(position, label): (i64, &Datum<'_>)| *label == Datum::Integer(position);
+    let Some(labels) = split.columns.filter(|labels| !(0..).zip(labels).all(is_position)) else {
+        return Ok(Input::Rows(split.data));
+    };
+    let name = |label: Datum<'_>| if let Datum::Text(name) = label { name.into() } else { label.describe() };
+    Frame::from_rows(Some(labels.into_iter().map(name).collect()), split.data).map(Input::Columns)
+}
+
+/// Reads `instances` or `inputs`. Either may hold rows or columns, and a scalar stands for one query.
+fn from_tensor_form(data: Datum<'_>) -> Result<Input<'_>, Problem> {
+    let to_list = |value| if let Datum::Array(items) = value { items } else { vec![value] };
+    if let Datum::Object(fields) = data {
+        let (names, columns) = fields.into_iter().map(|(name, value)| (name.into(), to_list(value))).unzip();
+        return Frame::new(Some(names), columns).map(Input::Columns);
+    }
+    let rows = to_list(data);
+    match rows.first() {
+        Some(Datum::Object(_)) => Frame::from_records(rows).map(Input::Columns),
+        Some(_) | None => Ok(Input::Rows(rows)),
+    }
+}
+
+impl<'a> Input<'a> {
+    /// Returns the rows for one of DML's own models.
+    pub(crate) fn into_features(
+        self,
+        model: &Model,
+        feature_set: Option<&FeatureTransform>,
+    ) -> Result<RecordBatch, Problem> {
+        self.unwrap_tensor().into_frame()?.into_features(model, feature_set)
+    }
+
+    /// Drops the name of a single tensor such as `{"x": [[1, 2], [3, 4]]}`, so that its rows are the queries.
+    fn unwrap_tensor(self) -> Self {
+        match self {
+            Self::Columns(frame) if frame.columns().len() == 1 && has_arrays(&frame) => {
+                Self::Rows(frame.into_columns().flat_map(|(_, rows)| rows).collect())
+            }
+            Self::Columns(_) | Self::Rows(_) => self,
+        }
+    }
+
+    fn into_frame(self) -> Result<Frame<'a>, Problem> {
+        match self {
+            Self::Columns(frame) => Ok(frame),
+            Self::Rows(rows) => Frame::from_rows(None, rows),
+        }
+    }
+}
+
+fn has_arrays(frame: &Frame<'_>) -> bool {
+    frame.columns().iter().any(|column| matches!(column.first(), Some(Datum::Array(_))))
+}
+
+/// The queries of a request to an imported model.
+pub(crate) enum ImportedInput {
+    Rows(RecordBatch),
+    Images(Vec<Bytes>),
+    Tensors(Vec<Tensor>),
+}
+
+/// What an imported model takes. Unlike the model, this can move to a blocking thread.
+pub(crate) struct ImportedSignature {
+    inputs: Vec<TensorSpec>,
+    columns: ImportedColumns,
+    takes_images: bool,
+}
+
+impl ImportedSignature {
+    pub(crate) fn of(model: &OnnxModel) -> Self {
+        Self {
+            inputs: model.inputs().to_vec(),
+            columns: ImportedColumns::of(model),
+            takes_images: model.takes_images(),
+        }
+    }
+
+    /// Arrays that are named after the model's inputs, or have more than two dimensions, are tensors. Anything else is
+    /// a table or a list of images.
+    pub(crate) fn convert(&self, input: Input<'_>) -> Result<ImportedInput, Problem> {
+        let input = match input {
+            Input::Columns(frame)
+                if has_arrays(&frame) && frame.names().iter().all(|name| self.has_input(name)) =>
+            {
+                let tensor = |(name, rows): (String, _)| {
+                    let spec = self.inputs.iter().find(|spec| spec.name == name);
+                    spec.map(|spec| to_tensor(spec, rows))
+                };
+                let tensors = frame.into_columns().filter_map(tensor).collect::<Result<_, _>>()?;
+                return Ok(ImportedInput::Tensors(tensors));
+            }
+            Input::Columns(_) | Input::Rows(_) => input.unwrap_tensor(),
+        };
+        match input {
+            Input::Rows(rows) if rows.first().is_some_and(|row| row.shape().len() > 1) => {
+                let [spec] = &self.inputs[..] else {
+                    return Err(bad_tensor(
+                        "the model has several inputs: send an object with their names as keys",
+                    ));
+                };
+                Ok(ImportedInput::Tensors(vec![to_tensor(spec, rows)?]))
+            }
+            Input::Columns(_) | Input::Rows(_) if self.takes_images => match input.into_frame()?.columns() {
+                [] => Ok(ImportedInput::Images(Vec::new())),
+                [files] => images::decode_all(files).map(ImportedInput::Images),
+                _ => Err(bad_field("this model takes images: send a single column of base64 strings")),
+            },
+            Input::Columns(_) | Input::Rows(_) => {
+                self.columns.select(input.into_frame()?).map(ImportedInput::Rows)
+            }
+        }
+    }
+
+    fn has_input(&self, name: &str) -> bool {
+        self.inputs.iter().any(|spec| spec.name == name)
+    }
+}
+
+fn to_tensor(spec: &TensorSpec, rows: Vec<Datum<'_>>) -> Result<Tensor, Problem> {
+    let data = Datum::Array(rows);
+    tensors::from_json(&spec.name, spec.datatype, data.shape(), &data, Strings::Text)
+}

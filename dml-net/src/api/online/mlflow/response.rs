@@ -1,0 +1,108 @@
+//! The responses of `/invocations`, in the forms that MLflow's server has for scikit-learn and ONNX models.
+
+use arrow_array::{
+    Array, ArrayRef, RecordBatch,
+    cast::AsArray,
+    types::{Float64Type, Int64Type},
+};
+use axum::response::{IntoResponse, Response};
+use dml_net_protocol::{json::Json, problem::Problem, tensor::Tensor};
+use serde::Serialize;
+
+use crate::api::online::{
+    frame::bad_field,
+    json::{Datum, quote},
+    labels::LabelType,
+    tensors,
+};
+
+/// The scikit-learn method whose result a response has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum PredictMethod {
+    #[default]
+    Predict,
+    PredictProba,
+}
+
+impl PredictMethod {
+    /// The name of the option in `params` and in the query string.
+    pub(crate) const PARAMETER: &str = "predict_method";
+
+    pub(crate) fn parse(name: &str) -> Result<Self, Problem> {
+        match name {
+            "predict" => Ok(Self::Predict),
+            "predict_proba" => Ok(Self::PredictProba),
+            _ => Err(bad_field(format!(
+                "predict_method must be predict or predict_proba, not {}",
+                quote(name)
+            ))),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Predictions<'a> {
+    predictions: Datum<'a>,
+    /// The labels in the order of the probabilities.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    classes: Option<Vec<Datum<'a>>>,
+}
+
+/// Responds with the column `prediction`, or with the columns `probability_<label>`. A model with other outputs
+/// gives one object per row, as a data frame does in MLflow.
+pub(crate) fn from_table(predicted: &RecordBatch, method: PredictMethod) -> Result<Response, Problem> {
+    let names = predicted.schema_ref().fields().iter().map(|field| field.name().as_str());
+    let columns: Vec<(&str, &ArrayRef)> = names.zip(predicted.columns()).collect();
+    let (classes, probabilities): (Vec<&str>, Vec<&ArrayRef>) = columns
+        .iter()
+        .filter_map(|(name, column)| Some((name.strip_prefix("probability_")?, *column)))
+        .unzip();
+    let label_type = LabelType::of(&classes);
+    let rows = 0..predicted.num_rows();
+    let document = match (method, predicted.column_by_name("prediction")) {
+        (PredictMethod::PredictProba, _) if classes.is_empty() => {
+            return Err(bad_field("this model has no class probabilities: omit predict_method"));
+        }
+        (PredictMethod::PredictProba, _) => {
+            let row =
+                |row| Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect());
+            let classes = classes.iter().map(|class| label_type.convert(class)).collect();
+            Predictions { predictions: Datum::Array(rows.map(row).collect()), classes: Some(classes) }
+        }
+        (PredictMethod::Predict, Some(prediction)) => {
+            let values = rows.map(|row| cell(prediction, row, label_type));
+            Predictions { predictions: Datum::Array(values.collect()), classes: None }
+        }
+        (PredictMethod::Predict, None) => {
+            let record = |row| {
+                let fields =
+                    columns.iter().map(|(name, column)| ((*name).into(), cell(column, row, LabelType::Text)));
+                Datum::Object(fields.collect())
+            };
+            Predictions { predictions: Datum::Array(rows.map(record).collect()), classes: None }
+        }
+    };
+    Ok(Json(document).into_response())
+}
+
+/// Responds with every output by name.
+pub(crate) fn from_tensors(outputs: &[Tensor]) -> Result<Response, Problem> {
+    let fields = outputs.iter().map(|output| Ok((output.name().into(), tensors::to_nested(output)?)));
+    let predictions = Datum::Object(fields.collect::<Result<_, Problem>>()?);
+    Ok(Json(Predictions { predictions, classes: None }).into_response())
+}
+
+/// Returns a value of an output column. Strings are converted to `label_type`.
+fn cell(column: &ArrayRef, row: usize, label_type: LabelType) -> Datum<'_> {
+    if column.is_null(row) {
+        Datum::Null
+    } else if let Some(numbers) = column.as_primitive_opt::<Float64Type>() {
+        Datum::Float(numbers.value(row))
+    } else if let Some(integers) = column.as_primitive_opt::<Int64Type>() {
+        Datum::Integer(integers.value(row))
+    } else if let Some(labels) = column.as_string_opt::<i32>() {
+        label_type.convert(labels.value(row))
+    } else {
+        column.as_boolean_opt().map_or(Datum::Null, |flags| Datum::Bool(flags.value(row)))
+    }
+}

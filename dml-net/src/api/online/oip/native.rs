@@ -1,0 +1,152 @@
+//! DML's own models as functions of tensors.
+
+use std::{borrow::Cow, collections::BTreeSet};
+
+use arrow_array::{Float64Array, RecordBatch, cast::AsArray};
+use dml_compute::Model;
+use dml_core::ColumnType;
+use dml_net_protocol::{
+    problem::Problem,
+    tensor::{ElementType, Tensor, TensorSpec},
+};
+
+use crate::{
+    api::online::{
+        frame::{Frame, check_size},
+        json::{Datum, quote},
+        labels::LabelType,
+        tables::predict_native,
+        tensors::{self, Strings, bad_tensor},
+    },
+    services::deployments::target::Target,
+};
+
+const PREDICTION: &str = "prediction";
+const PROBABILITIES: &str = "probabilities";
+
+/// The names and types of a model's inputs.
+type Features = [(String, ColumnType)];
+
+/// Returns the model's features, or the raw columns that its feature set needs.
+fn features<'a>(target: &Target, model: &'a Model) -> Cow<'a, Features> {
+    match target.feature_set() {
+        Some(feature_set) => {
+            feature_set.required.iter().map(|input| (input.name.clone(), input.r#type)).collect()
+        }
+        None => Cow::Borrowed(&model.features),
+    }
+}
+
+/// Returns one input per feature, in training order. A request may use any type that converts to the stated one.
+pub(crate) fn inputs(target: &Target, model: &Model) -> Vec<TensorSpec> {
+    let spec = |(name, r#type): &(String, ColumnType)| {
+        let datatype = match r#type {
+            // An integer tensor cannot hold a missing value.
+            ColumnType::Integer | ColumnType::Float => ElementType::Fp64,
+            ColumnType::Boolean => ElementType::Bool,
+            ColumnType::Text | ColumnType::Date | ColumnType::DateTime => ElementType::Bytes,
+        };
+        TensorSpec::new(name, datatype, vec![-1])
+    };
+    features(target, model).iter().map(spec).collect()
+}
+
+pub(crate) fn outputs(model: &Model) -> Vec<TensorSpec> {
+    if model.classes.is_empty() {
+        return vec![TensorSpec::new(PREDICTION, ElementType::Fp64, vec![-1])];
+    }
+    vec![
+        TensorSpec::new(PREDICTION, LabelType::of(&model.classes).datatype(), vec![-1]),
+        TensorSpec::new(PROBABILITIES, ElementType::Fp64, vec![-1, model.classes.len() as i64]),
+    ]
+}
+
+/// Returns the [`outputs`] for one tensor per feature, or for one matrix of all features.
+pub(crate) fn infer(target: &Target, model: &Model, inputs: &[Tensor]) -> Result<Vec<Tensor>, Problem> {
+    let features = features(target, model);
+    let frame = match inputs {
+        [only] if is_matrix(&features, only) => split_matrix(&features, only)?,
+        _ => join_columns(&features, inputs)?,
+    };
+    let predicted = predict_native(target, model, &frame.into_features(model, target.feature_set())?)?;
+    to_tensors(model, &predicted)
+}
+
+/// Returns `true` if the only tensor of a request stands for all features, not for one.
+fn is_matrix(features: &Features, tensor: &Tensor) -> bool {
+    let is_column = matches!(tensor.shape(), [_] | [_, 1]);
+    !is_column || features.iter().all(|(name, _)| name != tensor.name())
+}
+
+fn feature_list(features: &Features) -> String {
+    features.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+fn split_matrix<'a>(features: &Features, matrix: &'a Tensor) -> Result<Frame<'a>, Problem> {
+    let width = features.len();
+    let rows = match *matrix.shape() {
+        [rows, columns] if columns == width => rows,
+        [rows] if width == 1 => rows,
+        _ => {
+            return Err(bad_tensor(format!(
+                "tensor {} has the shape {:?}: send one tensor of shape [N, {width}] with the features in this \
+                 order, or one tensor of shape [N] per feature: {}",
+                quote(matrix.name()),
+                matrix.shape(),
+                feature_list(features)
+            )));
+        }
+    };
+    check_size(rows, width)?;
+    let mut columns: Vec<_> = (0..width).map(|_| Vec::with_capacity(rows)).collect();
+    for (index, element) in tensors::elements(matrix)?.into_iter().enumerate() {
+        columns[index % width].push(element);
+    }
+    Frame::new(None, columns)
+}
+
+fn join_columns<'a>(features: &Features, inputs: &'a [Tensor]) -> Result<Frame<'a>, Problem> {
+    let names: BTreeSet<&str> = features.iter().map(|(name, _)| name.as_str()).collect();
+    let mut columns = Vec::with_capacity(inputs.len());
+    for input in inputs {
+        let name = || quote(input.name());
+        if !names.contains(input.name()) {
+            return Err(bad_tensor(format!(
+                "the model has no input {}: use {}",
+                name(),
+                feature_list(features)
+            )));
+        }
+        let (&[rows] | &[rows, 1]) = input.shape() else {
+            let shape = input.shape();
+            return Err(bad_tensor(format!("tensor {} has the shape {shape:?}: use [N] or [N, 1]", name())));
+        };
+        check_size(rows, inputs.len())?;
+        columns.push(tensors::elements(input)?);
+    }
+    if columns.is_empty() {
+        return Err(bad_tensor(format!("the request has no inputs: send {}", feature_list(features))));
+    }
+    Frame::new(Some(inputs.iter().map(|input| input.name().into()).collect()), columns)
+}
+
+/// Converts the columns of [`Model::output`].
+fn to_tensors(model: &Model, predicted: &RecordBatch) -> Result<Vec<Tensor>, Problem> {
+    let rows = predicted.num_rows();
+    let numbers: Vec<&Float64Array> =
+        predicted.columns().iter().filter_map(|column| column.as_primitive_opt()).collect();
+    let mut data = Vec::with_capacity(rows * numbers.len() * size_of::<f64>());
+    for row in 0..rows {
+        data.extend(numbers.iter().flat_map(|column| column.value(row).to_le_bytes()));
+    }
+    let Some(labels) = predicted.column(0).as_string_opt::<i32>() else {
+        return Ok(vec![Tensor::new(PREDICTION, ElementType::Fp64, vec![rows], data.into())?]);
+    };
+    let label_type = LabelType::of(&model.classes);
+    let labels =
+        Datum::Array(labels.iter().map(|label| label_type.convert(label.unwrap_or_default())).collect());
+    Ok(vec![
+        tensors::from_json(PREDICTION, label_type.datatype(), vec![rows], &labels, Strings::Text)?,
+        Tensor::new(PROBABILITIES, ElementType::Fp64, vec![rows, numbers.len()], data.into())?,
+    ])
+}

@@ -1,0 +1,128 @@
+//! Building an inference response, with JSON or binary tensors.
+
+use std::collections::BTreeSet;
+
+use axum::{
+    http::header,
+    response::{IntoResponse, Response},
+};
+use dml_net_protocol::{
+    inference::{InferResponse, JSON_LENGTH_HEADER, OutputTensor, RequestedOutput, TensorParameters},
+    json::Json,
+    problem::Problem,
+    tensor::{ElementType, Tensor, TensorSpec},
+};
+
+use crate::api::online::{
+    json::quote,
+    tensors::{self, bad_tensor},
+};
+
+/// The parts of a request that determine the form of its response.
+#[derive(Debug)]
+pub(crate) struct ResponseForm {
+    pub(crate) id: Option<String>,
+    /// The default for outputs that do not set `binary_data`.
+    pub(crate) is_binary: bool,
+    /// Empty for all outputs.
+    pub(crate) outputs: Vec<RequestedOutput>,
+}
+
+impl ResponseForm {
+    /// Checks the requested outputs against those of the model. Call this before running the model.
+    pub(crate) fn check(&self, available: &[TensorSpec]) -> Result<(), Problem> {
+        let mut seen = BTreeSet::new();
+        for RequestedOutput { name, parameters } in &self.outputs {
+            if available.iter().all(|output| output.name != *name) {
+                let names: Vec<&str> = available.iter().map(|output| output.name.as_str()).collect();
+                let names = names.join(", ");
+                return Err(bad_tensor(format!("the model has no output {}: use {names}", quote(name))));
+            }
+            if !seen.insert(name) {
+                return Err(bad_tensor(format!("the output {} is requested twice", quote(name))));
+            }
+            if parameters.as_ref().is_some_and(|parameters| parameters.shared_memory_region.is_some()) {
+                return Err(bad_tensor("shared memory is not supported: request binary_data instead"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the response from all of a model's outputs.
+    pub(crate) fn respond(
+        self,
+        model_name: String,
+        version: u64,
+        outputs: Vec<Tensor>,
+        classes: &[String],
+    ) -> Result<Response, Problem> {
+        let selected = self.select(outputs, classes)?;
+        let mut outputs = Vec::with_capacity(selected.len());
+        for (tensor, is_binary) in &selected {
+            outputs.push(OutputTensor {
+                name: tensor.name().into(),
+                shape: tensor.shape().to_vec(),
+                datatype: tensor.datatype(),
+                parameters: is_binary
+                    .then(|| TensorParameters { binary_data_size: Some(tensor.data().len()) }),
+                data: if *is_binary { None } else { Some(tensors::elements(tensor)?) },
+            });
+        }
+        let document = InferResponse { model_name, model_version: version.to_string(), id: self.id, outputs };
+        if selected.iter().all(|(_, is_binary)| !is_binary) {
+            return Ok(Json(document).into_response());
+        }
+        let mut body = serde_json::to_vec(&document).map_err(|error| Problem::internal(error.to_string()))?;
+        let json_length = [(JSON_LENGTH_HEADER, body.len())];
+        for (tensor, _) in selected.iter().filter(|(_, is_binary)| *is_binary) {
+            body.extend_from_slice(tensor.data());
+        }
+        Ok(([(header::CONTENT_TYPE, "application/octet-stream")], json_length, body).into_response())
+    }
+
+    /// Returns the requested outputs in the requested order, each with `true` if it is to be binary.
+    fn select(&self, outputs: Vec<Tensor>, classes: &[String]) -> Result<Vec<(Tensor, bool)>, Problem> {
+        if self.outputs.is_empty() {
+            return Ok(outputs.into_iter().map(|tensor| (tensor, self.is_binary)).collect());
+        }
+        let mut selected = Vec::new();
+        for requested in &self.outputs {
+            let found = outputs.iter().find(|tensor| tensor.name() == requested.name);
+            let tensor = found.ok_or_else(|| Problem::internal("the model omitted one of its outputs"))?;
+            let tensor = match class_count(requested) {
+                Some(count) => top_classes(tensor, count, classes)?,
+                None => tensor.clone(),
+            };
+            let is_binary = requested.parameters.as_ref().and_then(|parameters| parameters.binary_data);
+            selected.push((tensor, is_binary.unwrap_or(self.is_binary)));
+        }
+        Ok(selected)
+    }
+}
+
+fn class_count(output: &RequestedOutput) -> Option<usize> {
+    output.parameters.as_ref()?.classification.filter(|count| *count > 0)
+}
+
+/// Implements Triton's classification extension: the `count` highest scores of each row, as `SCORE:INDEX[:LABEL]`.
+fn top_classes(scores: &Tensor, count: usize, classes: &[String]) -> Result<Tensor, Problem> {
+    let is_numeric = ![ElementType::Bytes, ElementType::Bool].contains(&scores.datatype());
+    let (&[rows, width @ (1..)], true) = (scores.shape(), is_numeric) else {
+        let name = quote(scores.name());
+        return Err(bad_tensor(format!(
+            "classification needs a matrix of scores, which the output {name} is not"
+        )));
+    };
+    let count = count.min(width);
+    let mut strings = Vec::with_capacity(rows * count);
+    for row in tensors::elements(scores)?.chunks(width) {
+        let mut ranked: Vec<(usize, f64)> =
+            row.iter().map(|score| score.as_f64().unwrap_or(f64::NAN)).enumerate().collect();
+        ranked.sort_by(|(_, a), (_, b)| b.total_cmp(a));
+        strings.extend(ranked[..count].iter().map(|(index, score)| match classes.len() == width {
+            true => format!("{score:.6}:{index}:{}", classes[*index]),
+            false => format!("{score:.6}:{index}"),
+        }));
+    }
+    Ok(Tensor::from_strings(scores.name(), vec![rows, count], strings)?)
+}

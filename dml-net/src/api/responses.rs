@@ -1,0 +1,43 @@
+//! Responses that many operations share.
+
+use axum::{
+    http::header,
+    response::{IntoResponse, Response},
+};
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    view::{NameQuery, Page, Paging},
+};
+use serde::Serialize;
+
+/// One page of a list. The next page is given in the body and in a `Link` header (RFC 8288). The link has
+/// only a query string, so it is valid wherever the API is mounted.
+pub(crate) struct PageResponse<T> {
+    page: Page<T>,
+    next_query: Option<String>,
+}
+
+impl<T> PageResponse<T> {
+    pub(crate) fn new(page: Page<T>, paging: Paging) -> Self {
+        Self::linked(page, |cursor| Paging { cursor: Some(cursor), ..paging })
+    }
+
+    /// Creates a page of names or versions.
+    pub(crate) fn of_names(page: Page<T>, query: NameQuery) -> Self {
+        Self::linked(page, |cursor| literal!(NameQuery { cursor: Some(cursor), ..query }))
+    }
+
+    /// Creates a page whose successor has the query that `next` returns for its cursor.
+    pub(crate) fn linked<Q: ToString>(page: Page<T>, next: impl FnOnce(String) -> Q) -> Self {
+        let next_query = page.next_cursor.clone().map(|cursor| next(cursor).to_string());
+        Self { page, next_query }
+    }
+}
+
+impl<T: Serialize> IntoResponse for PageResponse<T> {
+    fn into_response(self) -> Response {
+        let link = self.next_query.map(|next| [(header::LINK, format!("<{next}>; rel=\"next\""))]);
+        (link, Json(self.page)).into_response()
+    }
+}

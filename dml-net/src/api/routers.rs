@@ -1,0 +1,72 @@
+//! Assembles a worker's routers from the declared operations and the web console.
+
+use std::sync::Arc;
+
+use axum::{Router, extract::DefaultBodyLimit, handler::Handler, middleware::from_fn_with_state};
+use dml_core::{ErrorCode, ledger::Actor};
+use dml_net_client::Client;
+use dml_net_protocol::{permission::Permission, problem::Problem};
+use dml_net_transport::{peer::Peer, telemetry::metrics::instrument};
+use dml_net_worker::WorkerState;
+use futures_util::FutureExt;
+
+use super::{
+    call,
+    middleware::{self, Gate},
+    operations::Operations,
+    routes,
+};
+use crate::services::Services;
+
+pub(crate) struct Routers {
+    /// The REST API and the console, behind authentication.
+    pub(crate) public: Router,
+    /// The REST API without the middleware, for the console and the steps of workflows, whose user is already known.
+    internal: Router,
+}
+
+impl Routers {
+    pub(crate) fn new(worker: Arc<WorkerState>) -> Self {
+        let services = Services::new(worker.clone());
+        let gate = Gate::new(services.clone());
+        let guard = |permission| from_fn_with_state((gate.clone(), permission), middleware::handle);
+
+        let mut internal = Router::new();
+        let mut public = Router::new();
+        for route in Operations::routes(routes::declare) {
+            let handler = route.handler.route_layer(DefaultBodyLimit::max(route.body_limit));
+            internal = internal.route(route.path, handler.clone());
+            public = public.route(route.path, handler.route_layer(guard(route.permission)));
+        }
+        let internal =
+            internal.fallback(no_route).method_not_allowed_fallback(no_method).with_state(services.clone());
+        let mut public = public
+            .fallback(no_route.layer(guard(Permission::ByMethod)))
+            .method_not_allowed_fallback(no_method.layer(guard(Permission::ByMethod)))
+            .with_state(services);
+
+        let requests = worker.metrics.requests.clone();
+        let client = Client::new([Peer::router(internal.clone())]);
+        let stopping = move || {
+            let worker = worker.clone();
+            async move { worker.stopping().await }.boxed()
+        };
+        for (permission, pages) in dml_net_console::routers(&client, Arc::new(stopping)) {
+            public = public.merge(pages.layer(guard(permission)));
+        }
+        Self { public: instrument(public, requests), internal }
+    }
+
+    /// Returns the client through which a workflow's step calls the API.
+    pub(crate) fn client_for(&self, actor: Actor) -> Client {
+        call::client_for(self.internal.clone(), actor)
+    }
+}
+
+async fn no_route() -> Problem {
+    Problem::not_found("there is no such route")
+}
+
+async fn no_method() -> Problem {
+    Problem::of(ErrorCode::MethodNotAllowed, "this route does not support this method")
+}

@@ -1,0 +1,44 @@
+//! The operations of the API. Each file declares a group of them, and contains their handlers.
+
+mod annotations;
+mod backup;
+mod cluster;
+mod cluster_changes;
+mod datasets;
+mod deployments;
+mod ensembles;
+mod files;
+mod inference;
+mod ledger;
+mod models;
+mod predictions;
+mod registry;
+mod studies;
+mod tokens;
+mod trainings;
+mod workflows;
+
+use dml_net_protocol::permission::Permission::Read;
+
+use super::operations::{Operations, document};
+
+pub(super) fn declare(api: &mut Operations) {
+    api.group("Datasets", datasets::declare);
+    api.group("Trainings", trainings::declare);
+    api.group("Studies", studies::declare);
+    api.group("Models", models::declare);
+    api.group("Ensembles", ensembles::declare);
+    api.group("Batch predictions", predictions::declare);
+    api.group("Files", files::declare);
+    api.group("Registry", registry::declare);
+    api.group("Deployments", deployments::declare);
+    api.group("Online inference", inference::declare);
+    api.group("Workflows", workflows::declare);
+    api.group("Annotations", annotations::declare);
+    api.group("Ledger", ledger::declare);
+    api.group("Backup", backup::declare);
+    api.group("Tokens", tokens::declare);
+    api.group("Cluster", cluster::declare);
+    api.group("Cluster", cluster_changes::declare);
+    api.get("/openapi.json", Read, document, "Describes the API").unlisted();
+}

@@ -1,0 +1,135 @@
+//! `/v1/runs`: showing, cancelling and retrying runs, and reading their logs.
+
+use dml_core::{
+    Digest,
+    ledger::{Namespace, Operation, RunChange},
+};
+use dml_net_client::link::Link;
+use dml_net_protocol::{
+    json::Json,
+    literal,
+    problem::Problem,
+    view::{AttemptLog, Page, Paging, RunQuery, RunView},
+    workflows::WorkflowQuery,
+};
+use serde::Deserialize;
+
+use super::query;
+use crate::{
+    api::{
+        extract::{Idempotent, NoParameters, PathParams, QueryParams},
+        responses::PageResponse,
+    },
+    services::{
+        deployments::status::{ShowQuery, own_key, poll},
+        idempotency::IdempotencyKey,
+        ledger::UserLedger,
+        pagination::{bad_cursor, check_limit},
+    },
+};
+
+/// The size of the logs in one response, above which further ones must be requested by step and item.
+const MAX_LOG_BYTES: usize = 16 << 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LogQuery {
+    step: Option<String>,
+    item: Option<u32>,
+}
+
+pub(crate) async fn list(
+    ledger: UserLedger,
+    QueryParams(runs): QueryParams<RunQuery>,
+) -> Result<PageResponse<RunView>, Problem> {
+    let list = WorkflowQuery::Runs {
+        workflow: runs
+            .workflow
+            .as_deref()
+            .map(|name| own_key(&ledger, Namespace::Workflow, name))
+            .transpose()?,
+        state: runs.state,
+        before: runs.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
+        limit: check_limit(runs.limit.unwrap_or(Paging::default().limit))?,
+    };
+    let response = query::read(&ledger, list, false).await?;
+    let page = Page { items: response.runs, next_cursor: response.next_cursor };
+    Ok(PageResponse::linked(page, |cursor| literal!(RunQuery { cursor: Some(cursor), ..runs })))
+}
+
+pub(crate) async fn show(
+    ledger: UserLedger,
+    PathParams(id): PathParams<String>,
+    QueryParams(options): QueryParams<ShowQuery>,
+) -> Result<Json<RunView>, Problem> {
+    let prefix = own_key(&ledger, Namespace::Run, &id)?;
+    let wait = options.wait()?;
+    let read = || query::run(&ledger, &prefix, options.stale);
+    poll(&ledger.cx, read, |run, waited| run.summary.state.is_final() || waited >= wait).await.map(Json)
+}
+
+pub(crate) async fn logs(
+    ledger: UserLedger,
+    PathParams(id): PathParams<String>,
+    QueryParams(LogQuery { step, item }): QueryParams<LogQuery>,
+) -> Result<Json<Page<AttemptLog>>, Problem> {
+    let prefix = own_key(&ledger, Namespace::Run, &id)?;
+    let response =
+        query::read(&ledger, WorkflowQuery::Logs { run: prefix.clone(), step: step.clone(), item }, false)
+            .await?;
+    let run = query::only_run(&ledger, &prefix, response.runs)?;
+    if let Some(step) = step.filter(|step| !run.steps.contains_key(step)) {
+        return Err(Problem::not_found(format!("the run has no step '{step}': `dml run show` lists them")));
+    }
+    let mut items = Vec::new();
+    let mut bytes = 0;
+    for (mut log, content) in response.logs {
+        log.text = match content {
+            Some(_) if bytes > MAX_LOG_BYTES => {
+                "(omitted for its size: request this step and item alone)\n".into()
+            }
+            Some(content) => stored_log(&ledger.cx.worker.link, content).await?,
+            None => log.text,
+        };
+        bytes += log.text.len();
+        items.push(log);
+    }
+    Ok(Json(Page { items, next_cursor: None }))
+}
+
+async fn stored_log(link: &Link, content: Digest) -> Result<String, Problem> {
+    let Some(chunk) = link.content_chunks(content).await?.and_then(|mut chunks| chunks.pop()) else {
+        return Ok("(this log is on no reachable db node)\n".into());
+    };
+    Ok(String::from_utf8_lossy(&link.blob(chunk.digest).await?).into_owned())
+}
+
+pub(crate) async fn cancel(
+    ledger: UserLedger,
+    PathParams(id): PathParams<String>,
+    _: QueryParams<NoParameters>,
+    Idempotent(idempotency): Idempotent,
+) -> Result<Json<RunView>, Problem> {
+    change(&ledger, &id, &idempotency, RunChange::Cancel).await.map(Json)
+}
+
+pub(crate) async fn retry(
+    ledger: UserLedger,
+    PathParams(id): PathParams<String>,
+    _: QueryParams<NoParameters>,
+    Idempotent(idempotency): Idempotent,
+) -> Result<Json<RunView>, Problem> {
+    change(&ledger, &id, &idempotency, RunChange::Retry).await.map(Json)
+}
+
+async fn change(
+    ledger: &UserLedger,
+    id: &str,
+    idempotency: &IdempotencyKey,
+    change: RunChange,
+) -> Result<RunView, Problem> {
+    let run = query::run(ledger, &own_key(ledger, Namespace::Run, id)?, false).await?;
+    let key = ledger.key(Namespace::Run, &run.summary.id)?;
+    ledger.write(idempotency, &key, Operation::Run(change)).await?;
+    query::run(ledger, &key, false).await
+}
