@@ -15,6 +15,7 @@ pub(crate) mod responses;
 mod routers;
 mod routes;
 pub(crate) mod table_query;
+pub(crate) mod upload;
 
 use std::time::Duration;
 

@@ -2,13 +2,15 @@
 
 use std::cmp::Reverse;
 
+use axum::http::HeaderMap;
+use dml_compute::table::OutputFormat;
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 
 /// Returns the offered media type that the client prefers (RFC 9110, section 12.5.1).
 ///
 /// Ties go to the type that `Accept` lists first, then to the first offer.
-pub(crate) fn negotiate<'a>(headers: &axum::http::HeaderMap, offers: &[&'a str]) -> Result<&'a str, Problem> {
+pub(crate) fn negotiate<'a>(headers: &HeaderMap, offers: &[&'a str]) -> Result<&'a str, Problem> {
     let accept =
         headers.get(axum::http::header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("*/*");
     let accept = accept.to_ascii_lowercase();
@@ -34,6 +36,14 @@ pub(crate) fn negotiate<'a>(headers: &axum::http::HeaderMap, offers: &[&'a str])
     })
 }
 
+/// Returns the format that the client prefers. Without a preference, that is `default`.
+pub(crate) fn negotiate_format(headers: &HeaderMap, default: OutputFormat) -> Result<OutputFormat, Problem> {
+    let mut formats = OutputFormat::ALL;
+    formats.sort_by_key(|format| *format != default);
+    let chosen = negotiate(headers, &formats.map(OutputFormat::media_type))?;
+    Ok(formats.into_iter().find(|format| format.media_type() == chosen).unwrap_or(default))
+}
+
 /// Parses an element such as `text/csv;q=0.5` into its media range and its weight in thousandths.
 fn parse_media_range(text: &str) -> (&str, u32) {
     let mut parts = text.split(';').map(str::trim);
@@ -49,7 +59,7 @@ mod tests {
     #[test]
     fn picks_the_preferred_media_type() {
         let accept = |value: &'static str| {
-            let mut headers = axum::http::HeaderMap::new();
+            let mut headers = HeaderMap::new();
             headers.insert("accept", axum::http::HeaderValue::from_static(value));
             negotiate(&headers, &["application/json", "text/csv"]).ok()
         };

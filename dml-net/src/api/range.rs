@@ -5,9 +5,10 @@
 //! have different entity tags, and a range refers to the bytes of the selected form.
 
 use std::{
-    iter,
+    error::Error,
+    future::ready,
+    io, iter,
     ops::{Bound, Range},
-    sync::Arc,
 };
 
 use axum::{
@@ -18,12 +19,10 @@ use axum::{
 use dml_core::{Digest, ErrorCode};
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::gzip;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
-use crate::services::{
-    Context,
-    download::{Coding, StoredTable},
-};
+use crate::services::download::{Coding, TableDownload};
 
 /// A downloadable representation of a resource.
 pub(crate) struct Download {
@@ -122,38 +121,27 @@ impl Download {
     }
 
     /// Streams the rows of a table. Their encoded length is computed only for a range request.
-    pub(crate) async fn rows(
-        mut self,
+    pub(crate) async fn table(
         request: &HeaderMap,
-        cx: Context,
-        table: StoredTable,
+        table: TableDownload,
+        extra_header: Option<(HeaderName, String)>,
     ) -> Result<Response, Problem> {
-        let table = Arc::new(table);
-        let coding = self.negotiate_coding(request);
-        Ok(match self.select(request) {
+        let content_type = (header::CONTENT_TYPE, table.format().media_type().into());
+        let mut download = Self::new(&table.tag, iter::once(content_type).chain(extra_header));
+        let coding = download.negotiate_coding(request);
+        let response = match download.select(request) {
             Selection::NotModified(etag) => not_modified(etag),
             Selection::PreconditionFailed => precondition_failed().into_response(),
-            Selection::Full => {
-                let rows = table.stream(cx.worker.clone(), coding, &[], 0..u64::MAX);
-                self.respond(StatusCode::OK, Body::from_stream(rows))
-            }
+            Selection::Full => download.respond(StatusCode::OK, Body::from_stream(table.read(coding))),
             Selection::Partial(requested) => {
-                let parts = table.summaries(&cx.worker, coding, &cx.encoded_lengths).await;
-                let parts = parts.map_err(|error| Problem::internal(error.to_string()))?;
-                let total = parts.iter().map(|part| part.length).sum();
+                let layout = table.layout(coding).await?;
+                let total = layout.total();
                 let Some(range) = requested.resolve(total) else { return Ok(range_not_satisfiable(total)) };
-                // Skip the chunks before the range. The index stays in bounds because `range.start < total`.
-                let mut first = 0;
-                let mut offset = 0;
-                while offset + parts[first].length <= range.start {
-                    offset += parts[first].length;
-                    first += 1;
-                }
-                let relative = range.start - offset..range.end - offset;
-                let rows = table.stream(cx.worker.clone(), coding, &parts[..first], relative);
-                self.partial_content(&range, total, Body::from_stream(rows))
+                let rows = table.read_range(coding, &layout, &range);
+                download.partial_content(&range, total, Body::from_stream(rows))
             }
-        })
+        };
+        wait_for_first_bytes(response).await
     }
 
     /// Selects the compressed form if the content is text and the client accepts it.
@@ -209,6 +197,32 @@ impl Download {
         self.headers.extend([(header::CONTENT_RANGE, content_range), (header::CONTENT_LENGTH, length)]);
         self.respond(StatusCode::PARTIAL_CONTENT, body)
     }
+}
+
+/// Holds a download back until its first bytes are ready, so that a failure to read them becomes an error response. A
+/// later failure can only cut the body short, and is logged.
+pub(crate) async fn wait_for_first_bytes(response: Response) -> Result<Response, Problem> {
+    if !response.status().is_success() {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let mut body = body.into_data_stream().try_filter(|bytes| ready(!bytes.is_empty()));
+    let first = body.try_next().await.map_err(into_problem)?;
+    let rest = body.inspect_err(|error| tracing::warn!(%error, "a download was cut short"));
+    Ok(Response::from_parts(head, Body::from_stream(stream::iter(first.map(Ok)).chain(rest))))
+}
+
+/// Returns the problem that a body failed with, directly or within an I/O error.
+fn into_problem(error: axum::Error) -> Problem {
+    let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |&cause| match cause
+        .downcast_ref::<io::Error>(
+    ) {
+        Some(io) => io.get_ref().map(|inner| inner as &(dyn Error + 'static)),
+        None => cause.source(),
+    });
+    causes
+        .find_map(|cause| cause.downcast_ref().cloned())
+        .unwrap_or_else(|| Problem::internal(error.to_string()))
 }
 
 fn not_modified(etag: String) -> Response {

@@ -2,11 +2,7 @@
 
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
-use axum::{
-    body::{Body, Bytes},
-    extract::Request,
-    http::header,
-};
+use bytes::Bytes;
 use dml_compute::Model;
 use dml_core::{
     Chunk, Digest, ErrorCode,
@@ -22,7 +18,7 @@ use tokio::{task::JoinHandle, time::Instant};
 
 use super::{
     Context,
-    datasets::upload::next_chunk,
+    byte_stream::{ByteStream, next_chunk},
     ledger::UserLedger,
     lookup::{internal_error, unexpected_response},
 };
@@ -35,6 +31,16 @@ const MAX_FILE_BYTES: u64 = 1 << 40;
 
 /// The time after which an upload asks for the current stamp again, which is far less than an epoch.
 const STAMP_TTL: Duration = Duration::from_secs(10);
+
+/// The content of a file or a model that a user sends.
+pub(crate) struct ContentUpload {
+    /// The content.
+    pub(crate) bytes: ByteStream,
+    /// The announced length, by which content that is too large is refused before it is read.
+    pub(crate) length: Option<u64>,
+    /// Whether the bytes were compressed for the transfer, which is refused.
+    pub(crate) is_encoded: bool,
+}
 
 /// The permission to store content for a name.
 pub(crate) struct ContentWriter<'a> {
@@ -65,23 +71,19 @@ impl<'a> ContentWriter<'a> {
         Ok(Self { ledger, key, stamp: (stamp, Instant::now()), min_replicas })
     }
 
-    /// Stores a request's body. If this fails, the chunks so far are garbage-collected.
-    pub(crate) async fn receive(&self, request: Request) -> Result<UploadedChunks, Problem> {
-        if request.headers().get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+    /// Stores an upload. If this fails, the chunks so far are garbage-collected.
+    pub(crate) async fn receive(&self, content: ContentUpload) -> Result<UploadedChunks, Problem> {
+        if content.is_encoded {
             let detail = "content is stored exactly as it is sent: omit the content-encoding header";
             return Err(Problem::of(ErrorCode::UnknownEncoding, detail));
         }
-        let length = request
-            .headers()
-            .get(header::CONTENT_LENGTH)
-            .and_then(|length| length.to_str().ok()?.parse().ok());
-        self.check_size(length.unwrap_or(0))?;
+        self.check_size(content.length.unwrap_or(0))?;
         let permit = self.ledger.cx.upload_permits.acquire().await?;
-        self.upload(permit.preemptible(request).into_body()).await
+        self.upload(permit.preemptible(content.bytes)).await
     }
 
     /// Like [`Self::receive`], for content that this worker produces.
-    pub(crate) async fn upload(&self, body: Body) -> Result<UploadedChunks, Problem> {
+    pub(crate) async fn upload(&self, mut stream: ByteStream) -> Result<UploadedChunks, Problem> {
         let link = &self.ledger.cx.worker.link;
         // Models stay on the db nodes, where jobs and deployments find them by digest.
         let destination = if self.key.namespace() == Namespace::File {
@@ -95,7 +97,6 @@ impl<'a> ContentWriter<'a> {
         let mut buffer = Vec::new();
         let mut must_be_model = self.key.namespace() == Namespace::Model;
         let mut is_onnx = false;
-        let mut stream = body.into_data_stream();
         while let Some(mut data) = next_chunk(&mut stream).await.transpose()? {
             bytes += data.len() as u64;
             self.check_size(bytes)?;
@@ -219,7 +220,7 @@ impl ContentReader {
     }
 
     /// Streams a range of a file. Each chunk is verified against its digest.
-    pub(crate) fn read(self, range: Range<u64>) -> Body {
+    pub(crate) fn read(self, range: Range<u64>) -> ByteStream {
         let mut start = 0;
         let parts = self.chunks.into_iter().filter_map(move |chunk| {
             let end = start + chunk.bytes;
@@ -238,6 +239,6 @@ impl ContentReader {
                 chunk.get(within).map(|part| chunk.slice_ref(part)).ok_or_else(unexpected_response)
             }
         };
-        Body::from_stream(stream::iter(parts).map(fetch).buffered(CHUNKS_IN_FLIGHT))
+        stream::iter(parts).map(fetch).buffered(CHUNKS_IN_FLIGHT).boxed()
     }
 }

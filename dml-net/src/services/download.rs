@@ -1,8 +1,7 @@
-//! Encoding stored rows as a response body.
+//! Encodes stored rows for a download.
 
 use std::{
     collections::BTreeMap,
-    error::Error,
     future::ready,
     io,
     ops::Range,
@@ -10,57 +9,23 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use axum::{
-    body::{Body, Bytes},
-    http::HeaderMap,
-    response::Response,
-};
+use bytes::Bytes;
 use dml_compute::table::{self, OutputFormat, TableWriter};
 use dml_core::Digest;
 use dml_net_protocol::{problem::Problem, view::DownloadOptions};
 use dml_net_transport::gzip::parts::{self, Checksum, Part};
 use dml_net_worker::{ChunkOwner, WorkerState};
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{
+    Stream, StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use serde::Serialize;
 
-use crate::api::negotiation::negotiate;
+use super::{Context, lookup::internal_error};
+pub(crate) use crate::api::negotiation::negotiate_format;
 
 /// Number of chunks that one download encodes concurrently.
 const ENCODE_CONCURRENCY: usize = 2;
-
-/// Returns the format that the client prefers. Without a preference, that is `default`.
-pub(crate) fn negotiate_format(headers: &HeaderMap, default: OutputFormat) -> Result<OutputFormat, Problem> {
-    let mut formats = OutputFormat::ALL;
-    formats.sort_by_key(|format| *format != default);
-    let chosen = negotiate(headers, &formats.map(OutputFormat::media_type))?;
-    Ok(formats.into_iter().find(|format| format.media_type() == chosen).unwrap_or(default))
-}
-
-/// Holds a download back until its first bytes are ready, so that a failure to read them becomes an error response. A
-/// later failure can only cut the body short, and is logged.
-pub(crate) async fn wait_for_first_bytes(response: Response) -> Result<Response, Problem> {
-    if !response.status().is_success() {
-        return Ok(response);
-    }
-    let (head, body) = response.into_parts();
-    let mut body = body.into_data_stream().try_filter(|bytes| ready(!bytes.is_empty()));
-    let first = body.try_next().await.map_err(into_problem)?;
-    let rest = body.inspect_err(|error| tracing::warn!(%error, "a download was cut short"));
-    Ok(Response::from_parts(head, Body::from_stream(stream::iter(first.map(Ok)).chain(rest))))
-}
-
-/// Returns the problem that a body failed with, directly or within an I/O error.
-fn into_problem(error: axum::Error) -> Problem {
-    let mut causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |&cause| match cause
-        .downcast_ref::<io::Error>(
-    ) {
-        Some(io) => io.get_ref().map(|inner| inner as &(dyn Error + 'static)),
-        None => cause.source(),
-    });
-    causes
-        .find_map(|cause| cause.downcast_ref().cloned())
-        .unwrap_or_else(|| Problem::internal(error.to_string()))
-}
 
 /// Applies the options of a download to rows that were predicted from `inputs`.
 pub(crate) fn apply_options(
@@ -83,6 +48,7 @@ pub(crate) struct StoredChunk {
 /// The content coding of a download.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) enum Coding {
+    /// No compression.
     Identity,
     /// Only for text formats, which have no footer index.
     Gzip,
@@ -90,8 +56,8 @@ pub(crate) enum Coding {
 
 /// The encoded length and checksum of a part, with which a resumed download skips it.
 #[derive(Clone, Copy)]
-pub(crate) struct PartSummary {
-    pub(crate) length: u64,
+struct PartSummary {
+    length: u64,
     /// Used only with gzip.
     checksum: Checksum,
 }
@@ -107,9 +73,67 @@ pub(crate) struct StoredTable {
     pub(crate) options: DownloadOptions,
 }
 
+/// A table that a user may download, whole or in part.
+pub(crate) struct TableDownload {
+    cx: Context,
+    table: Arc<StoredTable>,
+    /// Identifies the uncompressed bytes.
+    pub(crate) tag: String,
+}
+
+/// The encoded lengths of the parts of a download.
+pub(crate) struct Layout(Vec<PartSummary>);
+
+impl Layout {
+    /// Returns the length of the download.
+    pub(crate) fn total(&self) -> u64 {
+        self.0.iter().map(|part| part.length).sum()
+    }
+}
+
+impl TableDownload {
+    /// Creates the download of `table`, whose rows `version` identifies.
+    pub(super) fn new(cx: Context, version: impl std::fmt::Display, table: StoredTable) -> Self {
+        Self { cx, tag: format!("{version}-{}", table.encoding_tag()), table: Arc::new(table) }
+    }
+
+    /// Returns the format of the bytes.
+    pub(crate) fn format(&self) -> OutputFormat {
+        self.table.format
+    }
+
+    /// Streams the whole table.
+    pub(crate) fn read(self, coding: Coding) -> BoxStream<'static, io::Result<Bytes>> {
+        self.table.stream(self.cx.worker.clone(), coding, &[], 0..u64::MAX).boxed()
+    }
+
+    /// Measures the download, which encodes all rows unless the result is cached.
+    pub(crate) async fn layout(&self, coding: Coding) -> Result<Layout, Problem> {
+        let parts = self.table.summaries(&self.cx.worker, coding, &self.cx.encoded_lengths).await;
+        parts.map(Layout).map_err(internal_error)
+    }
+
+    /// Streams a range of bytes, without encoding the chunks before it.
+    pub(crate) fn read_range(
+        self,
+        coding: Coding,
+        Layout(parts): &Layout,
+        range: &Range<u64>,
+    ) -> BoxStream<'static, io::Result<Bytes>> {
+        let mut first = 0;
+        let mut offset = 0;
+        while let Some(part) = parts.get(first).filter(|part| offset + part.length <= range.start) {
+            offset += part.length;
+            first += 1;
+        }
+        let relative = range.start - offset..range.end - offset;
+        self.table.stream(self.cx.worker.clone(), coding, &parts[..first], relative).boxed()
+    }
+}
+
 impl StoredTable {
     /// Returns the part of an ETag that identifies the encoding.
-    pub(crate) fn encoding_tag(&self) -> String {
+    fn encoding_tag(&self) -> String {
         let format = self.format.name();
         if self.options != DownloadOptions::default() {
             return format!("{format}-{}", Digest::of_value(&self.options).short());
@@ -120,7 +144,7 @@ impl StoredTable {
     }
 
     /// Encodes the parts that follow `skipped`, and streams the byte range `within` of that output.
-    pub(crate) fn stream(
+    fn stream(
         self: Arc<Self>,
         worker: Arc<WorkerState>,
         coding: Coding,
@@ -148,7 +172,7 @@ impl StoredTable {
     }
 
     /// Summarizes each part of [`Self::stream`]. Summaries are cached, because computing them encodes all rows.
-    pub(crate) async fn summaries(
+    async fn summaries(
         self: &Arc<Self>,
         worker: &Arc<WorkerState>,
         coding: Coding,

@@ -24,13 +24,12 @@ use serde::Deserialize;
 use super::{
     Context,
     content::{ContentReader, ContentWriter},
-    download::wait_for_first_bytes,
     ledger::UserLedger,
     lookup::{FETCH_CONCURRENCY, db_request, unexpected_response},
 };
 use crate::api::{
     extract::{Idempotent, PathParams, QueryParams},
-    range::Download,
+    range::{Download, wait_for_first_bytes},
     responses::PageResponse,
 };
 
@@ -51,7 +50,8 @@ pub(crate) async fn put(
     let key = ledger.key(File, &name)?;
     // The repetition of a request that succeeded finds its own version, so only the ledger can check its condition.
     let writer = ContentWriter::open(&ledger, &key, expect.filter(|_| idempotency.name().is_none())).await?;
-    let (content, replicas) = writer.replicate(writer.receive(request).await?).await?;
+    let (content, replicas) =
+        writer.replicate(writer.receive(crate::api::upload::content_upload(request)).await?).await?;
     let append =
         Operation::Append { content, details: String::new(), annotations: Annotations::default(), expect };
     let NamedVersion { name, version, .. } = ledger.write(&idempotency, &key, append).await?;
@@ -87,7 +87,12 @@ pub(crate) async fn get(
         (HeaderName::from_static(VERSION_HEADER), item.version.number.to_string()),
     ];
     let download = Download::new(&reader.content.digest.to_string(), response_headers);
-    wait_for_first_bytes(download.stream(&headers, reader.content.bytes, |range| reader.read(range))).await
+    wait_for_first_bytes(
+        download.stream(&headers, reader.content.bytes, |range| {
+            axum::body::Body::from_stream(reader.read(range))
+        }),
+    )
+    .await
 }
 
 pub(crate) async fn delete(

@@ -7,6 +7,7 @@
 pub(crate) mod access;
 pub(crate) mod annotations;
 pub(crate) mod backup;
+pub(crate) mod byte_stream;
 pub(crate) mod cache;
 pub(crate) mod cluster;
 pub(crate) mod content;

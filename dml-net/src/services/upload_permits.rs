@@ -9,11 +9,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    BoxError,
-    body::{Body, BodyDataStream, Bytes},
-    extract::Request,
-};
+use bytes::Bytes;
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::server::is_too_slow;
@@ -22,6 +18,8 @@ use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep},
 };
+
+use super::byte_stream::ByteStream;
 
 /// Maximum number of concurrent uploads per worker.
 const MAX_UPLOADS: usize = 32;
@@ -84,15 +82,13 @@ impl UploadPermits {
 }
 
 impl UploadPermit {
-    /// Wraps the request's body so that it fails if this upload is preempted.
-    pub(crate) fn preemptible(&self, request: Request) -> Request {
-        request.map(|body| {
-            let start = (body.into_data_stream(), self.meter.clone());
-            Body::from_stream(stream::unfold(start, |(mut chunks, meter)| async move {
-                let chunk = meter.next(&mut chunks).await?;
-                Some((chunk, (chunks, meter)))
-            }))
-        })
+    /// Wraps the upload's bytes so that they fail if it is preempted.
+    pub(crate) fn preemptible(&self, chunks: ByteStream) -> ByteStream {
+        let metered = stream::unfold((chunks, self.meter.clone()), |(mut chunks, meter)| async move {
+            let chunk = meter.next(&mut chunks).await?;
+            Some((chunk, (chunks, meter)))
+        });
+        metered.fuse().boxed()
     }
 }
 
@@ -118,11 +114,11 @@ struct UploadCounters {
 }
 
 impl UploadMeter {
-    async fn next(&self, chunks: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
+    async fn next(&self, chunks: &mut ByteStream) -> Option<Result<Bytes, Problem>> {
         lock(&self.counters).waiting_since = Some(Instant::now());
         let chunk = tokio::select! {
             chunk = chunks.next() => chunk,
-            () = self.preempt.notified() => return Some(Err(preempted().into())),
+            () = self.preempt.notified() => return Some(Err(preempted())),
         };
         let mut counters = lock(&self.counters);
         let waited = counters.waiting_since.take().map_or(Duration::ZERO, |since| since.elapsed());
@@ -133,7 +129,7 @@ impl UploadMeter {
             counters.bytes /= 2;
         }
         counters.bytes += chunk.as_ref().and_then(|chunk| chunk.as_ref().ok()).map_or(0, Bytes::len) as u64;
-        chunk.map(|chunk| chunk.map_err(Into::into))
+        chunk
     }
 
     /// Returns the throughput in bytes per second if the upload is slow enough to be preempted.

@@ -3,7 +3,7 @@
 use dml_compute::table::OutputFormat;
 use serde_json::{Value, json};
 
-use crate::services::datasets::upload::INPUT_MEDIA_TYPES;
+use crate::api::upload::INPUT_MEDIA_TYPES;
 
 pub(crate) const CSV: &str = "text/csv";
 pub(crate) const FILE: &str = "application/octet-stream";

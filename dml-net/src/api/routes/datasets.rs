@@ -1,17 +1,41 @@
 //! The operations on datasets.
 
-use dml_net_protocol::view::{DatasetView, NoteList, RowsView, WithNotes};
+use axum::{
+    extract::{Path, Request},
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use dml_compute::table::OutputFormat;
+use dml_core::RecordKind;
+use dml_net_protocol::{
+    json::{CachedJson, Json, JsonBody},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{Annotated, DatasetView, NoteList, Paging, RowsView, WithNotes},
+};
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::operations::{
-    Operations,
-    content::{JSON, download_formats, input_formats, row_array, text, upload_form},
+use crate::{
+    api::{
+        call::Call,
+        extract::{Idempotent, QueryParams},
+        negotiation::negotiate_format,
+        operations::{
+            Operation, Operations,
+            content::{JSON, download_formats, input_formats, row_array, text, upload_form},
+        },
+        range::Download,
+        responses::PageResponse,
+        table_query::TableQuery,
+        upload::{byte_stream, receive_table},
+    },
+    services::datasets::{NewDataset, rows::RowRange},
 };
 
 pub(super) fn declare(api: &mut Operations) {
-    let created = api.json_body::<WithNotes<DatasetView>>();
-    api.operation("post", "/v1/datasets", "Uploads a table")
-        .description(
+    api.post("/v1/datasets", Write, create, "Uploads a table").body_limit(usize::MAX)
+.description(
             "The body is streamed. Its format is detected from the content, and column types are inferred from \
              the whole table. `Content-Encoding` may be gzip or zstd. In a form, reading options are fields \
              named `read.OPTION` that precede the file.",
@@ -23,32 +47,27 @@ pub(super) fn declare(api: &mut Operations) {
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
         .optional_body()
-        .response("201", "The dataset.", [created]);
-    api.annotated_list::<DatasetView>("/v1/datasets", "datasets");
-    api.show::<WithNotes<DatasetView>>(
-        "/v1/datasets/{id}",
-        "a dataset: its columns with types, missing-value counts and statistics, and notes on how it was read",
-    );
-    api.legacy_delete(
-        "/v1/datasets/{id}",
-        "a dataset, unless an unfinished training, study or prediction uses it",
-    );
-    describe_rows(api, "/v1/datasets/{id}/rows", "Shows a range of rows");
-    api.operation("get", "/v1/datasets/{id}/content", "Downloads the table")
+        .json::<WithNotes<DatasetView>>("201", "The dataset.");
+    api.get("/v1/datasets", Read, list, "Lists datasets, newest first")
+        .record_page::<Annotated<DatasetView>>();
+    let summary = "Shows a dataset: its columns with types, missing-value counts and statistics, and notes on how it was read";
+    api.get("/v1/datasets/{id}", Read, show, summary).view::<WithNotes<DatasetView>>();
+    let summary = "Deletes a dataset, unless an unfinished training, study or prediction uses it";
+    declare_deletion(api, "/v1/datasets/{id}", RecordKind::Dataset, summary);
+    describe_rows(api.get("/v1/datasets/{id}/rows", Read, rows, "Shows a range of rows"));
+    api.get("/v1/datasets/{id}/content", Read, download, "Downloads the table")
         .escape_option()
         .supports_ranges()
         .response("200", "The whole table.", download_formats());
-    let notes = api.json_body::<NoteList>();
-    api.operation("put", "/v1/datasets/{id}/notes", "Replaces the notes of a dataset")
+    api.put("/v1/datasets/{id}/notes", Write, replace_notes, "Replaces the notes of a dataset")
         .description("Restoring a snapshot uses this. The notes may take up to 32 KiB.")
-        .request_body([notes.clone()])
-        .response("200", "The notes.", [notes]);
+        .json_request::<NoteList>()
+        .json::<NoteList>("200", "The notes.");
 }
 
 /// Describes an operation that selects rows and columns of a table.
-pub(super) fn describe_rows(api: &mut Operations, path: &'static str, summary: &str) {
-    let rows = api.json_body::<RowsView>();
-    api.operation("get", path, summary)
+pub(super) fn describe_rows(operation: Operation<'_>) {
+    operation
         .query("offset", json!({ "type": "integer", "minimum": 0 }), "Index of the first row, from 0.")
         .query(
             "limit",
@@ -60,5 +79,87 @@ pub(super) fn describe_rows(api: &mut Operations, path: &'static str, summary: &
             json!({ "type": "string", "pattern": "^[0-9]+(,[0-9]+)*$" }),
             "Positions of the columns, from 0 and separated by commas; all by default.",
         )
-        .response("200", "The rows, one object per row.", [rows]);
+        .json::<RowsView>("200", "The rows, one object per row.");
+}
+
+/// Declares the operation that deletes a record of `kind`.
+pub(super) fn declare_deletion(api: &mut Operations, path: &'static str, kind: RecordKind, summary: &str) {
+    api.delete(path, Write, move |call, id, query| delete(call, kind, id, query), summary).deletion();
+}
+
+/// The name to delete, for requests whose path has the ID.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeleteQuery {
+    name: Option<String>,
+}
+
+async fn delete(
+    Call(services, user): Call,
+    kind: RecordKind,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<DeleteQuery>,
+) -> Result<Response, Problem> {
+    Ok(match services.delete_record(&user, kind, &id, query.name).await? {
+        Some(retained) => Json(retained).into_response(),
+        None => StatusCode::NO_CONTENT.into_response(),
+    })
+}
+
+async fn create(
+    Call(services, user): Call,
+    query: TableQuery,
+    Idempotent(key): Idempotent,
+    request: Request,
+) -> Result<Response, Problem> {
+    query.deny_unknown(&["name", "model", "file"])?;
+    let dataset = NewDataset {
+        name: query.get("name")?,
+        options: query.read_options()?,
+        model: query.get("model")?,
+        file: query.get("file")?,
+    };
+    let (head, body) = request.into_parts();
+    let unpack = |bytes| receive_table(head, bytes);
+    let view = services.datasets().create(&user, dataset, byte_stream(body), unpack, &key).await?;
+    let location = format!("datasets/{}", view.id);
+    Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<Annotated<DatasetView>>, Problem> {
+    Ok(PageResponse::new(services.datasets().list(&user, &paging).await?, paging))
+}
+
+async fn show(Call(services, user): Call, Path(id): Path<String>) -> Result<CachedJson, Problem> {
+    services.datasets().show(&user, &id).await
+}
+
+async fn rows(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(range): QueryParams<RowRange>,
+) -> Result<Json<RowsView>, Problem> {
+    services.datasets().rows(&user, &id, range).await.map(Json)
+}
+
+async fn download(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    query: TableQuery,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let table = services.datasets().download(&user, &id, format, query.download_options()?).await?;
+    Download::table(&headers, table, None).await
+}
+
+async fn replace_notes(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    JsonBody(notes): JsonBody<NoteList>,
+) -> Result<Json<NoteList>, Problem> {
+    services.datasets().replace_notes(&user, &id, notes).await.map(Json)
 }

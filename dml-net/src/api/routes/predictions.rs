@@ -34,7 +34,7 @@ pub(super) fn declare(api: &mut Operations) {
         .escape_option()
         .supports_ranges()
         .response("200", "The rows predicted so far.", download_formats());
-    describe_rows(api, "/v1/predictions/{id}/rows", "Shows a range of the results so far");
+    describe_rows(api.operation("get", "/v1/predictions/{id}/rows", "Shows a range of the results so far"));
     let notes = api.json_body::<NoteList>();
     api.operation(
         "get",

@@ -2,11 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use axum::{
-    body::{BodyDataStream, Bytes},
-    extract::Request,
-    http::StatusCode,
-};
+use axum::{extract::Request, http::StatusCode};
+use bytes::Bytes;
 use dml_core::{
     Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
@@ -24,7 +21,10 @@ use dml_net_transport::identity::admin_proof;
 use crate::{
     api::extract::{Idempotent, QueryParams},
     services::{
-        Requester, access::tokens::require_authentication, datasets::upload::next_chunk, ledger::UserLedger,
+        Requester,
+        access::tokens::require_authentication,
+        byte_stream::{ByteStream, next_chunk},
+        ledger::UserLedger,
     },
 };
 
@@ -47,7 +47,8 @@ pub(crate) async fn records(
     user.require(Scope::Admin)?;
     let link = &ledger.cx.worker.link;
     let credential = admin_proof::credential(request.headers());
-    let mut frames = Frames { stream: request.into_body().into_data_stream(), unread: Bytes::new() };
+    let mut frames =
+        Frames { stream: crate::api::upload::byte_stream(request.into_body()), unread: Bytes::new() };
     let resource: SavedResource = serde_json::from_slice(&frames.next().await?).map_err(invalid)?;
     let body = resource.root.body.as_ref().ok_or_else(|| invalid("its record is deleted"))?;
     if body.feature_level() > FeatureLevel::CURRENT {
@@ -103,7 +104,7 @@ fn invalid(why: impl std::fmt::Display) -> Problem {
 
 /// A reader of the [frames](dml_net_protocol::backup::frame) in a request's body.
 struct Frames {
-    stream: BodyDataStream,
+    stream: ByteStream,
     unread: Bytes,
 }
 

@@ -78,7 +78,8 @@ pub(crate) async fn store(
     request: Request,
 ) -> Result<(StatusCode, Json<ContentRef>), Problem> {
     let writer = ContentWriter::open(&ledger, &key, None).await?;
-    let (content, _) = writer.replicate(writer.receive(request).await?).await?;
+    let (content, _) =
+        writer.replicate(writer.receive(crate::api::upload::content_upload(request)).await?).await?;
     Ok((StatusCode::CREATED, Json(content)))
 }
 

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::{body::Body, extract::Request};
 use dml_compute::{model::PredictError, table::ReadOptions};
 use dml_core::{Dataset, Digest, Scope};
 use dml_net_client::client::{BatchSink, upload_batches};
 use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
 use dml_net_worker::BlockingInputs;
+use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
 
 use super::import::TableImport;
-use crate::services::{Context, idempotency::IdempotencyKey};
+use crate::services::{Context, byte_stream::truncated, idempotency::IdempotencyKey};
 
 /// Returns the dataset with the features of the dataset `id`, which is that one itself if it already has them.
 pub(crate) async fn derive(
@@ -35,6 +35,8 @@ pub(crate) async fn derive(
     };
     let import = TableImport { name: None, options: ReadOptions::default(), model: None };
     let key = IdempotencyKey::default();
-    let upload = |chunks| import.of_request(cx, Request::new(Body::from_stream(chunks)), &key);
+    let upload = |chunks: BoxStream<'static, Result<_, _>>| {
+        import.of_bytes(cx, chunks.map_err(|_| truncated()).boxed(), false, &key)
+    };
     Ok(upload_batches(produce, upload).await?.id)
 }

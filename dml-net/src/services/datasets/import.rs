@@ -2,17 +2,14 @@
 
 use std::{
     collections::VecDeque,
+    future::ready,
     io::{self, Read},
     sync::Arc,
 };
 
 use arrow_array::RecordBatch;
-use axum::{
-    body::Bytes,
-    extract::Request as HttpRequest,
-    http::{HeaderValue, header},
-};
-use dml_compute::table::{self, ChunkSink, Note, OutputFormat, ReadOptions, TableReader};
+use bytes::Bytes;
+use dml_compute::table::{self, ChunkSink, Note, ReadOptions, TableReader};
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope, ledger::Namespace, node::Response,
 };
@@ -29,10 +26,12 @@ use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{
     dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_notes},
-    feature_sets, upload,
+    feature_sets,
+    upload::{self, TableUpload},
 };
 use crate::services::{
     Context,
+    byte_stream::ByteStream,
     cache::LoadedModel,
     content::ContentReader,
     idempotency::IdempotencyKey,
@@ -86,25 +85,33 @@ impl TableImport {
         let item = UserLedger::new(cx, Consistency::Linearizable)?.resolve(Namespace::File, file).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
         self.name = self.name.or_else(|| check_name(upload::stem(file_name)).ok());
-        let mut request = HttpRequest::new(ContentReader::open(cx, &item).await?.read(0..u64::MAX));
-        if upload::has_ndjson_extension(file_name) {
-            request
-                .headers_mut()
-                .insert(header::CONTENT_TYPE, HeaderValue::from_static(OutputFormat::NdJson.media_type()));
-        }
-        self.of_request(cx, request, key).await
+        let bytes = ContentReader::open(cx, &item).await?.read(0..u64::MAX);
+        self.of_bytes(cx, bytes, upload::has_ndjson_extension(file_name), key).await
     }
 
-    /// Creates a dataset from the table in a request's body.
-    pub(crate) async fn of_request(
+    /// Creates a dataset from the bytes of a table.
+    pub(super) async fn of_bytes(
+        self,
+        cx: &Context,
+        bytes: ByteStream,
+        is_json: bool,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        self.of_upload(cx, bytes, move |bytes| ready(Ok(TableUpload::new(bytes, is_json))), key).await
+    }
+
+    /// Creates a dataset from the table that `unpack` finds in `bytes`.
+    pub(super) async fn of_upload<F: Future<Output = Result<TableUpload, Problem>>>(
         mut self,
         cx: &Context,
-        request: HttpRequest,
+        bytes: ByteStream,
+        unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
     ) -> Result<WithNotes<DatasetView>, Problem> {
         let destination = cx.worker.link.begin_upload().await?;
         let permit = cx.upload_permits.acquire().await?;
-        let upload = upload::receive(permit.preemptible(request), &mut self.options).await?;
+        let upload = unpack(permit.preemptible(bytes)).await?;
+        upload.options.iter().try_for_each(|(name, value)| self.options.set(name, value))?;
         let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
         let stem = stem.map(upload::stem);
         let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));

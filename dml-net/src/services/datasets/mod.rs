@@ -1,4 +1,4 @@
-//! `/v1/datasets`: upload, inspection and download of tables.
+//! Upload, inspection and download of tables.
 
 pub(crate) mod dataset_record;
 pub(crate) mod feature_sets;
@@ -6,122 +6,157 @@ pub(crate) mod import;
 pub(crate) mod rows;
 pub(crate) mod upload;
 
-use axum::{
-    extract::{Path, Request as HttpRequest},
-    http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response as HttpResponse},
-};
-use dml_compute::table::OutputFormat;
-use dml_core::{Dataset, ErrorCode, record::RecordKind};
+use dml_compute::table::{OutputFormat, ReadOptions};
+use dml_core::{Dataset, ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
-    json::{CachedJson, Json, JsonBody},
+    json::CachedJson,
     literal,
     problem::Problem,
-    view::{Annotated, DatasetView, DownloadOptions, NoteList, Page, Paging},
+    view::{Annotated, DatasetView, DownloadOptions, NoteList, Page, Paging, RowsView, WithNotes},
 };
 use dml_net_worker::ChunkOwner;
 
 use self::{
     dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes, view},
     import::TableImport,
+    rows::RowRange,
+    upload::TableUpload,
 };
 use super::{
-    Context,
-    download::{StoredChunk, StoredTable, negotiate_format, wait_for_first_bytes},
+    Requester, Services,
+    byte_stream::ByteStream,
+    download::{StoredChunk, StoredTable, TableDownload},
+    idempotency::IdempotencyKey,
     lookup::{check_name, resolve_id},
     models::{model_loader, model_resolution},
     pagination::fetch_page,
     record_annotations::PageAnnotations,
 };
-use crate::api::{
-    extract::{Idempotent, QueryParams},
-    range::Download,
-    responses::PageResponse,
-    table_query::TableQuery,
-};
 
-pub(crate) async fn create(
-    cx: Context,
-    query: TableQuery,
-    Idempotent(key): Idempotent,
-    request: HttpRequest,
-) -> Result<HttpResponse, Problem> {
-    query.deny_unknown(&["name", "model", "file"])?;
-    let name = query.get("name")?.map(check_name).transpose()?;
-    let options = query.read_options()?;
-    let model = match query.get("model")? {
-        Some(model) => {
-            Some(model_loader::load(&cx, model_resolution::resolve_native(&cx, model).await?.digest).await?)
+/// A request to create a dataset.
+pub(crate) struct NewDataset<'a> {
+    /// Defaults to the stem of the file's name.
+    pub(crate) name: Option<&'a str>,
+    /// How to read the table.
+    pub(crate) options: ReadOptions,
+    /// The model that will predict the rows.
+    pub(crate) model: Option<&'a str>,
+    /// A versioned file to read instead of the upload.
+    pub(crate) file: Option<&'a str>,
+}
+
+/// Uploads, shows and downloads tables.
+pub(crate) struct Datasets<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for datasets.
+    pub(crate) fn datasets(&self) -> Datasets<'_> {
+        Datasets(self)
+    }
+}
+
+impl Datasets<'_> {
+    /// Creates a dataset. Once the upload is admitted, `unpack` finds the table in `bytes`, which may be a form.
+    pub(crate) async fn create<F: Future<Output = Result<TableUpload, Problem>>>(
+        &self,
+        user: &Requester,
+        request: NewDataset<'_>,
+        bytes: ByteStream,
+        unpack: impl FnOnce(ByteStream) -> F,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let name = request.name.map(check_name).transpose()?;
+        let model = match request.model {
+            Some(model) => Some(
+                model_loader::load(&cx, model_resolution::resolve_native(&cx, model).await?.digest).await?,
+            ),
+            None => None,
+        };
+        let import = TableImport { name, options: request.options, model };
+        match request.file {
+            Some(file) => import.of_file(&cx, file, key).await,
+            None => import.of_upload(&cx, bytes, unpack, key).await,
         }
-        None => None,
-    };
-    let import = TableImport { name, options, model };
-    let view = match query.get("file")? {
-        Some(file) => import.of_file(&cx, file, &key).await?,
-        None => import.of_request(&cx, request, &key).await?,
-    };
-    let location = format!("datasets/{}", view.id);
-    Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
-}
-
-/// Replaces a dataset's notes, which is how a restored dataset gets them back.
-pub(crate) async fn replace_notes(
-    cx: Context,
-    Path(id): Path<String>,
-    JsonBody(list): JsonBody<NoteList>,
-) -> Result<Json<NoteList>, Problem> {
-    if notes_json(&list.notes).len() > MAX_NOTES_BYTES {
-        let detail = format!("the notes are larger than {} KiB: shorten them", MAX_NOTES_BYTES >> 10);
-        return Err(Problem::of(ErrorCode::BodyTooLarge, detail));
     }
-    let id = resolve_id(&cx, RecordKind::Dataset, &id).await?;
-    let stored = fetch(&cx, id).await?;
-    if stored.notes != list.notes {
-        record_notes(&cx, Dataset::clone(&*cx.worker.dataset(id).await?), &list.notes).await?;
+
+    /// Replaces a dataset's notes, which is how a restored dataset gets them back.
+    pub(crate) async fn replace_notes(
+        &self,
+        user: &Requester,
+        id: &str,
+        list: NoteList,
+    ) -> Result<NoteList, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        if notes_json(&list.notes).len() > MAX_NOTES_BYTES {
+            let detail = format!("the notes are larger than {} KiB: shorten them", MAX_NOTES_BYTES >> 10);
+            return Err(Problem::of(ErrorCode::BodyTooLarge, detail));
+        }
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        let stored = fetch(&cx, id).await?;
+        if stored.notes != list.notes {
+            record_notes(&cx, Dataset::clone(&*cx.worker.dataset(id).await?), &list.notes).await?;
+        }
+        Ok(list)
     }
-    Ok(Json(list))
-}
 
-pub(crate) async fn list(
-    cx: Context,
-    QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<Annotated<DatasetView>>, Problem> {
-    let (entries, next) = fetch_page(&cx, RecordKind::Dataset, &paging).await?;
-    let annotations = PageAnnotations::of(&entries);
-    let items = entries.into_iter().filter_map(view).map(|view| annotations.attach(view.id, view)).collect();
-    Ok(PageResponse::new(Page { items, next_cursor: next }, paging))
-}
+    /// Returns a page of datasets, newest first.
+    pub(crate) async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<DatasetView>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let (entries, next) = fetch_page(&cx, RecordKind::Dataset, paging).await?;
+        let annotations = PageAnnotations::of(&entries);
+        let items =
+            entries.into_iter().filter_map(view).map(|view| annotations.attach(view.id, view)).collect();
+        Ok(Page { items, next_cursor: next })
+    }
 
-pub(crate) async fn show(cx: Context, Path(id_or_name): Path<String>) -> Result<CachedJson, Problem> {
-    let epoch = match cx.cache.answer(RecordKind::Dataset, &id_or_name) {
-        Ok(cached) => return Ok(cached),
-        Err(epoch) => epoch,
-    };
-    let id = resolve_id(&cx, RecordKind::Dataset, &id_or_name).await?;
-    let view = fetch(&cx, id).await?;
-    Ok(cx.cache.insert_response(RecordKind::Dataset, &id_or_name, &view, true, epoch))
-}
+    /// Returns a dataset with its notes.
+    pub(crate) async fn show(&self, user: &Requester, id_or_name: &str) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let epoch = match cx.cache.answer(RecordKind::Dataset, id_or_name) {
+            Ok(cached) => return Ok(cached),
+            Err(epoch) => epoch,
+        };
+        let id = resolve_id(&cx, RecordKind::Dataset, id_or_name).await?;
+        let view = fetch(&cx, id).await?;
+        Ok(cx.cache.insert_response(RecordKind::Dataset, id_or_name, &view, true, epoch))
+    }
 
-/// Downloads the table, or a byte range of it, in the negotiated format.
-pub(crate) async fn content(
-    cx: Context,
-    Path(id): Path<String>,
-    query: TableQuery,
-    headers: HeaderMap,
-) -> Result<HttpResponse, Problem> {
-    let format = negotiate_format(&headers, OutputFormat::Csv)?;
-    let options = literal!(DownloadOptions { keep: Vec::new(), ..query.download_options()? });
-    let id = resolve_id(&cx, RecordKind::Dataset, &id).await?;
-    let dataset = cx.worker.dataset(id).await?;
-    let chunks = dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
-    let table = StoredTable {
-        owner: ChunkOwner::Dataset(id),
-        dataset: id,
-        chunks: chunks.collect(),
-        format,
-        options,
-    };
-    let etag = format!("{id}-{}", table.encoding_tag());
-    let download = Download::new(&etag, [(header::CONTENT_TYPE, format.media_type().into())]);
-    wait_for_first_bytes(download.rows(&headers, cx, table).await?).await
+    /// Returns a range of rows.
+    pub(crate) async fn rows(
+        &self,
+        user: &Requester,
+        id: &str,
+        range: RowRange,
+    ) -> Result<RowsView, Problem> {
+        rows::of_dataset(&self.0.authorize(user, Scope::Read)?, id, range).await
+    }
+
+    /// Prepares the download of the table.
+    pub(crate) async fn download(
+        &self,
+        user: &Requester,
+        id: &str,
+        format: OutputFormat,
+        options: DownloadOptions,
+    ) -> Result<TableDownload, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        let dataset = cx.worker.dataset(id).await?;
+        let chunks =
+            dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
+        let table = StoredTable {
+            owner: ChunkOwner::Dataset(id),
+            dataset: id,
+            chunks: chunks.collect(),
+            format,
+            options,
+        };
+        Ok(TableDownload::new(cx, id, table))
+    }
 }

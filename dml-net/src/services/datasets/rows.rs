@@ -2,22 +2,18 @@
 
 use std::ops::Range;
 
-use axum::extract::Path;
 use dml_compute::{engine::UnitRows, table};
 use dml_core::{Digest, ErrorCode, record::RecordKind};
 use dml_net_client::link::LinkError;
-use dml_net_protocol::{json::Json, problem::Problem, view::RowsView};
+use dml_net_protocol::{problem::Problem, view::RowsView};
 use dml_net_worker::ChunkOwner;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::{
-    api::extract::QueryParams,
-    services::{
-        Context,
-        lookup::{internal_error, resolve_id},
-        trainings::{long_running::LongRunning, predictions::PredictionSnapshot},
-    },
+use crate::services::{
+    Context,
+    lookup::{internal_error, resolve_id},
+    trainings::{long_running::LongRunning, predictions::PredictionSnapshot},
 };
 
 /// Maximum number of rows in one response.
@@ -26,10 +22,10 @@ const MAX_ROWS: u64 = 10_000;
 /// Maximum number of cells in one response. Wide tables may return fewer rows than requested.
 const MAX_CELLS: u64 = 1_000_000;
 
-/// Query parameters that select rows and columns.
+/// A selection of rows and columns.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct RowsQuery {
+pub(crate) struct RowRange {
     offset: Option<u64>,
     limit: Option<u64>,
     /// The positions of the columns, from 0, separated by commas.
@@ -39,7 +35,7 @@ pub(crate) struct RowsQuery {
 /// A table that is stored in blobs, each with its number of rows.
 type Chunks = Vec<(Digest, u64)>;
 
-impl RowsQuery {
+impl RowRange {
     fn rows(&self) -> Result<Range<u64>, Problem> {
         let limit = self.limit.unwrap_or(20);
         if limit > MAX_ROWS {
@@ -81,12 +77,7 @@ impl RowsQuery {
     }
 
     /// Reads the selection from the blobs that it overlaps.
-    async fn read(
-        &self,
-        cx: &Context,
-        owner: ChunkOwner,
-        chunks: &Chunks,
-    ) -> Result<Json<RowsView>, Problem> {
+    async fn read(&self, cx: &Context, owner: ChunkOwner, chunks: &Chunks) -> Result<RowsView, Problem> {
         let mut wanted = self.rows()?;
         let mut rows: Vec<Map<String, Value>> = Vec::new();
         let mut chunk_start = 0;
@@ -105,30 +96,22 @@ impl RowsQuery {
             }
             chunk_start = chunk_end;
         }
-        Ok(Json(RowsView { rows, offset: wanted.start, total: chunk_start }))
+        Ok(RowsView { rows, offset: wanted.start, total: chunk_start })
     }
 }
 
-pub(crate) async fn of_dataset(
-    cx: Context,
-    Path(id): Path<String>,
-    QueryParams(query): QueryParams<RowsQuery>,
-) -> Result<Json<RowsView>, Problem> {
-    query.validate()?;
-    let id = resolve_id(&cx, RecordKind::Dataset, &id).await?;
+pub(crate) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+    range.validate()?;
+    let id = resolve_id(cx, RecordKind::Dataset, id).await?;
     let chunks = cx.worker.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
-    query.read(&cx, ChunkOwner::Dataset(id), &chunks).await
+    range.read(cx, ChunkOwner::Dataset(id), &chunks).await
 }
 
 /// Returns results, out of those up to the first unfinished work unit.
-pub(crate) async fn of_prediction(
-    cx: Context,
-    Path(id): Path<String>,
-    QueryParams(query): QueryParams<RowsQuery>,
-) -> Result<Json<RowsView>, Problem> {
-    query.validate()?;
-    let id = resolve_id(&cx, RecordKind::Prediction, &id).await?;
-    let job = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.into_job()?;
+pub(crate) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+    range.validate()?;
+    let id = resolve_id(cx, RecordKind::Prediction, id).await?;
+    let job = PredictionSnapshot::fetch(cx, id, 0, 0).await?.into_job()?;
     let dataset = match cx.worker.dataset(job.spec.work.dataset()).await {
         Err(LinkError::NoBlob(_)) => None,
         found => Some(found?),
@@ -150,5 +133,5 @@ pub(crate) async fn of_prediction(
         };
         chunks.push((digest, count as u64));
     }
-    query.read(&cx, owner, &chunks).await
+    range.read(cx, owner, &chunks).await
 }

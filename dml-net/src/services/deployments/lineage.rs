@@ -11,6 +11,7 @@ use dml_net_protocol::{
     routes::FILE_PREFIX,
     view::{LineageQuery, LineageView, RunLineage},
 };
+use futures_util::TryStreamExt;
 
 use super::status::{self, own_key, version_name};
 use crate::{
@@ -72,8 +73,8 @@ async fn record(ledger: &UserLedger, version: &Item) -> Result<Option<RunLineage
         file.version.content.is_some_and(|content| content.bytes <= RunLineage::MAX_BYTES as u64)
     };
     let Some(file) = file.filter(is_small) else { return Ok(None) };
-    let body = ContentReader::open(&ledger.cx, &file).await?.read(0..u64::MAX);
-    let json = axum::body::to_bytes(body, RunLineage::MAX_BYTES).await.map_err(internal_error)?;
+    let body = ContentReader::open(&ledger.cx, &file).await?.read(0..RunLineage::MAX_BYTES as u64);
+    let json = body.map_ok(Vec::<u8>::from).try_concat().await.map_err(internal_error)?;
     Ok(serde_json::from_slice(&json).ok())
 }
 

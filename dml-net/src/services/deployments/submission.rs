@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use arrow_array::{RecordBatch, new_empty_array};
-use axum::extract::Request;
 use dml_compute::table::{self, OutputFormat, ReadOptions, TableReader};
 use dml_core::{
     Chunk, ColumnType, Dataset, ErrorCode, RecordKind,
@@ -244,8 +243,7 @@ async fn read_table(
         };
         let reader = reader.assuming_json(upload::has_ndjson_extension(item.key.name()));
         let permit = cx.upload_permits.acquire().await?;
-        let request = Request::new(ContentReader::open(cx, item).await?.read(0..u64::MAX));
-        let body = upload::receive(request, &mut ReadOptions::default()).await?.body;
+        let body = upload::BodyReader::spawn(ContentReader::open(cx, item).await?.read(0..u64::MAX));
         let importer = cx.clone();
         let runtime = Handle::current();
         let destination = destination.clone();

@@ -2,10 +2,10 @@
 //! outlives its training.
 
 use axum::{
-    body::{Body, Bytes},
     extract::{FromRequest, Request},
     http::StatusCode,
 };
+use bytes::Bytes;
 use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
     Digest, ErrorCode, Params, RecordKind,
@@ -37,6 +37,7 @@ use crate::{
     },
     services::{
         Context,
+        byte_stream::{self, ByteStream},
         content::{ContentReader, ContentWriter, UploadedChunks, bad_model},
         datasets::upload::media_type,
         idempotency::IdempotencyKey,
@@ -81,7 +82,9 @@ pub(crate) async fn register(
     annotations.check().map_err(bad_field)?;
     let writer = ContentWriter::open(&ledger, &key, None).await?;
     let (uploaded, origin) = match upload {
-        Some(request) => (writer.receive(request).await?, Origin::default()),
+        Some(request) => {
+            (writer.receive(crate::api::upload::content_upload(request)).await?, Origin::default())
+        }
         None => {
             let (body, origin) = open_source(&ledger, &new.model).await?;
             (writer.upload(body).await?, origin)
@@ -151,7 +154,7 @@ struct Origin {
 }
 
 /// Returns the bytes and the origin of the model that `text` names.
-async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), Problem> {
+async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Origin), Problem> {
     let cx = &ledger.cx;
     if let Some(file) = text.strip_prefix(FILE_PREFIX) {
         let item = ledger.resolve(Namespace::File, file).await?;
@@ -187,14 +190,14 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
             if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
         {
             let (model, metrics) = ensembles::freeze(cx, snapshot.clone(), text).await?;
-            return Ok((model.into(), Origin { metrics, ..of_training(cx, snapshot).await }));
+            return Ok((byte_stream::once(model), Origin { metrics, ..of_training(cx, snapshot).await }));
         }
         ModelSource::Training { snapshot, index, .. } => {
             let metrics = snapshot.leaderboard(cx).await?.metrics(*index);
             Origin { model: Some(resolved.id), metrics, ..of_training(cx, snapshot).await }
         }
     };
-    Ok((cx.worker.blob(resolved.digest).await?.into(), origin))
+    Ok((byte_stream::once(cx.worker.blob(resolved.digest).await?), origin))
 }
 
 async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Origin {

@@ -39,7 +39,7 @@ use crate::{
     services::{
         Context,
         datasets::{dataset_record, import::resolve_dataset},
-        download::{StoredChunk, StoredTable, negotiate_format, wait_for_first_bytes},
+        download::{StoredChunk, StoredTable, TableDownload, negotiate_format},
         lookup::{check_name, resolve_id},
         models::{
             model_loader, model_resolution,
@@ -196,13 +196,10 @@ pub(crate) async fn results(
         options,
     };
     let complete = table.chunks.len() as u32 == units;
-    let response_headers = [
-        (header::CONTENT_TYPE, format.media_type().into()),
-        (HeaderName::from_static("dml-complete"), complete.to_string()),
-    ];
+    let complete = (HeaderName::from_static("dml-complete"), complete.to_string());
     // Results are append-only, so the number of finished units identifies the content.
-    let etag = format!("{id}-{}-{}", table.chunks.len(), table.encoding_tag());
-    wait_for_first_bytes(Download::new(&etag, response_headers).rows(&headers, cx, table).await?).await
+    let version = format!("{id}-{}", table.chunks.len());
+    Download::table(&headers, TableDownload::new(cx, version, table), Some(complete)).await
 }
 
 /// Reports the values of the prediction's dataset that are not among its model's categories.
