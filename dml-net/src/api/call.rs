@@ -15,7 +15,8 @@ use dml_net_transport::peer::Peer;
 use futures_util::{StreamExt, stream};
 use tower::ServiceExt;
 
-use crate::services::{Requester, Services};
+use super::extract::{Idempotent, NoParameters, QueryParams};
+use crate::services::{Requester, Services, idempotency::IdempotencyKey};
 
 tokio::task_local! {
     static CURRENT: Requester;
@@ -30,6 +31,20 @@ impl FromRequestParts<Services> for Call {
     async fn from_request_parts(_: &mut Parts, services: &Services) -> Result<Self, Problem> {
         let call = CURRENT.try_with(|user| Self(services.clone(), user.clone()));
         call.map_err(|_| Problem::internal("the request has no authenticated user"))
+    }
+}
+
+/// Like [`Call`], for a change to the ledger that takes an idempotency key and no query parameters.
+pub(crate) struct Change(pub(crate) Services, pub(crate) Requester, pub(crate) IdempotencyKey);
+
+impl FromRequestParts<Services> for Change {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, services: &Services) -> Result<Self, Problem> {
+        QueryParams::<NoParameters>::from_request_parts(parts, services).await?;
+        let Idempotent(key) = Idempotent::from_request_parts(parts, services).await?;
+        let Call(services, user) = Call::from_request_parts(parts, services).await?;
+        Ok(Self(services, user, key))
     }
 }
 

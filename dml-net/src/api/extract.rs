@@ -1,6 +1,6 @@
 //! Extractors for request bodies, paths, query strings and headers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     extract::{FromRequest, FromRequestParts, Query, rejection::QueryRejection},
@@ -82,8 +82,31 @@ impl<S: Send + Sync> FromRequestParts<S> for Idempotent {
 #[serde(deny_unknown_fields)]
 pub(crate) struct NoParameters {}
 
+/// The query of a read of the ledger.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct StaleQuery {
+    #[serde(default)]
+    pub(crate) stale: bool,
+}
+
+/// The query parameters of one deployment, task or run.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ShowQuery {
+    wait: Option<String>,
+    #[serde(default)]
+    pub(crate) stale: bool,
+}
+
+impl ShowQuery {
+    pub(crate) fn wait(&self) -> Result<Duration, Problem> {
+        self.wait.as_deref().map_or(Ok(Duration::ZERO), parse_wait)
+    }
+}
+
 /// Parses a duration such as `30s`, `500ms` or `30` (seconds), and caps it at five minutes.
-pub(crate) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
+pub(crate) fn parse_wait(text: &str) -> Result<Duration, Problem> {
     let (number, unit_ms) = match (text.strip_suffix("ms"), text.strip_suffix('s')) {
         (Some(number), _) => (number, 1),
         (None, Some(number)) => (number, 1000),
@@ -93,7 +116,7 @@ pub(crate) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
         Problem::of(ErrorCode::BadWait, format!("wait must be a duration such as 30s or 500ms, not '{text}'"))
     };
     let ms: u64 = number.parse::<u32>().map(|n| u64::from(n) * unit_ms).map_err(|_| invalid())?;
-    Ok(std::time::Duration::from_millis(ms.min(300_000)))
+    Ok(Duration::from_millis(ms.min(300_000)))
 }
 
 #[cfg(test)]

@@ -1,15 +1,31 @@
 //! Responses that many operations share.
 
 use axum::{
-    http::header,
+    http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
     json::Json,
     literal,
+    problem::Problem,
     view::{NameQuery, Page, Paging},
 };
 use serde::Serialize;
+
+pub(crate) type JsonResult<T> = Result<Json<T>, Problem>;
+
+/// A new resource as JSON, with the status 201.
+pub(crate) struct Created<T>(pub(crate) T);
+
+impl<T: Serialize> IntoResponse for Created<T> {
+    fn into_response(self) -> Response {
+        (StatusCode::CREATED, Json(self.0)).into_response()
+    }
+}
+
+pub(crate) fn no_content((): ()) -> StatusCode {
+    StatusCode::NO_CONTENT
+}
 
 /// One page of a list. The next page is given in the body and in a `Link` header (RFC 8288). The link has
 /// only a query string, so it is valid wherever the API is mounted.

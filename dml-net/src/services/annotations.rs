@@ -1,34 +1,25 @@
-//! `/v1/annotations`: the description and tags of any resource, whether a record or the ledger holds them.
+//! The description and tags of any resource, whether a record or the ledger holds them.
 
-use axum::{Router, http::StatusCode, routing::get};
 use dml_core::{
-    Body, Digest, ErrorCode, RecordKind,
+    Body, Digest, ErrorCode, RecordKind, Scope,
     ledger::{Key, Namespace, Operation},
     node::Request,
     record::Names,
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
     problem::Problem,
     view::{AnnotationChange, Annotations, Collection},
 };
 
 use super::{
-    Context,
+    Context, Requester, Services,
     deployments::status::{self, own_key},
+    idempotency::IdempotencyKey,
     ledger::UserLedger,
     lookup::{db_request, resolve_id},
     models::model_resolution,
     record_annotations, workflows,
 };
-use crate::{
-    api::extract::{Idempotent, NoParameters, PathParams, QueryParams},
-    services::Services,
-};
-
-pub(crate) fn router() -> Router<Services> {
-    Router::new().route("/v1/annotations/{collection}/{*id}", get(show).patch(change))
-}
 
 /// The place where a resource's annotations are stored.
 enum Location {
@@ -61,44 +52,62 @@ async fn locate(ledger: &UserLedger, collection: Collection, id: &str) -> Result
     })
 }
 
-async fn show(
-    ledger: UserLedger,
-    PathParams((collection, id)): PathParams<(Collection, String)>,
-    _: QueryParams<NoParameters>,
-) -> Result<Json<Annotations>, Problem> {
-    let annotations = match locate(&ledger, collection, &id).await? {
-        Location::Record(id) => record_annotations::current(&fetch_record(&ledger.cx, id).await?.0),
-        Location::Ledger(key) if key.namespace() == Namespace::Deployment => {
-            status::deployment(&ledger, &key, false).await?.deployment.annotations
-        }
-        Location::Ledger(key) if key.namespace() == Namespace::Task => {
-            status::task(&ledger, &key, false).await?.task.annotations
-        }
-        Location::Ledger(key) if key.namespace() == Namespace::Workflow => {
-            workflows::query::workflow(&ledger, &key, false).await?.annotations
-        }
-        Location::Ledger(key) => ledger.describe(&key).await?.header.annotations,
-    };
-    Ok(Json(annotations))
+/// Shows and changes descriptions and tags.
+pub(crate) struct Annotator<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for annotations.
+    pub(crate) fn annotations(&self) -> Annotator<'_> {
+        Annotator(self)
+    }
 }
 
-async fn change(
-    ledger: UserLedger,
-    PathParams((collection, id)): PathParams<(Collection, String)>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-    JsonBody(change): JsonBody<AnnotationChange>,
-) -> Result<StatusCode, Problem> {
-    match locate(&ledger, collection, &id).await? {
-        Location::Record(id) => edit_record(&ledger.cx, id, change).await?,
-        Location::Ledger(key) => {
-            let AnnotationChange { description, tags, .. } = change;
-            ledger
-                .write(&idempotency, &key, Operation::Annotate { version: None, description, tags })
-                .await?;
-        }
+impl Annotator<'_> {
+    /// Returns a resource's description and tags.
+    pub(crate) async fn show(
+        &self,
+        user: &Requester,
+        collection: Collection,
+        id: &str,
+    ) -> Result<Annotations, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let annotations = match locate(&ledger, collection, id).await? {
+            Location::Record(id) => record_annotations::current(&fetch_record(&ledger.cx, id).await?.0),
+            Location::Ledger(key) if key.namespace() == Namespace::Deployment => {
+                status::deployment(&ledger, &key, false).await?.deployment.annotations
+            }
+            Location::Ledger(key) if key.namespace() == Namespace::Task => {
+                status::task(&ledger, &key, false).await?.task.annotations
+            }
+            Location::Ledger(key) if key.namespace() == Namespace::Workflow => {
+                workflows::query::workflow(&ledger, &key, false).await?.annotations
+            }
+            Location::Ledger(key) => ledger.describe(&key).await?.header.annotations,
+        };
+        Ok(annotations)
     }
-    Ok(StatusCode::NO_CONTENT)
+
+    /// Changes a resource's description and tags.
+    pub(crate) async fn change(
+        &self,
+        user: &Requester,
+        collection: Collection,
+        id: &str,
+        idempotency: &IdempotencyKey,
+        change: AnnotationChange,
+    ) -> Result<(), Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        match locate(&ledger, collection, id).await? {
+            Location::Record(id) => edit_record(&ledger.cx, id, change).await?,
+            Location::Ledger(key) => {
+                let AnnotationChange { description, tags, .. } = change;
+                ledger
+                    .write(idempotency, &key, Operation::Annotate { version: None, description, tags })
+                    .await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 async fn fetch_record(cx: &Context, id: Digest) -> Result<(Names, Body), Problem> {

@@ -194,6 +194,7 @@ impl ChunkSender {
 /// A stored version's content.
 pub(crate) struct ContentReader {
     cx: Context,
+    /// The size and the digest of the content.
     pub(crate) content: ContentRef,
     chunks: Vec<Chunk>,
 }

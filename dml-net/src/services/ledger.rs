@@ -1,8 +1,7 @@
 //! A user's reads and writes of the ledger, with its rejections as API errors.
 
-use axum::{extract::FromRequestParts, http::request::Parts};
 use dml_core::{
-    Digest, ErrorCode,
+    Digest, ErrorCode, Scope,
     ledger::{
         Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, Namespace, Operation,
         Position, Query, Reference, Rejection, Selector, Stamp,
@@ -17,31 +16,40 @@ use dml_net_protocol::{
 };
 
 use super::{
-    Context,
+    Context, Requester, Services,
     idempotency::IdempotencyKey,
     lookup::unexpected_response,
     pagination::{bad_cursor, check_limit},
 };
-use crate::services::Services;
 
-/// The ledger as the current request's user sees it.
+/// The ledger as a user sees it.
 pub(crate) struct UserLedger {
     pub(crate) cx: Context,
     actor: Actor,
     consistency: Consistency,
 }
 
-impl FromRequestParts<Services> for UserLedger {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, services: &Services) -> Result<Self, Problem> {
-        Self::new(&Context::from_request_parts(parts, services).await?, Consistency::Linearizable)
+impl Services {
+    /// Checks that `user` has `scope`, and returns the ledger as they see it.
+    pub(super) fn ledger(&self, user: &Requester, scope: Scope) -> Result<UserLedger, Problem> {
+        UserLedger::new(&self.authorize(user, scope)?, Consistency::Linearizable)
     }
 }
 
 impl UserLedger {
     pub(crate) fn new(cx: &Context, consistency: Consistency) -> Result<Self, Problem> {
         Ok(Self { cx: cx.clone(), actor: cx.user.actor.clone(), consistency })
+    }
+
+    /// Returns the owner, if only one, and the prefix that `query` selects among names that cannot be shared. Returns
+    /// `None` if the user may not see them.
+    pub(super) fn own_prefix(&self, query: &NameQuery) -> Option<(Option<String>, String)> {
+        let prefix = query.prefix.as_deref().unwrap_or_default();
+        let (owner, prefix) = match prefix.split_once(':') {
+            Some((owner, prefix)) => (Some(owner), prefix),
+            None => ((!query.all_owners || !self.is_admin()).then_some(self.own()), prefix),
+        };
+        (self.is_admin() || owner == Some(self.own())).then(|| (owner.map(Into::into), prefix.into()))
     }
 
     /// Makes reads stale if `stale` is set.

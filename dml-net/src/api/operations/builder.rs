@@ -240,6 +240,11 @@ operation["responses"]["default"] =
         self.json::<T>("200", "The resource.");
     }
 
+    /// Ends the declaration of an operation that returns a paged list.
+    pub(crate) fn page<T: JsonSchema>(self) {
+        self.paging().json::<Page<T>>("200", "One page of results.");
+    }
+
     /// Ends the declaration of an operation that lists records.
     pub(crate) fn record_page<T: JsonSchema>(self) {
         self.paging()

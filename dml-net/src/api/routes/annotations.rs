@@ -1,21 +1,45 @@
 //! The operations on descriptions and tags.
 
-use dml_net_protocol::view::{AnnotationChange, Annotations, Collection};
+use axum::http::StatusCode;
+use dml_net_protocol::{
+    json::{Json, JsonBody},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{AnnotationChange, Annotations, Collection},
+};
 
-use crate::api::operations::Operations;
+use crate::api::{
+    call::{Call, Change},
+    extract::{NoParameters, PathParams, QueryParams},
+    operations::Operations,
+    responses::{JsonResult, no_content},
+};
 
 pub(super) fn declare(api: &mut Operations) {
-    let path = "/v1/annotations/{collection}/{id}";
+    let path = "/v1/annotations/{collection}/{*id}";
     let (_, collection) = api.json_body::<Collection>();
-    let annotations = api.json_body::<Annotations>();
-    api.operation("get", path, "Shows the description and tags of a resource")
-        .path("collection", collection.clone(), "The type of resource.")
-        .response("200", "The description and tags, which may be empty.", [annotations]);
-    let change = api.json_body::<AnnotationChange>();
-    api.operation("patch", path, "Changes the description and tags of a resource")
+    api.path_parameter("collection", collection, "The type of resource.");
+    api.get(path, Read, show, "Shows the description and tags of a resource")
+        .json::<Annotations>("200", "The description and tags, which may be empty.");
+    api.patch(path, Write, change, "Changes the description and tags of a resource")
         .description("Whatever the request does not mention stays as it is.")
-        .path("collection", collection, "The type of resource.")
         .idempotency_key()
-        .request_body([change])
+        .json_request::<AnnotationChange>()
         .response("204", "The change was made.", []);
+}
+
+async fn show(
+    Call(services, user): Call,
+    PathParams((collection, id)): PathParams<(Collection, String)>,
+    _: QueryParams<NoParameters>,
+) -> JsonResult<Annotations> {
+    services.annotations().show(&user, collection, &id).await.map(Json)
+}
+
+async fn change(
+    PathParams((collection, id)): PathParams<(Collection, String)>,
+    Change(services, user, key): Change,
+    JsonBody(change): JsonBody<AnnotationChange>,
+) -> Result<StatusCode, Problem> {
+    services.annotations().change(&user, collection, &id, &key, change).await.map(no_content)
 }

@@ -1,11 +1,33 @@
 //! The operations behind snapshots.
 
-use dml_net_protocol::backup::{BLOB, LEDGER, LIST, RECORD, RECORDS};
+use axum::{
+    body::{Body, Bytes},
+    extract::Path,
+    http::{HeaderMap, StatusCode},
+};
+use dml_core::ledger::SavedItem;
+use dml_net_protocol::{
+    backup::{
+        BLOB, LEDGER, LIST, LedgerExport, ListedResource, MAX_ITEM_BYTES, RECORD, RECORDS, RecordQuery,
+        RestoredRecord, SavedResource,
+    },
+    json::{Json, JsonBody},
+    permission::Permission::{Admin, Read},
+    problem::Problem,
+    view::Paging,
+};
+use dml_net_transport::identity::admin_proof::credential;
 use serde_json::json;
 
-use crate::api::operations::{
-    Operations,
-    content::{FILE, binary, text},
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams, StaleQuery},
+    operations::{
+        Operations,
+        content::{FILE, binary, text},
+    },
+    responses::{JsonResult, PageResponse, no_content},
+    upload::byte_stream,
 };
 
 const READS: &str = "For `dml snapshot`. The response has DML's stored formats. Tokens, revocations and the names of other \
@@ -16,20 +38,20 @@ const KEY: &str = "For the content of the ledger: the item that refers to it, as
 pub(super) fn declare(api: &mut Operations) {
     let stored = || [("application/json", json!({ "type": "object" }))];
     let kinds = json!({ "type": "string", "enum": ["dataset", "training", "study", "prediction", "token", "revocation"] });
-    api.operation("get", LIST, "Lists resources with all their names")
+    api.path_parameter("kind", kinds, "The type of resource.");
+    api.get(LIST, Read, list, "Lists resources with all their names").description(READS).paging().response(
+        "200",
+        "One page of results.",
+        stored(),
+    );
+    api.path_parameter("record", text(), "The full ID.");
+    api.get(RECORD, Read, records, "Exports the records of a resource")
         .description(READS)
-        .path("kind", kinds, "The type of resource.")
-        .paging()
-        .response("200", "One page of results.", stored());
-    api.operation("get", RECORD, "Exports the records of a resource")
-        .description(READS)
-        .path("record", text(), "The full ID.")
         .query("key", text(), KEY)
         .response("200", "The root record and its jobs.", stored());
-    api.operation("get", BLOB, "Exports a blob that a record refers to")
+    api.path_parameter("digest", text(), "The blob's digest.");
+    api.get(BLOB, Read, blob, "Exports a blob that a record refers to")
         .description(READS)
-        .path("record", text(), "The full ID.")
-        .path("digest", text(), "The blob's digest.")
         .query("key", text(), KEY)
         .query(
             "chunk",
@@ -37,19 +59,68 @@ pub(super) fn declare(api: &mut Operations) {
             "Set for rows or a part of a file, which may be in a bucket.",
         )
         .response("200", "The blob.", [(FILE, binary())]);
-    api.operation("post", RECORDS, "Restores the records of a resource, with their blobs")
+    api.post(RECORDS, Admin, restore_records, "Restores the records of a resource, with their blobs")
         .description(WRITES)
         .query("key", text(), KEY)
         .request_body([(FILE, binary())])
         .response("200", "The ID of the root record.", stored());
-    api.operation("get", LEDGER, "Exports the ledger").description(READS).stale_option().response(
-        "200",
-        "The files, registered models, deployments, tasks, workflows and runs.",
-        stored(),
-    );
-    api.operation("post", LEDGER, "Restores an item of the ledger")
+    api.get(LEDGER, Read, ledger, "Exports the ledger")
+        .body_limit(MAX_ITEM_BYTES)
+        .description(READS)
+        .stale_option()
+        .response("200", "The files, registered models, deployments, tasks, workflows and runs.", stored());
+    api.post(LEDGER, Admin, restore_item, "Restores an item of the ledger")
+        .body_limit(MAX_ITEM_BYTES)
         .description(WRITES)
         .idempotency_key()
         .request_body(stored())
         .response("204", "The ledger has the item.", []);
+}
+
+async fn ledger(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<StaleQuery>,
+) -> JsonResult<LedgerExport> {
+    services.backup().ledger(&user, query.stale).await.map(Json)
+}
+
+async fn list(
+    Call(services, user): Call,
+    Path(kind): Path<String>,
+    QueryParams(query): QueryParams<Paging>,
+) -> Result<PageResponse<ListedResource>, Problem> {
+    Ok(PageResponse::new(services.backup().list(&user, &kind, &query).await?, query))
+}
+
+async fn records(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<RecordQuery>,
+) -> JsonResult<SavedResource> {
+    services.backup().records(&user, &id, query).await.map(Json)
+}
+
+async fn blob(
+    Call(services, user): Call,
+    Path((id, digest)): Path<(String, String)>,
+    QueryParams(query): QueryParams<RecordQuery>,
+) -> Result<Bytes, Problem> {
+    services.backup().blob(&user, &id, &digest, query).await
+}
+
+async fn restore_item(
+    Call(services, user): Call,
+    Idempotent(key): Idempotent,
+    JsonBody(item): JsonBody<SavedItem>,
+) -> Result<StatusCode, Problem> {
+    services.backup().restore_item(&user, &key, item).await.map(no_content)
+}
+
+async fn restore_records(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<RecordQuery>,
+    headers: HeaderMap,
+    body: Body,
+) -> JsonResult<RestoredRecord> {
+    services.backup().restore_records(&user, query, credential(&headers), byte_stream(body)).await.map(Json)
 }

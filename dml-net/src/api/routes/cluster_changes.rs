@@ -1,37 +1,60 @@
 //! The operations that check replication, remove db nodes and rebalance.
 
+use axum::http::HeaderMap;
 use dml_net_protocol::{
+    json::Json,
+    permission::Permission::{Admin, Read},
     routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATION},
     view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
 };
+use dml_net_transport::identity::admin_proof::credential;
 
-use crate::api::operations::Operations;
+use crate::api::{call::Call, extract::JsonObject, operations::Operations, responses::JsonResult};
+
+/// The maximum size of a request, in bytes.
+const MAX_REQUEST_BYTES: usize = 64 << 10;
 
 pub(super) fn declare(api: &mut Operations) {
-    let replication = api.json_body::<ReplicationView>();
-    api.operation("get", REPLICATION, "Shows whether anything is under-replicated")
+    api.get(REPLICATION, Read, replication, "Shows whether anything is under-replicated")
         .description("Stop or replace the next db node only while `is_replicated` is true.")
-        .response("200", "The state of replication, including the ledger's.", [replication]);
-    let level = api.json_body::<LevelView>();
-    api.operation("get", CLUSTER_LEVEL, "Shows the feature level").response(
-        "200",
-        "The level, and the nodes that hold it back.",
-        [level],
-    );
-    let progress = api.json_body::<ChangeView>();
-    let removal = api.json_body::<NewRemoval>();
-    api.operation("post", REMOVE_NODE, "Drains and removes an active db node, or forgets a dead one")
+        .json::<ReplicationView>("200", "The state of replication, including the ledger's.");
+    api.get(CLUSTER_LEVEL, Read, level, "Shows the feature level")
+        .json::<LevelView>("200", "The level, and the nodes that hold it back.");
+    api.post(REMOVE_NODE, Admin, remove_node, "Drains and removes an active db node, or forgets a dead one").body_limit(MAX_REQUEST_BYTES)
         .description(
             "Repeat the request with the `node` of the response until `state` is `done`. A removal cannot be undone. \
              Requires an administrator if the cluster uses authentication.",
         )
-        .request_body([removal])
-        .response("200", "The progress.", [progress.clone()]);
-    let rebalance = api.json_body::<NewRebalance>();
-    api.operation("post", REBALANCE, "Evens out the data on the db nodes, and trims surplus replicas")
+        .json_request::<NewRemoval>()
+        .json::<ChangeView>("200", "The progress.");
+    api.post(REBALANCE, Admin, rebalance, "Evens out the data on the db nodes, and trims surplus replicas").body_limit(MAX_REQUEST_BYTES)
         .description(
             "Repeat the request until `state` is `done`. Requires an administrator if the cluster uses authentication.",
         )
-        .request_body([rebalance])
-        .response("200", "The progress.", [progress]);
+        .json_request::<NewRebalance>()
+        .json::<ChangeView>("200", "The progress.");
+}
+
+async fn replication(Call(services, user): Call) -> JsonResult<ReplicationView> {
+    services.cluster().replication(&user).await.map(Json)
+}
+
+async fn level(Call(services, user): Call) -> JsonResult<LevelView> {
+    services.cluster().level(&user).await.map(Json)
+}
+
+async fn remove_node(
+    Call(services, user): Call,
+    headers: HeaderMap,
+    JsonObject(request): JsonObject<NewRemoval>,
+) -> JsonResult<ChangeView> {
+    services.cluster().remove_node(&user, credential(&headers), request).await.map(Json)
+}
+
+async fn rebalance(
+    Call(services, user): Call,
+    headers: HeaderMap,
+    JsonObject(request): JsonObject<NewRebalance>,
+) -> JsonResult<ChangeView> {
+    services.cluster().rebalance(&user, credential(&headers), request).await.map(Json)
 }

@@ -1,42 +1,48 @@
 //! The operations on deployments and their tasks.
 
-use dml_net_protocol::view::{
-    DeploymentView, DriftView, LineageView, NewDeployment, NewTask, Page, TaskView,
+use axum::{
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use dml_net_protocol::{
+    json::{Json, JsonBody},
+    literal,
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    routes::escape,
+    view::{
+        DeploymentView, DriftView, LineageQuery, LineageView, NameQuery, NewDeployment, NewTask, Page,
+        TaskQuery, TaskView,
+    },
 };
 
-use crate::api::operations::{Operation, Operations, content::text};
+use crate::api::{
+    call::{Call, Change},
+    extract::{NoParameters, PathParams, QueryParams, ShowQuery},
+    operations::{Operations, content::text},
+    responses::{JsonResult, PageResponse, no_content},
+};
 
 pub(super) fn declare(api: &mut Operations) {
-    describe_deployments(api);
-    describe_tasks(api);
+    api.path_parameter("name", text(), "The deployment's name.");
+    api.path_parameter("id", text(), "The task's ID.");
+    declare_deployments(api);
+    declare_tasks(api);
 }
 
-fn on_deployment<'a>(
-    api: &'a mut Operations,
-    method: &'static str,
-    path: &'static str,
-    summary: &str,
-) -> Operation<'a> {
-    api.operation(method, path, summary).path("name", text(), "The deployment's name.")
-}
-
-fn describe_deployments(api: &mut Operations) {
-    let view = api.json_body::<DeploymentView>();
-    let page = api.json_body::<Page<DeploymentView>>();
-    api.operation("get", "/v1/deployments", "Lists deployments in name order")
+fn declare_deployments(api: &mut Operations) {
+    api.get("/v1/deployments", Read, list, "Lists deployments in name order")
         .name_filter()
         .stale_option()
-        .paging()
-        .response("200", "One page of results.", [page]);
-    let new = api.json_body::<NewDeployment>();
-    on_deployment(api, "put", "/v1/deployments/{name}", "Creates a deployment, or starts a rollout")
+        .page::<DeploymentView>();
+    api.put("/v1/deployments/{name}", Write, deploy, "Creates a deployment, or starts a rollout")
         .description(
             "The version serves once all assigned workers have loaded it. Until then, it is `loading`.",
         )
         .idempotency_key()
-        .request_body([new])
-        .response("200", "The deployment.", [view.clone()]);
-    on_deployment(api, "get", "/v1/deployments/{name}", "Shows a deployment")
+        .json_request::<NewDeployment>()
+        .json::<DeploymentView>("200", "The deployment.");
+    api.get("/v1/deployments/{name}", Read, show, "Shows a deployment")
         .description(
             "After this response, no connected worker starts a request on a version that it does not list.",
         )
@@ -46,67 +52,148 @@ fn describe_deployments(api: &mut Operations) {
             "The longest time to wait for the end of a rollout, such as `30s`; at most 5 minutes.",
         )
         .stale_option()
-        .response("200", "The deployment.", [view.clone()]);
-    on_deployment(api, "delete", "/v1/deployments/{name}", "Removes a deployment")
+        .json::<DeploymentView>("200", "The deployment.");
+    api.delete("/v1/deployments/{name}", Write, remove, "Removes a deployment")
         .description("It must have no unfinished tasks. Its models and the outputs of its tasks stay.")
         .idempotency_key()
         .response("204", "The deployment was removed.", []);
-    on_deployment(api, "post", "/v1/deployments/{name}/rollback", "Undoes the latest step of a deployment")
+    api.post("/v1/deployments/{name}/rollback", Write, roll_back, "Undoes the latest step of a deployment")
         .description(
             "Stops the rollout in progress, or else removes the canary, or else starts a rollout of the previous version.",
         )
         .idempotency_key()
-        .response("200", "The deployment.", [view]);
-    let drift = api.json_body::<Page<DriftView>>();
-    on_deployment(
-        api,
-        "get",
-        "/v1/deployments/{name}/drift",
-        "Compares recent queries with the training data",
-    )
-    .response("200", "The drift of the serving version, and of the canary.", [drift]);
-    let lineage = api.json_body::<LineageView>();
-    api.operation(
-        "get",
+        .json::<DeploymentView>("200", "The deployment.");
+    api.get("/v1/deployments/{name}/drift", Read, drift, "Compares recent queries with the training data")
+        .json::<Page<DriftView>>("200", "The drift of the serving version, and of the canary.");
+    api.get(
         "/v1/lineage",
+        Read,
+        lineage,
         "Traces a model back to the workflow steps and queries that produced it",
     )
     .description("Give either `model` or `deployment`.")
     .query("model", text(), "A registered model as `NAME[@VERSION-or-ALIAS]`.")
     .query("deployment", text(), "A deployment, which stands for its serving version.")
-    .response("200", "The version, and the runs that led to it.", [lineage]);
+    .json::<LineageView>("200", "The version, and the runs that led to it.");
 }
 
-fn describe_tasks(api: &mut Operations) {
-    let view = api.json_body::<TaskView>();
-    let new = api.json_body::<NewTask>();
-    on_deployment(api, "post", "/v1/deployments/{name}/tasks", "Submits a batch of queries")
+fn declare_tasks(api: &mut Operations) {
+    api.post("/v1/deployments/{name}/tasks", Write, submit_task, "Submits a batch of queries")
         .description("The task is pinned to the version that is serving now.")
         .idempotency_key()
-        .request_body([new])
+        .json_request::<NewTask>()
         .status_header("202", "Location", "The task's path.")
-        .response("202", "The task.", [view.clone()]);
-    let page = api.json_body::<Page<TaskView>>();
-    api.operation("get", "/v1/tasks", "Lists the user's own tasks, newest first")
+        .json::<TaskView>("202", "The task.");
+    api.get("/v1/tasks", Read, tasks, "Lists the user's own tasks, newest first")
         .query("deployment", text(), "The only deployment whose tasks to list.")
-        .paging()
-        .response("200", "One page of results.", [page]);
-    api.operation("get", "/v1/tasks/{id}", "Shows a task")
+        .page::<TaskView>();
+    api.get("/v1/tasks/{id}", Read, task, "Shows a task")
         .query(
             "wait",
             text(),
             "The longest time to wait for the task's end, such as `30s`; at most 5 minutes.",
         )
         .stale_option()
-        .response("200", "The task. Fetch its outputs from `/v1/files`.", [view.clone()]);
-    api.operation("post", "/v1/tasks/{id}/cancel", "Cancels a task").idempotency_key().response(
-        "200",
-        "The task. One that had already ended is unchanged.",
-        [view],
-    );
-    api.operation("delete", "/v1/tasks/{id}", "Removes a task that has ended").idempotency_key().response(
-        "204",
-        "The task was removed. Its output stays.",
-        [],
-    );
+        .json::<TaskView>("200", "The task. Fetch its outputs from `/v1/files`.");
+    api.post("/v1/tasks/{id}/cancel", Write, cancel_task, "Cancels a task")
+        .idempotency_key()
+        .json::<TaskView>("200", "The task. One that had already ended is unchanged.");
+    api.delete("/v1/tasks/{id}", Write, remove_task, "Removes a task that has ended")
+        .idempotency_key()
+        .response("204", "The task was removed. Its output stays.", []);
+}
+
+async fn deploy(
+    PathParams(name): PathParams<String>,
+    Change(services, user, key): Change,
+    JsonBody(new): JsonBody<NewDeployment>,
+) -> JsonResult<DeploymentView> {
+    services.deployments().deploy(&user, &name, &key, new).await.map(Json)
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<DeploymentView>, Problem> {
+    Ok(PageResponse::of_names(services.deployments().list(&user, &query).await?, query))
+}
+
+async fn show(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<ShowQuery>,
+) -> JsonResult<DeploymentView> {
+    services.deployments().show(&user, &name, query.wait()?, query.stale).await.map(Json)
+}
+
+async fn roll_back(
+    PathParams(name): PathParams<String>,
+    Change(services, user, key): Change,
+) -> JsonResult<DeploymentView> {
+    services.deployments().roll_back(&user, &name, &key).await.map(Json)
+}
+
+async fn remove(
+    PathParams(name): PathParams<String>,
+    Change(services, user, key): Change,
+) -> Result<StatusCode, Problem> {
+    services.deployments().remove(&user, &name, &key).await.map(no_content)
+}
+
+async fn drift(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    _: QueryParams<NoParameters>,
+) -> JsonResult<Page<DriftView>> {
+    services.deployments().drift(&user, &name).await.map(Json)
+}
+
+async fn lineage(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<LineageQuery>,
+) -> JsonResult<LineageView> {
+    services.deployments().lineage(&user, query).await.map(Json)
+}
+
+async fn submit_task(
+    PathParams(name): PathParams<String>,
+    Change(services, user, key): Change,
+    JsonBody(new): JsonBody<NewTask>,
+) -> Result<Response, Problem> {
+    services.deployments().submit_task(&user, &name, &key, new).await.map(accepted)
+}
+
+async fn tasks(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<TaskQuery>,
+) -> Result<PageResponse<TaskView>, Problem> {
+    let page = services.deployments().tasks(&user, &query).await?;
+    Ok(PageResponse::linked(page, |cursor| literal!(TaskQuery { cursor: Some(cursor), ..query })))
+}
+
+async fn task(
+    Call(services, user): Call,
+    PathParams(id): PathParams<String>,
+    QueryParams(query): QueryParams<ShowQuery>,
+) -> JsonResult<TaskView> {
+    services.deployments().task(&user, &id, query.wait()?, query.stale).await.map(Json)
+}
+
+async fn cancel_task(
+    PathParams(id): PathParams<String>,
+    Change(services, user, key): Change,
+) -> JsonResult<TaskView> {
+    services.deployments().cancel_task(&user, &id, &key).await.map(Json)
+}
+
+async fn remove_task(
+    PathParams(id): PathParams<String>,
+    Change(services, user, key): Change,
+) -> Result<StatusCode, Problem> {
+    services.deployments().remove_task(&user, &id, &key).await.map(no_content)
+}
+
+fn accepted(task: TaskView) -> Response {
+    let location = format!("/v1/tasks/{}", escape(&task.id));
+    (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(task)).into_response()
 }

@@ -1,11 +1,34 @@
-//! The operations on versioned files.
+//! The operations on versioned files. A name may contain slashes, so it always comes last in a path.
 
-use dml_net_protocol::view::{FileReplicas, FileView, NamedVersion, Page, StoredFile};
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{HeaderMap, HeaderName, Method, StatusCode, header},
+    response::Response,
+};
+use dml_net_protocol::{
+    json::Json,
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    routes::{VERSION_HEADER, escape},
+    view::{FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, StoredFile},
+};
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::operations::{
-    Operations,
-    content::{FILE, binary, expected_version, text, version_number},
+use crate::{
+    api::{
+        call::Call,
+        extract::{Idempotent, PathParams, QueryParams},
+        operations::{
+            Operations,
+            content::{FILE, binary, expected_version, text, version_number},
+        },
+        range::{Download, wait_for_first_bytes},
+        responses::{Created, JsonResult, PageResponse, no_content},
+        upload::content_upload,
+    },
+    services::files::FileDownload,
 };
 
 const NAME: &str = "The file's name, which may contain slashes. `OWNER:NAME` selects another owner's file.";
@@ -13,8 +36,7 @@ const NAME_AND_VERSION: &str = "The file's name, which may contain slashes, as `
 const VERSION: &str = "The version number; the newest by default.";
 
 pub(super) fn declare(api: &mut Operations) {
-    let page = api.json_body::<Page<FileView>>();
-    api.operation("get", "/v1/files", "Lists files in name order, each with its newest version")
+    api.get("/v1/files", Read, list, "Lists files in name order, each with its newest version")
         .name_filter()
         .query("deleted", json!({ "type": "boolean" }), "Include deleted files.")
         .query(
@@ -23,15 +45,13 @@ pub(super) fn declare(api: &mut Operations) {
             "A db node, to list every version that it stores. A page may then be empty and still have a next one.",
         )
         .stale_option()
-        .paging()
-        .response("200", "One page of results.", [page.clone()]);
-    let stored = api.json_body::<StoredFile>();
-    api.operation("put", "/v1/files/{name}", "Stores the next version of a file")
+        .page::<FileView>();
+    api.path_parameter("name", text(), NAME);
+    api.put("/v1/files/{*name}", Write, put, "Stores the next version of a file")
         .description(
             "The body is streamed and stored exactly as it is sent, whatever its media type. It may be up to 1 TiB. \
              Without a majority of the db nodes, this and every other change to a file fails with 503 `no-quorum`.",
         )
-        .path("name", text(), NAME)
         .query(
             "expect",
             expected_version(),
@@ -40,44 +60,133 @@ pub(super) fn declare(api: &mut Operations) {
         .idempotency_key()
         .request_body([(FILE, binary())])
         .optional_body()
-        .response("201", "The new version.", [stored]);
-    api.operation("get", "/v1/files/{name}", "Downloads a version of a file")
-        .path("name", text(), NAME_AND_VERSION)
+        .json::<StoredFile>("201", "The new version.");
+    api.path_parameter("name", text(), NAME_AND_VERSION);
+    api.get("/v1/files/{*name}", Read, download, "Downloads a version of a file")
         .query("version", version_number(), VERSION)
         .stale_option()
         .supports_ranges()
         .response_header("DML-Version", "The version number.")
         .response_header("ETag", "The BLAKE3 digest of the content, in quotes.")
         .response("200", "The content.", [(FILE, binary())]);
-    let deletion = api.json_body::<NamedVersion>();
-    api.operation("delete", "/v1/files/{name}", "Deletes a file, and keeps its earlier versions")
-        .path("name", text(), NAME)
+    api.path_parameter("name", text(), NAME);
+    api.delete("/v1/files/{*name}", Write, delete, "Deletes a file, and keeps its earlier versions")
         .query("expect", expected_version(), "Fail with 409 unless this is the newest version.")
         .idempotency_key()
-        .response("200", "The new version, which marks the deletion.", [deletion]);
-    api.operation("get", "/v1/file-versions/{name}", "Lists the versions of a file, newest first")
-        .path("name", text(), NAME)
+        .json::<NamedVersion>("200", "The new version, which marks the deletion.");
+    api.get("/v1/file-versions/{*name}", Read, versions, "Lists the versions of a file, newest first")
         .stale_option()
-        .paging()
-        .response("200", "One page of results.", [page]);
-    api.operation("delete", "/v1/file-versions/{name}", "Permanently removes versions of a file")
-        .path("name", text(), NAME)
+        .page::<FileView>();
+    api.delete("/v1/file-versions/{*name}", Write, purge, "Permanently removes versions of a file")
         .query("version", version_number(), "The version to remove; all by default.")
         .idempotency_key()
         .response("204", "The versions were removed.", []);
-    let replicas = api.json_body::<FileReplicas>();
-    api.operation("get", "/v1/file-replicas/{name}", "Lists the db nodes that store a version of a file")
-        .path("name", text(), NAME_AND_VERSION)
+    api.path_parameter("name", text(), NAME_AND_VERSION);
+    api.get("/v1/file-replicas/{*name}", Read, replicas, "Lists the db nodes that store a version of a file")
         .query("version", version_number(), VERSION)
         .stale_option()
-        .response("200", "The replicas.", [replicas]);
-    for (method, summary) in
-        [("put", "Lets another owner read a file"), ("delete", "Revokes another owner's access to a file")]
-    {
-        api.operation(method, "/v1/file-readers/{name}", summary)
-            .path("name", text(), NAME)
-            .required_query("reader", "An owner, or `*` for all.")
-            .idempotency_key()
-            .response("204", "The change was made.", []);
-    }
+        .json::<FileReplicas>("200", "The replicas.");
+    api.path_parameter("name", text(), NAME);
+    api.put("/v1/file-readers/{*name}", Write, share, "Lets another owner read a file")
+        .required_query("reader", "An owner, or `*` for all.")
+        .idempotency_key()
+        .response("204", "The change was made.", []);
+    api.delete("/v1/file-readers/{*name}", Write, share, "Revokes another owner's access to a file")
+        .required_query("reader", "An owner, or `*` for all.")
+        .idempotency_key()
+        .response("204", "The change was made.", []);
+}
+
+/// The condition of a write.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Condition {
+    expect: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ReaderQuery {
+    reader: String,
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<FileView>, Problem> {
+    Ok(PageResponse::of_names(services.files().list(&user, &query).await?, query))
+}
+
+async fn put(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(Condition { expect }): QueryParams<Condition>,
+    Idempotent(key): Idempotent,
+    request: Request,
+) -> Result<Created<StoredFile>, Problem> {
+    services.files().put(&user, &name, expect, &key, content_upload(request)).await.map(Created)
+}
+
+async fn delete(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(Condition { expect }): QueryParams<Condition>,
+    Idempotent(key): Idempotent,
+) -> JsonResult<NamedVersion> {
+    services.files().delete(&user, &name, expect, &key).await.map(Json)
+}
+
+async fn versions(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<FileView>, Problem> {
+    Ok(PageResponse::of_names(services.files().versions(&user, &name, &query).await?, query))
+}
+
+async fn purge(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<FileQuery>,
+    Idempotent(key): Idempotent,
+) -> Result<StatusCode, Problem> {
+    services.files().purge(&user, &name, query, &key).await.map(no_content)
+}
+
+async fn replicas(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<FileQuery>,
+) -> JsonResult<FileReplicas> {
+    services.files().replicas(&user, &name, query).await.map(Json)
+}
+
+async fn share(
+    Call(services, user): Call,
+    method: Method,
+    PathParams(name): PathParams<String>,
+    QueryParams(ReaderQuery { reader }): QueryParams<ReaderQuery>,
+    Idempotent(key): Idempotent,
+) -> Result<StatusCode, Problem> {
+    services.files().share(&user, method == Method::PUT, &name, reader, &key).await.map(no_content)
+}
+
+async fn download(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<FileQuery>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let FileDownload { name, version, reader } = services.files().download(&user, &name, query).await?;
+    // A browser must never render a user's file as a page of this origin.
+    let response_headers = [
+        (header::CONTENT_TYPE, "application/octet-stream".into()),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{}", escape(&name))),
+        (HeaderName::from_static(VERSION_HEADER), version.to_string()),
+    ];
+    let download = Download::new(&reader.content.digest.to_string(), response_headers);
+    let total = reader.content.bytes;
+    let read = |range| Body::from_stream(reader.read(range));
+    wait_for_first_bytes(download.stream(&headers, total, read)).await
 }

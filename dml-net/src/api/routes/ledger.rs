@@ -1,52 +1,105 @@
 //! The operations on the ledger: its state, recovery and backups.
 
-use dml_core::ledger::ContentRef;
-use dml_net_protocol::view::{BackupItem, LedgerView, NamedVersion, NewRecovery, Page};
+use axum::extract::Request;
+use dml_core::ledger::{ContentRef, Key};
+use dml_net_protocol::{
+    json::{Json, JsonBody},
+    permission::Permission::{Admin, Read},
+    problem::Problem,
+    view::{BackupItem, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
+};
+use serde::Deserialize;
 
-use crate::api::operations::{
-    Operations,
-    content::{FILE, binary, text},
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams},
+    operations::{
+        Operations,
+        content::{FILE, binary, text},
+    },
+    responses::{Created, JsonResult, PageResponse},
+    upload::content_upload,
 };
 
 pub(super) fn declare(api: &mut Operations) {
-    let view = api.json_body::<LedgerView>();
-    api.operation("get", "/v1/ledger", "Shows the state of the ledger")
+    api.get("/v1/ledger", Read, status, "Shows the state of the ledger")
         .description("The ledger orders the changes to files and registered models. This needs no majority.")
-        .response("200", "The state, leader and replicas.", [view.clone()]);
-    let recovery = api.json_body::<NewRecovery>();
-    api.operation("post", "/v1/ledger/recover", "Restarts the ledger on the active db nodes")
+        .json::<LedgerView>("200", "The state, leader and replicas.");
+    api.post("/v1/ledger/recover", Admin, recover, "Restarts the ledger on the active db nodes")
         .description(
             "Use this after a majority was lost for good, or to keep one of several ledgers. Requires an \
              administrator if the cluster uses authentication.",
         )
-        .request_body([recovery])
-        .response("200", "The state after the recovery.", [view]);
-    let page = api.json_body::<Page<BackupItem>>();
-    api.operation(
-        "get",
+        .json_request::<NewRecovery>()
+        .json::<LedgerView>("200", "The state after the recovery.");
+    api.get(
         "/v1/ledger/entries",
+        Read,
+        entries,
         "Lists all versions of files and registered models for a backup",
     )
     .description("An administrator gets the names of all owners, and other users only their own.")
     .query("prefix", text(), "The start of the names. `OWNER:PREFIX` selects one owner's names.")
     .stale_option()
     .paging()
-    .response("200", "One page of results. It may be empty and still have a next one.", [page]);
-    let content = api.json_body::<ContentRef>();
-    api.operation("post", "/v1/ledger/content", "Stores the content of a version to restore")
+    .json::<Page<BackupItem>>("200", "One page of results. It may be empty and still have a next one.");
+    api.post("/v1/ledger/content", Admin, store_content, "Stores the content of a version to restore")
         .description("The body is streamed. Requires an administrator if the cluster uses authentication.")
         .required_query("key", "The entry's `key`, as `NAMESPACE:OWNER:NAME`.")
         .request_body([(FILE, binary())])
         .optional_body()
-        .response("201", "The value for the entry's `version.content`.", [content]);
-    let item = api.json_body::<BackupItem>();
-    let restored = api.json_body::<NamedVersion>();
-    api.operation("post", "/v1/ledger/entries", "Restores a version with its number, author and time")
-        .description(
-            "Store its content with `/v1/ledger/content` first. Requires an administrator if the cluster uses \
+        .json::<ContentRef>("201", "The value for the entry's `version.content`.");
+    api.post(
+        "/v1/ledger/entries",
+        Admin,
+        restore_entry,
+        "Restores a version with its number, author and time",
+    )
+    .description(
+        "Store its content with `/v1/ledger/content` first. Requires an administrator if the cluster uses \
              authentication.",
-        )
-        .idempotency_key()
-        .request_body([item])
-        .response("200", "The version.", [restored]);
+    )
+    .idempotency_key()
+    .json_request::<BackupItem>()
+    .json::<NamedVersion>("200", "The version.");
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ContentQuery {
+    key: Key,
+}
+
+async fn status(Call(services, user): Call) -> JsonResult<LedgerView> {
+    services.cluster().ledger_status(&user).await.map(Json)
+}
+
+async fn recover(
+    Call(services, user): Call,
+    JsonBody(recovery): JsonBody<NewRecovery>,
+) -> JsonResult<LedgerView> {
+    services.cluster().recover_ledger(&user, recovery).await.map(Json)
+}
+
+async fn entries(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<BackupItem>, Problem> {
+    Ok(PageResponse::of_names(services.backup().entries(&user, &query).await?, query))
+}
+
+async fn store_content(
+    Call(services, user): Call,
+    QueryParams(ContentQuery { key }): QueryParams<ContentQuery>,
+    request: Request,
+) -> Result<Created<ContentRef>, Problem> {
+    services.backup().store_content(&user, key, content_upload(request)).await.map(Created)
+}
+
+async fn restore_entry(
+    Call(services, user): Call,
+    Idempotent(key): Idempotent,
+    JsonBody(item): JsonBody<BackupItem>,
+) -> JsonResult<NamedVersion> {
+    services.backup().restore_entry(&user, &key, item).await.map(Json)
 }

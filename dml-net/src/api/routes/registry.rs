@@ -1,74 +1,87 @@
 //! The operations on the model registry.
 
-use dml_net_protocol::view::{
-    AliasView, AnnotationChange, ModelVersionView, NamedVersion, NewAlias, NewModelVersion, Page,
-    RegisteredModelView,
+use axum::{
+    extract::{FromRequest, Request},
+    http::{Method, StatusCode},
 };
+use dml_core::ErrorCode;
+use dml_net_protocol::{
+    json::{Json, JsonBody},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{
+        AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion,
+        Page, RegisteredModelView,
+    },
+};
+use serde::Deserialize;
 
-use crate::api::operations::{
-    Operation, Operations,
-    content::{FILE, binary, expected_version, strings, text, version_number},
+use crate::api::{
+    call::{Call, Change},
+    extract::{Idempotent, PathParams, QueryParams, StaleQuery},
+    operations::{
+        Operations,
+        content::{FILE, binary, expected_version, strings, text, version_number},
+    },
+    responses::{Created, JsonResult, PageResponse, no_content},
+    table_query::TableQuery,
+    upload::{content_upload, media_type},
 };
 
 const CHANGED: &str = "The change was made.";
 
 pub(super) fn declare(api: &mut Operations) {
-    names(api);
-    versions(api);
-    aliases(api);
+    api.path_parameter(
+        "name",
+        text(),
+        "The registered model's name. `OWNER:NAME` selects another owner's model.",
+    );
+    api.path_parameter("alias", text(), "The alias, such as `champion`.");
+    declare_names(api);
+    declare_versions(api);
+    declare_aliases(api);
 }
 
-/// Starts an operation on one registered model.
-fn operation<'a>(
-    api: &'a mut Operations,
-    method: &'static str,
-    path: &'static str,
-    summary: &str,
-) -> Operation<'a> {
-    let name = "The registered model's name. `OWNER:NAME` selects another owner's model.";
-    let mut operation = api.operation(method, path, summary).path("name", text(), name);
-    if path.contains("{alias}") {
-        operation = operation.path("alias", text(), "The alias, such as `champion`.");
-    }
-    if method == "get" { operation.stale_option() } else { operation.idempotency_key() }
-}
-
-fn names(api: &mut Operations) {
-    let page = api.json_body::<Page<RegisteredModelView>>();
-    api.operation("get", "/v1/registry", "Lists registered models in name order")
+fn declare_names(api: &mut Operations) {
+    api.get("/v1/registry", Read, list, "Lists registered models in name order")
         .name_filter()
         .stale_option()
-        .paging()
-        .response("200", "One page of results.", [page]);
+        .page::<RegisteredModelView>();
     let path = "/v1/registry/{name}";
-    let view = api.json_body::<RegisteredModelView>();
-    operation(api, "get", path, "Shows a registered model").response(
-        "200",
-        "The model with its aliases and its newest version.",
-        [view],
-    );
-    let change = api.json_body::<AnnotationChange>();
-    operation(api, "patch", path, "Changes the description and tags of a registered model")
-        .request_body([change])
+    api.get(path, Read, show, "Shows a registered model")
+        .stale_option()
+        .json::<RegisteredModelView>("200", "The model with its aliases and its newest version.");
+    api.patch(path, Write, annotate, "Changes the description and tags of a registered model")
+        .idempotency_key()
+        .json_request::<AnnotationChange>()
         .response("204", CHANGED, []);
-    operation(api, "delete", path, "Permanently removes a registered model with all its versions")
+    api.delete(path, Write, purge, "Permanently removes a registered model with all its versions")
+        .idempotency_key()
         .description("Fails with 409 while an alias points to one of them.")
         .response("204", "The model was removed.", []);
-    for (method, summary) in [
-        ("put", "Lets another owner read and use a registered model"),
-        ("delete", "Revokes another owner's access to a registered model"),
-    ] {
-        operation(api, method, "/v1/registry/{name}/readers/{reader}", summary)
-            .path("reader", text(), "An owner, or `*` for all.")
-            .response("204", CHANGED, []);
-    }
+    api.path_parameter("reader", text(), "An owner, or `*` for all.");
+    api.put(
+        "/v1/registry/{name}/readers/{reader}",
+        Write,
+        share,
+        "Lets another owner read and use a registered model",
+    )
+    .idempotency_key()
+    .response("204", CHANGED, []);
+    api.delete(
+        "/v1/registry/{name}/readers/{reader}",
+        Write,
+        share,
+        "Revokes another owner's access to a registered model",
+    )
+    .idempotency_key()
+    .response("204", CHANGED, []);
 }
 
-fn versions(api: &mut Operations) {
+fn declare_versions(api: &mut Operations) {
     let path = "/v1/registry/{name}/versions";
     let new = api.json_body::<NewModelVersion>();
-    let created = api.json_body::<NamedVersion>();
-    operation(api, "post", path, "Registers a model as the next version of a name")
+    api.post(path, Write, register, "Registers a model as the next version of a name").idempotency_key()
         .description(
             "The model is copied, so the version outlives its training. The body either names a model in JSON, or is \
              a model file in the native format or in ONNX. Only a file takes the query parameters. Without a majority \
@@ -78,57 +91,179 @@ fn versions(api: &mut Operations) {
         .query("tag", strings(), "A tag, as `KEY=VALUE`. Repeatable.")
         .query("expect", expected_version(), "Fail with 409 unless this is the newest version. 0 requires a new name.")
         .request_body([new, (FILE, binary())])
-        .response("201", "The new version.", [created]);
-    let page = api.json_body::<Page<ModelVersionView>>();
-    operation(api, "get", path, "Lists the versions of a registered model, newest first").paging().response(
-        "200",
-        "One page of results.",
-        [page],
-    );
+        .json::<NamedVersion>("201", "The new version.");
+    api.get(path, Read, versions, "Lists the versions of a registered model, newest first")
+        .stale_option()
+        .page::<ModelVersionView>();
     let path = "/v1/registry/{name}/versions/{version}";
-    let view = api.json_body::<ModelVersionView>();
-    operation(api, "get", path, "Shows a version with its lineage")
-        .path("version", text(), "A version number, an alias or `latest`.")
-        .response("200", "The version.", [view]);
-    let change = api.json_body::<AnnotationChange>();
-    operation(api, "patch", path, "Changes the description and tags of a version")
-        .path("version", version_number(), "The version number.")
-        .request_body([change])
+    api.path_parameter("version", text(), "A version number, an alias or `latest`.");
+    api.get(path, Read, version, "Shows a version with its lineage")
+        .stale_option()
+        .json::<ModelVersionView>("200", "The version.");
+    api.path_parameter("version", version_number(), "The version number.");
+    api.patch(path, Write, annotate, "Changes the description and tags of a version")
+        .idempotency_key()
+        .json_request::<AnnotationChange>()
         .response("204", CHANGED, []);
-    operation(api, "delete", path, "Permanently removes a version")
+    api.delete(path, Write, purge, "Permanently removes a version")
+        .idempotency_key()
         .description("Fails with 409 while an alias points to it.")
-        .path("version", version_number(), "The version number.")
         .response("204", "The version was removed.", []);
 }
 
-fn aliases(api: &mut Operations) {
-    let page = api.json_body::<Page<AliasView>>();
-    operation(api, "get", "/v1/registry/{name}/aliases", "Lists the aliases of a registered model").response(
-        "200",
-        "All aliases with their histories, including removed ones.",
-        [page],
-    );
+fn declare_aliases(api: &mut Operations) {
+    api.get("/v1/registry/{name}/aliases", Read, aliases, "Lists the aliases of a registered model")
+        .stale_option()
+        .json::<Page<AliasView>>("200", "All aliases with their histories, including removed ones.");
     let path = "/v1/registry/{name}/aliases/{alias}";
-    let view = api.json_body::<AliasView>();
-    operation(api, "get", path, "Shows an alias").response(
-        "200",
-        "The alias with its history. A removed alias has no version.",
-        [view],
-    );
-    let new = api.json_body::<NewAlias>();
-    let target = api.json_body::<NamedVersion>();
-    operation(api, "put", path, "Points an alias to a version").request_body([new]).response(
-        "200",
-        "The version that the alias now points to.",
-        [target.clone()],
-    );
-    operation(api, "delete", path, "Removes an alias, and keeps its history").response(
-        "204",
-        "The alias was removed.",
-        [],
-    );
+    api.get(path, Read, alias, "Shows an alias")
+        .stale_option()
+        .json::<AliasView>("200", "The alias with its history. A removed alias has no version.");
+    api.put(path, Write, set_alias, "Points an alias to a version")
+        .idempotency_key()
+        .json_request::<NewAlias>()
+        .json::<NamedVersion>("200", "The version that the alias now points to.");
+    api.delete(path, Write, remove_alias, "Removes an alias, and keeps its history")
+        .idempotency_key()
+        .response("204", "The alias was removed.", []);
     let path = "/v1/registry/{name}/aliases/{alias}/rollback";
-    operation(api, "post", path, "Moves an alias back to its previous version")
+    api.post(path, Write, roll_back, "Moves an alias back to its previous version")
+        .idempotency_key()
         .description("Each further rollback goes one step further back.")
-        .response("200", "The version that the alias now points to.", [target]);
+        .json::<NamedVersion>("200", "The version that the alias now points to.");
+}
+
+/// The path of a name, or of one of its versions.
+#[derive(Deserialize)]
+struct Target {
+    name: String,
+    version: Option<u64>,
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<RegisteredModelView>, Problem> {
+    Ok(PageResponse::of_names(services.registry().list(&user, &query).await?, query))
+}
+
+async fn show(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<StaleQuery>,
+) -> JsonResult<RegisteredModelView> {
+    services.registry().show(&user, &name, query.stale).await.map(Json)
+}
+
+async fn versions(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<ModelVersionView>, Problem> {
+    Ok(PageResponse::of_names(services.registry().versions(&user, &name, &query).await?, query))
+}
+
+async fn version(
+    Call(services, user): Call,
+    PathParams((name, version)): PathParams<(String, String)>,
+    QueryParams(query): QueryParams<StaleQuery>,
+) -> JsonResult<ModelVersionView> {
+    services.registry().version(&user, &name, &version, query.stale).await.map(Json)
+}
+
+async fn annotate(
+    PathParams(Target { name, version }): PathParams<Target>,
+    Change(services, user, key): Change,
+    JsonBody(change): JsonBody<AnnotationChange>,
+) -> Result<StatusCode, Problem> {
+    services.registry().annotate(&user, &name, version, &key, change).await.map(no_content)
+}
+
+async fn purge(
+    PathParams(Target { name, version }): PathParams<Target>,
+    Change(services, user, key): Change,
+) -> Result<StatusCode, Problem> {
+    services.registry().purge(&user, &name, version, &key).await.map(no_content)
+}
+
+async fn aliases(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<StaleQuery>,
+) -> JsonResult<Page<AliasView>> {
+    services.registry().aliases(&user, &name, query.stale).await.map(Json)
+}
+
+async fn alias(
+    Call(services, user): Call,
+    PathParams((name, alias)): PathParams<(String, String)>,
+    QueryParams(query): QueryParams<StaleQuery>,
+) -> JsonResult<AliasView> {
+    services.registry().alias(&user, &name, alias, query.stale).await.map(Json)
+}
+
+async fn set_alias(
+    PathParams((name, alias)): PathParams<(String, String)>,
+    Change(services, user, key): Change,
+    JsonBody(change): JsonBody<NewAlias>,
+) -> JsonResult<NamedVersion> {
+    services.registry().set_alias(&user, &name, alias, &key, change).await.map(Json)
+}
+
+async fn remove_alias(
+    PathParams((name, alias)): PathParams<(String, String)>,
+    Change(services, user, key): Change,
+) -> Result<StatusCode, Problem> {
+    services.registry().remove_alias(&user, &name, alias, &key).await.map(no_content)
+}
+
+async fn roll_back(
+    PathParams((name, alias)): PathParams<(String, String)>,
+    Change(services, user, key): Change,
+) -> JsonResult<NamedVersion> {
+    services.registry().roll_back(&user, &name, alias, &key).await.map(Json)
+}
+
+async fn share(
+    method: Method,
+    PathParams((name, reader)): PathParams<(String, String)>,
+    Change(services, user, key): Change,
+) -> Result<StatusCode, Problem> {
+    services.registry().share(&user, method == Method::PUT, &name, reader, &key).await.map(no_content)
+}
+
+/// Takes JSON that names a model, or a body that is itself a model file.
+async fn register(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    query: TableQuery,
+    Idempotent(key): Idempotent,
+    request: Request,
+) -> Result<Created<NamedVersion>, Problem> {
+    let (new, upload) = if media_type(request.headers()) == "application/octet-stream" {
+        (from_query(&query)?, Some(content_upload(request)))
+    } else {
+        query.allow_only(&[])?;
+        (JsonBody::<NewModelVersion>::from_request(request, &()).await?.0, None)
+    };
+    services.registry().register(&user, &name, new, upload, &key).await.map(Created)
+}
+
+/// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
+fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
+    query.allow_only(&["description", "tag", "expect"])?;
+    let bad_query = |detail| Problem::of(ErrorCode::BadQuery, detail);
+    let mut new = NewModelVersion::default();
+    new.description.push_str(query.get("description")?.unwrap_or_default());
+    new.expect = query
+        .get("expect")?
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| bad_query("expect must be a version number"))?;
+    for tag in query.all("tag") {
+        let (key, value) =
+            tag.split_once('=').ok_or_else(|| bad_query("a tag must have the form KEY=VALUE"))?;
+        new.tags.insert(key.into(), value.into());
+    }
+    Ok(new)
 }

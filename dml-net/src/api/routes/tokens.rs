@@ -1,36 +1,84 @@
 //! The operations on access tokens and revocations.
 
-use dml_net_protocol::view::{NewRevocation, NewToken, RevocationView, TokenView, WithOwner};
+use axum::{
+    extract::Path,
+    http::{HeaderMap, StatusCode},
+};
+use dml_net_protocol::{
+    json::JsonBody,
+    permission::Permission::Admin,
+    problem::Problem,
+    view::{NewRevocation, NewToken, Paging, RevocationView, TokenView, WithOwner},
+};
+use dml_net_transport::identity::admin_proof::credential;
 
-use crate::api::operations::Operations;
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams},
+    operations::Operations,
+    responses::{Created, PageResponse, no_content},
+};
 
 pub(super) fn declare(api: &mut Operations) {
     let new = api.json_body::<WithOwner<NewToken>>();
     // `WithOwner` also wraps the response, which may gain fields, so it cannot declare this itself.
     api.close_schema("NewToken");
-    let created = api.json_body::<WithOwner<TokenView>>();
-    api.operation("post", "/v1/tokens", "Creates an access token")
+    api.post("/v1/tokens", Admin, create_token, "Creates an access token")
         .idempotency_key()
         .request_body([new])
-        .response("201", "The token and its secret, which is shown only once.", [created]);
-    api.list::<WithOwner<TokenView>>("/v1/tokens", "tokens");
-    api.operation("delete", "/v1/tokens/{id}", "Deletes a token, which revokes it").response(
+        .json::<WithOwner<TokenView>>("201", "The token and its secret, which is shown only once.");
+    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<WithOwner<TokenView>>();
+    api.delete("/v1/tokens/{id}", Admin, delete_token, "Deletes a token, which revokes it").response(
         "204",
         "The resource was deleted.",
         [],
     );
-    let new = api.json_body::<NewRevocation>();
-    let created = api.json_body::<NewRevocation>();
-    api.operation(
-        "post",
+    api.post(
         "/v1/revocations",
+        Admin,
+        revoke,
         "Permanently revokes the certificate of a node or an administrator",
     )
-    .request_body([new])
-    .response(
+    .json_request::<NewRevocation>()
+    .json::<NewRevocation>(
         "201",
         "The revocation. Each node rejects the certificate once it learns of the revocation.",
-        [created],
     );
-    api.list::<RevocationView>("/v1/revocations", "revoked certificates");
+    api.get("/v1/revocations", Admin, revocations, "Lists revoked certificates, newest first")
+        .record_page::<RevocationView>();
+}
+
+async fn create_token(
+    Call(services, user): Call,
+    Idempotent(key): Idempotent,
+    headers: HeaderMap,
+    new: WithOwner<NewToken>,
+) -> Result<Created<WithOwner<TokenView>>, Problem> {
+    services.credentials().create_token(&user, &key, credential(&headers), new).await.map(Created)
+}
+
+async fn tokens(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<Paging>,
+) -> Result<PageResponse<WithOwner<TokenView>>, Problem> {
+    Ok(PageResponse::new(services.credentials().tokens(&user, &query).await?, query))
+}
+
+async fn delete_token(Call(services, user): Call, Path(id): Path<String>) -> Result<StatusCode, Problem> {
+    services.credentials().delete_token(&user, &id).await.map(no_content)
+}
+
+async fn revoke(
+    Call(services, user): Call,
+    headers: HeaderMap,
+    JsonBody(new): JsonBody<NewRevocation>,
+) -> Result<Created<NewRevocation>, Problem> {
+    services.credentials().revoke(&user, credential(&headers), new).await.map(Created)
+}
+
+async fn revocations(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<Paging>,
+) -> Result<PageResponse<RevocationView>, Problem> {
+    Ok(PageResponse::new(services.credentials().revocations(&user, &query).await?, query))
 }

@@ -1,16 +1,12 @@
-//! `/v1/tokens`: creation, listing and deletion of access tokens.
+//! Creation, listing and deletion of access tokens.
 //!
 //! A cluster without certificates does not authenticate clients and refuses to store tokens. Otherwise anyone
 //! could create one that becomes valid once certificates are enabled.
 
 use std::time::Duration;
 
-use axum::{
-    extract::Path,
-    http::{HeaderMap, StatusCode},
-};
 use dml_core::{
-    Body, Digest, ErrorCode, RecordKind, Token,
+    Body, Digest, ErrorCode, RecordKind, Scope, Token,
     ledger::{DEFAULT_OWNER, check_owner},
     node::{RecordEntry, Request, Response},
     record::Metadata,
@@ -18,72 +14,94 @@ use dml_core::{
 use dml_net_protocol::{
     clock::now,
     format::parse_duration,
-    json::Json,
     problem::Problem,
     secret::Secret,
     view::{NewToken, Page, Paging, TokenView, WithOwner},
 };
-use dml_net_transport::identity::admin_proof;
+use dml_net_transport::identity::admin_proof::Credential;
 
-use crate::{
-    api::{
-        extract::{Idempotent, QueryParams},
-        responses::PageResponse,
-    },
-    services::{
-        Context,
-        lookup::{check_name, db_request, db_request_as, resolve_id, unexpected_response},
-        pagination::fetch_page,
-    },
+use super::Credentials;
+use crate::services::{
+    Context, Requester,
+    idempotency::IdempotencyKey,
+    lookup::{check_name, db_request, db_request_as, resolve_id, unexpected_response},
+    pagination::fetch_page,
 };
 
-pub(crate) async fn create(
-    cx: Context,
-    Idempotent(key): Idempotent,
-    headers: HeaderMap,
-    WithOwner { token: new, owner, .. }: WithOwner<NewToken>,
-) -> Result<(StatusCode, Json<WithOwner<TokenView>>), Problem> {
-    require_authentication(&cx)?;
-    let is_valid = owner.as_deref().map_or(Ok(()), check_owner);
-    is_valid.map_err(|error| Problem::of(ErrorCode::BadName, error.to_string()))?;
-    let label = check_name(&new.label)?;
-    let created = now();
-    let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
-    let millis = |time: Duration| time.as_millis() as u64;
-    cx.idempotency.register(&key, &("token", &new, &owner))?;
-    let key = key.name();
-    if let Some(key) = &key
-        && let Some(id) = find_by_key(&cx, key, None).await?
-    {
-        return Err(already_created(id));
+impl Credentials<'_> {
+    /// Creates a token. The db node verifies the user's `credential` itself.
+    pub(crate) async fn create_token(
+        &self,
+        user: &Requester,
+        idempotency: &IdempotencyKey,
+        credential: Option<Credential>,
+        new: WithOwner<NewToken>,
+    ) -> Result<WithOwner<TokenView>, Problem> {
+        let cx = self.0.authorize(user, Scope::Admin)?;
+        require_authentication(&cx)?;
+        let WithOwner { token: new, owner, .. } = new;
+        let is_valid = owner.as_deref().map_or(Ok(()), check_owner);
+        is_valid.map_err(|error| Problem::of(ErrorCode::BadName, error.to_string()))?;
+        let label = check_name(&new.label)?;
+        let created = now();
+        let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
+        let millis = |time: Duration| time.as_millis() as u64;
+        cx.idempotency.register(idempotency, &("token", &new, &owner))?;
+        let key = idempotency.name();
+        if let Some(key) = &key
+            && let Some(id) = find_by_key(&cx, key, None).await?
+        {
+            return Err(already_created(id));
+        }
+        let secret = Secret::random()
+            .map_err(|_| Problem::internal("the system's random number generator is unavailable"))?;
+        let token = Token::new(secret.reveal(), new.scope, expires.map(millis));
+        let view = TokenView {
+            id: token.id(),
+            label: Some(label.clone()),
+            scope: token.scope,
+            created_ms: millis(created),
+            expires_ms: token.expires_ms,
+            secret: Some(secret),
+        };
+        // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
+        // latest name is the one that is displayed.
+        let annotation = owner.as_deref().map(Metadata::owner_name);
+        for name in annotation.iter().chain(&key).chain([&label]) {
+            let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
+            db_request_as(&cx, create, credential.clone()).await?;
+        }
+        // A concurrent request may have used the same key. Both may then delete their tokens, which is better
+        // than keeping two, one of them with a secret that no client received.
+        if let Some(key) = &key
+            && let Some(id) = find_by_key(&cx, key, Some(token.id())).await?
+        {
+            db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
+            return Err(already_created(id));
+        }
+        Ok(with_owner(view, owner.as_deref()))
     }
-    let secret = Secret::random()
-        .map_err(|_| Problem::internal("the system's random number generator is unavailable"))?;
-    let token = Token::new(secret.reveal(), new.scope, expires.map(millis));
-    let view = TokenView {
-        id: token.id(),
-        label: Some(label.clone()),
-        scope: token.scope,
-        created_ms: millis(created),
-        expires_ms: token.expires_ms,
-        secret: Some(secret),
-    };
-    // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
-    // latest name is the one that is displayed.
-    let annotation = owner.as_deref().map(Metadata::owner_name);
-    for name in annotation.iter().chain(&key).chain([&label]) {
-        let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
-        db_request_as(&cx, create, admin_proof::credential(&headers)).await?;
+
+    /// Returns a page of tokens, newest first.
+    pub(crate) async fn tokens(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<WithOwner<TokenView>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Admin)?;
+        require_authentication(&cx)?;
+        let (entries, next) = fetch_page(&cx, RecordKind::Token, paging).await?;
+        let items = entries.into_iter().filter_map(view).collect();
+        Ok(Page { items, next_cursor: next })
     }
-    // A concurrent request may have used the same key. Both may then delete their tokens, which is better
-    // than keeping two, one of them with a secret that no client received.
-    if let Some(key) = &key
-        && let Some(id) = find_by_key(&cx, key, Some(token.id())).await?
-    {
-        db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
-        return Err(already_created(id));
+
+    /// Deletes a token, which revokes it.
+    pub(crate) async fn delete_token(&self, user: &Requester, id: &str) -> Result<(), Problem> {
+        let cx = self.0.authorize(user, Scope::Admin)?;
+        require_authentication(&cx)?;
+        let id = resolve_id(&cx, RecordKind::Token, id).await?;
+        db_request(&cx, Request::Delete { id, name: None }).await.map(drop)
     }
-    Ok((StatusCode::CREATED, Json(with_owner(view, owner.as_deref()))))
 }
 
 /// Finds a token other than `own` that was created with the idempotency key `key`.
@@ -110,23 +128,6 @@ fn already_created(id: Digest) -> Problem {
         id.short()
     );
     Problem::of(ErrorCode::TokenMade, detail)
-}
-
-pub(crate) async fn list(
-    cx: Context,
-    QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<WithOwner<TokenView>>, Problem> {
-    require_authentication(&cx)?;
-    let (entries, next) = fetch_page(&cx, RecordKind::Token, &paging).await?;
-    let items = entries.into_iter().filter_map(view).collect();
-    Ok(PageResponse::new(Page { items, next_cursor: next }, paging))
-}
-
-pub(crate) async fn delete(cx: Context, Path(id): Path<String>) -> Result<StatusCode, Problem> {
-    require_authentication(&cx)?;
-    let id = resolve_id(&cx, RecordKind::Token, &id).await?;
-    db_request(&cx, Request::Delete { id, name: None }).await?;
-    Ok(StatusCode::NO_CONTENT)
 }
 
 pub(crate) fn require_authentication(cx: &Context) -> Result<(), Problem> {

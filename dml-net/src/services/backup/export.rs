@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::{body::Bytes, extract::Path};
+use bytes::Bytes;
 use dml_core::{
     Body, Digest, Job, Parent, Record, RecordKind, Scope, Work,
     ledger::Stamp,
@@ -11,105 +11,106 @@ use dml_core::{
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
     backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
-    json::Json,
     problem::Problem,
     routes::parse_digest,
     view::{Page, Paging},
 };
-use serde::Deserialize;
 
-use crate::{
-    api::{extract::QueryParams, responses::PageResponse},
-    services::{
-        Context, Requester,
-        lookup::{db_request, unexpected_response},
-        pagination::fetch_page,
-    },
+use super::Backup;
+use crate::services::{
+    Context, Requester,
+    lookup::{db_request, unexpected_response},
+    pagination::fetch_page,
 };
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LedgerQuery {
-    #[serde(default)]
-    stale: bool,
-}
-
-pub(crate) async fn ledger(
-    cx: Context,
-    user: Requester,
-    QueryParams(query): QueryParams<LedgerQuery>,
-) -> Result<Json<LedgerExport>, Problem> {
-    cx.worker.link.export_ledger(&ExportRequest { actor: user.actor, is_stale: query.stale }).await.map(Json)
-}
-
-pub(crate) async fn list(
-    cx: Context,
-    user: Requester,
-    Path(kind): Path<String>,
-    QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<ListedResource>, Problem> {
-    let kind = serde_json::from_value(kind.into())
-        .map_err(|_| Problem::not_found("there is no such type of resource"))?;
-    authorize_kind(&user, kind)?;
-    let (entries, next) = fetch_page(&cx, kind, &paging).await?;
-    let items = entries.into_iter().map(|entry| ListedResource { id: entry.id, names: entry.record.names });
-    Ok(PageResponse::new(Page { items: items.collect(), next_cursor: next }, paging))
-}
-
-pub(crate) async fn records(
-    cx: Context,
-    user: Requester,
-    Path(id): Path<String>,
-    QueryParams(query): QueryParams<RecordQuery>,
-) -> Result<Json<SavedResource>, Problem> {
-    let id = parse_digest(&id)?;
-    let (mut root, mut jobs) = fetch(&cx, &user, id, &query).await?;
-    if let (Some(Body::Job(prediction)), Some(_)) = (&mut root.body, root.names.metadata().prefixes().next())
-    {
-        for result in prediction.progress.units.values_mut() {
-            *result = pointer_target(&cx.worker.link.blob(*result).await?).unwrap_or(*result);
-        }
+impl Backup<'_> {
+    /// Exports the items of the ledger.
+    pub(crate) async fn ledger(&self, user: &Requester, stale: bool) -> Result<LedgerExport, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        cx.worker.link.export_ledger(&ExportRequest { actor: user.actor.clone(), is_stale: stale }).await
     }
-    root.names.clear_prefixes();
-    let parent = root.body.as_ref().and_then(Parent::of);
-    // The intermediate results of a running job would be gone before they are downloaded.
-    if parent.is_some_and(|parent| parent.is_unfinished(id, |job| jobs.get(job)?.job())) {
-        for record in jobs.values_mut() {
-            if let Some(open) = record.job().filter(|job| job.is_open()) {
-                record.body = Some(Body::Job(Job::new(open.spec.clone())));
+
+    /// Returns a page of the resources of a kind, with all their names.
+    pub(crate) async fn list(
+        &self,
+        user: &Requester,
+        kind: &str,
+        paging: &Paging,
+    ) -> Result<Page<ListedResource>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let kind = serde_json::from_value(kind.into())
+            .map_err(|_| Problem::not_found("there is no such type of resource"))?;
+        authorize_kind(user, kind)?;
+        let (entries, next) = fetch_page(&cx, kind, paging).await?;
+        let items =
+            entries.into_iter().map(|entry| ListedResource { id: entry.id, names: entry.record.names });
+        Ok(Page { items: items.collect(), next_cursor: next })
+    }
+
+    /// Exports the records of a resource.
+    pub(crate) async fn records(
+        &self,
+        user: &Requester,
+        id: &str,
+        query: RecordQuery,
+    ) -> Result<SavedResource, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = parse_digest(id)?;
+        let (mut root, mut jobs) = fetch(&cx, user, id, &query).await?;
+        if let (Some(Body::Job(prediction)), Some(_)) =
+            (&mut root.body, root.names.metadata().prefixes().next())
+        {
+            for result in prediction.progress.units.values_mut() {
+                *result = pointer_target(&cx.worker.link.blob(*result).await?).unwrap_or(*result);
             }
         }
-    }
-    Ok(Json(SavedResource { root, jobs: jobs.into_values().collect() }))
-}
-
-pub(crate) async fn blob(
-    cx: Context,
-    user: Requester,
-    Path((id, digest)): Path<(String, String)>,
-    QueryParams(query): QueryParams<RecordQuery>,
-) -> Result<Bytes, Problem> {
-    let id = parse_digest(&id)?;
-    let digest = parse_digest(&digest)?;
-    let not_found = || {
-        Problem::not_found(format!("the record {} has no blob {digest} on any reachable node", id.short()))
-    };
-    if !user.actor.is_admin {
-        // Knowing a digest grants nothing. What is under a record's own prefix belongs to it.
-        let (record, _) = fetch(&cx, &user, id, &query).await?;
-        let is_in_prefix = query.chunk && record.names.metadata().prefixes().next().is_some();
-        // Everyone sees a batch prediction, but its model may be private.
-        let is_model = record
-            .job()
-            .is_some_and(|job| matches!(job.spec.work, Work::Predict { model, .. } if model == digest));
-        if is_model || !(is_in_prefix || record.blobs().contains(&digest)) {
-            return Err(not_found());
+        root.names.clear_prefixes();
+        let parent = root.body.as_ref().and_then(Parent::of);
+        // The intermediate results of a running job would be gone before they are downloaded.
+        if parent.is_some_and(|parent| parent.is_unfinished(id, |job| jobs.get(job)?.job())) {
+            for record in jobs.values_mut() {
+                if let Some(open) = record.job().filter(|job| job.is_open()) {
+                    record.body = Some(Body::Job(Job::new(open.spec.clone())));
+                }
+            }
         }
+        Ok(SavedResource { root, jobs: jobs.into_values().collect() })
     }
-    let link = &cx.worker.link;
-    match if query.chunk { link.chunk(id, digest).await } else { link.blob(digest).await } {
-        Err(LinkError::NoBlob(_)) => Err(not_found()),
-        bytes => Ok(bytes?),
+
+    /// Exports a blob that the record `id` refers to.
+    pub(crate) async fn blob(
+        &self,
+        user: &Requester,
+        id: &str,
+        digest: &str,
+        query: RecordQuery,
+    ) -> Result<Bytes, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = parse_digest(id)?;
+        let digest = parse_digest(digest)?;
+        let not_found = || {
+            Problem::not_found(format!(
+                "the record {} has no blob {digest} on any reachable node",
+                id.short()
+            ))
+        };
+        if !user.actor.is_admin {
+            // Knowing a digest grants nothing. What is under a record's own prefix belongs to it.
+            let (record, _) = fetch(&cx, user, id, &query).await?;
+            let is_in_prefix = query.chunk && record.names.metadata().prefixes().next().is_some();
+            // Everyone sees a batch prediction, but its model may be private.
+            let is_model = record
+                .job()
+                .is_some_and(|job| matches!(job.spec.work, Work::Predict { model, .. } if model == digest));
+            if is_model || !(is_in_prefix || record.blobs().contains(&digest)) {
+                return Err(not_found());
+            }
+        }
+        let link = &cx.worker.link;
+        match if query.chunk { link.chunk(id, digest).await } else { link.blob(digest).await } {
+            Err(LinkError::NoBlob(_)) => Err(not_found()),
+            bytes => Ok(bytes?),
+        }
     }
 }
 

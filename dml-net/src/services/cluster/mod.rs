@@ -1,9 +1,18 @@
 //! The state and the administration of the cluster.
 
-pub(crate) mod activity;
-pub(crate) mod admin;
-pub(crate) mod backlog;
-pub(crate) mod cluster_changes;
-pub(crate) mod log_search;
-pub(crate) mod logs;
-pub(crate) mod nodes;
+mod activity;
+mod changes;
+mod logs;
+mod nodes;
+
+use super::Services;
+
+/// Reports on the nodes and their work, and changes the set of db nodes.
+pub(crate) struct Cluster<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for the cluster.
+    pub(crate) fn cluster(&self) -> Cluster<'_> {
+        Cluster(self)
+    }
+}

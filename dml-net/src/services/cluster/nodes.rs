@@ -1,4 +1,4 @@
-//! Cluster status routes: `/v1/nodes`, `/v1/routing` and `/readyz`.
+//! The nodes of the cluster, the placement of resources, and readiness.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,31 +6,80 @@ use std::{
     time::Duration,
 };
 
-use axum::extract::Path;
 use dml_core::{
-    Digest, Job, Parent, RecordKind, Requirements,
+    Digest, Job, Parent, RecordKind, Requirements, Scope,
     node::{RecordEntry, Request, Response},
     swim::Health,
 };
 use dml_net_protocol::{
-    json::Json,
     literal,
     problem::Problem,
     view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
 };
 
+use super::Cluster;
 use crate::services::{
-    Context,
+    Context, Requester,
     lookup::{check_name, db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
 };
 
-/// Lists the nodes as reported by a db node or, if none responds, the db nodes that this worker knows.
-pub(crate) async fn list(cx: Context) -> Json<Page<NodeDetails>> {
-    let items = match cx.worker.link.cluster_details().await {
-        Ok(items) => items,
-        Err(_) => known_db_nodes(&cx).into_iter().map(NodeDetails::from).collect(),
-    };
-    Json(Page { items, next_cursor: None })
+impl Cluster<'_> {
+    /// Lists the nodes as reported by a db node or, if none responds, the db nodes that this worker knows.
+    pub(crate) async fn nodes(&self, user: &Requester) -> Result<Page<NodeDetails>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let items = match cx.worker.link.cluster_details().await {
+            Ok(items) => items,
+            Err(_) => known_db_nodes(&cx).into_iter().map(NodeDetails::from).collect(),
+        };
+        Ok(Page { items, next_cursor: None })
+    }
+
+    /// Returns a resource's replicas, owner and leases.
+    pub(crate) async fn routing(
+        &self,
+        user: &Requester,
+        id_or_name: &str,
+    ) -> Result<RoutingDetails, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_any_id(&cx, id_or_name).await?;
+        let Response::Route(route) = db_request(&cx, Request::Route { id }).await? else {
+            return Err(unexpected_response());
+        };
+        let (leases, waiting) = tokio::join!(
+            db_request(&cx, Request::Leases { id: route.root }),
+            waiting_classes(&cx, route.root)
+        );
+        let waiting = waiting.unwrap_or_default();
+        let leases = match leases {
+            Ok(Response::Leases(leases)) => leases,
+            Ok(_) => return Err(unexpected_response()),
+            // The replicas can be reported even if the owner does not respond.
+            Err(_) => Vec::new(),
+        };
+        let is_relevant = |slot: &dml_core::lease::Slot| id == route.root || slot.job == id;
+        let routing = RoutingView {
+            id,
+            root: route.root,
+            owner: route.owner.map(|owner| owner.to_string()),
+            copies: route.holders.iter().filter(|holder| holder.active).count() as u32,
+            factor: route.factor,
+            holders: route.holders.into_iter().map(HolderView::new).collect(),
+            leases: leases.into_iter().filter(|lease| is_relevant(&lease.slot)).map(LeaseView::new).collect(),
+        };
+        Ok(literal!(RoutingDetails { routing, waiting }))
+    }
+
+    /// Reports readiness: a db node responds and this worker is not shutting down.
+    pub(crate) async fn check_ready(&self, user: &Requester) -> Result<(), Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        if cx.worker.is_stopping() {
+            return Err(Problem::unavailable("this worker is shutting down"));
+        }
+        match tokio::time::timeout(READINESS_TIMEOUT, db_request(&cx, Request::Workers)).await {
+            Ok(response) => response.map(drop),
+            Err(_) => Err(Problem::unavailable("no db node responded in time")),
+        }
+    }
 }
 
 fn known_db_nodes(cx: &Context) -> Vec<NodeView> {
@@ -42,37 +91,6 @@ fn known_db_nodes(cx: &Context) -> Vec<NodeView> {
             NodeView::db(&name, socket_addr, if active { Health::Active } else { Health::Failed }, 0, age)
         };
     cx.worker.link.nodes().into_iter().enumerate().map(view).collect()
-}
-
-/// Returns a resource's replicas, owner and leases.
-pub(crate) async fn route(
-    cx: Context,
-    Path(id_or_name): Path<String>,
-) -> Result<Json<RoutingDetails>, Problem> {
-    let id = resolve_any_id(&cx, &id_or_name).await?;
-    let Response::Route(route) = db_request(&cx, Request::Route { id }).await? else {
-        return Err(unexpected_response());
-    };
-    let (leases, waiting) =
-        tokio::join!(db_request(&cx, Request::Leases { id: route.root }), waiting_classes(&cx, route.root));
-    let waiting = waiting.unwrap_or_default();
-    let leases = match leases {
-        Ok(Response::Leases(leases)) => leases,
-        Ok(_) => return Err(unexpected_response()),
-        // The replicas can be reported even if the owner does not respond.
-        Err(_) => Vec::new(),
-    };
-    let is_relevant = |slot: &dml_core::lease::Slot| id == route.root || slot.job == id;
-    let routing = RoutingView {
-        id,
-        root: route.root,
-        owner: route.owner.map(|owner| owner.to_string()),
-        copies: route.holders.iter().filter(|holder| holder.active).count() as u32,
-        factor: route.factor,
-        holders: route.holders.into_iter().map(HolderView::new).collect(),
-        leases: leases.into_iter().filter(|lease| is_relevant(&lease.slot)).map(LeaseView::new).collect(),
-    };
-    Ok(Json(literal!(RoutingDetails { routing, waiting })))
 }
 
 /// Returns the distinct requirements of a resource's jobs that are needed and have no lease.
@@ -129,14 +147,3 @@ pub(crate) async fn resolve_any_id(cx: &Context, id_or_name: &str) -> Result<Dig
 /// Time limit of the readiness check. Each db node that drops packets delays the check by seconds, and a client takes a
 /// worker for dead if its probe has no response within 5 s.
 const READINESS_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Reports readiness: a db node responds and this worker is not shutting down.
-pub(crate) async fn ready(cx: Context) -> Result<&'static str, Problem> {
-    if cx.worker.is_stopping() {
-        return Err(Problem::unavailable("this worker is shutting down"));
-    }
-    match tokio::time::timeout(READINESS_TIMEOUT, db_request(&cx, Request::Workers)).await {
-        Ok(response) => response.map(|_| "ready\n"),
-        Err(_) => Err(Problem::unavailable("no db node responded in time")),
-    }
-}

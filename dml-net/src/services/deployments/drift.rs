@@ -1,41 +1,41 @@
-//! `/v1/deployments/{name}/drift`: the recent queries of a deployment, compared with the training data.
+//! The recent queries of a deployment, compared with the training data.
 
 use dml_compute::model::drift::{Distribution, shares};
 use dml_core::{
+    Scope,
     ledger::{Key, Namespace},
     serving::{BinCounts, ModelFile},
 };
 use dml_net_protocol::{
-    json::Json,
     literal,
     problem::Problem,
     serving::StatusQuery,
     view::{ColumnDrift, DriftBin, DriftView, Page},
 };
 
-use super::status::{self, not_found, own_key, version_name};
-use crate::{
-    api::extract::{NoParameters, PathParams, QueryParams},
-    services::ledger::UserLedger,
+use super::{
+    Deployments,
+    status::{self, not_found, own_key, version_name},
 };
+use crate::services::{Requester, ledger::UserLedger};
 
 /// The smallest sample for which drift is reported. With ten bins, chance alone gives an index of about 9 / rows.
 const MIN_QUERIES: u64 = 200;
 
-pub(crate) async fn show(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    _: QueryParams<NoParameters>,
-) -> Result<Json<Page<DriftView>>, Problem> {
-    let key = own_key(&ledger, Namespace::Deployment, &name)?;
-    let query = StatusQuery::Deployment { key: key.clone(), samples: true };
-    let response = status::read(&ledger.cx, query, false).await?;
-    response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
-    let mut items = Vec::new();
-    for (key, file, sample) in &response.samples {
-        items.push(measure(&ledger, key, file, sample).await?);
+impl Deployments<'_> {
+    /// Returns the drift of the serving version, and of the canary.
+    pub(crate) async fn drift(&self, user: &Requester, name: &str) -> Result<Page<DriftView>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let query = StatusQuery::Deployment { key: key.clone(), samples: true };
+        let response = status::read(&ledger.cx, query, false).await?;
+        response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
+        let mut items = Vec::new();
+        for (key, file, sample) in &response.samples {
+            items.push(measure(&ledger, key, file, sample).await?);
+        }
+        Ok(Page { items, next_cursor: None })
     }
-    Ok(Json(Page { items, next_cursor: None }))
 }
 
 /// Compares a sample of one version's queries with its baseline.

@@ -1,15 +1,13 @@
-//! `/v1/deployments`: deploying a model, showing the state, rolling back and removing.
+//! Deploying a model, showing the state, rolling back and removing.
 
 use std::time::Duration;
 
-use axum::http::StatusCode;
 use dml_core::{
-    Digest,
+    Digest, Scope,
     ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
     literal,
     problem::Problem,
     routes::FILE_PREFIX,
@@ -20,41 +18,107 @@ use dml_net_protocol::{
     },
 };
 
-use super::status::{self, ShowQuery, own_key, version_name};
-use crate::{
-    api::{
-        extract::{Idempotent, NoParameters, PathParams, QueryParams},
-        responses::PageResponse,
-    },
-    services::{
-        idempotency::IdempotencyKey,
-        ledger::{UserLedger, limit},
-        pagination::bad_cursor,
-        registry::registration::register_unless_latest,
-    },
+use super::{
+    Deployments,
+    status::{self, own_key, version_name},
+};
+use crate::services::{
+    Requester,
+    idempotency::IdempotencyKey,
+    ledger::{UserLedger, limit},
+    pagination::bad_cursor,
+    registry::registration::register_unless_latest,
 };
 
 /// The longest time for which a read waits until all workers route by the state that it reports. A worker that has not
 /// confirmed it by then counts as dead.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub(crate) async fn deploy(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-    JsonBody(new): JsonBody<NewDeployment>,
-) -> Result<Json<DeploymentView>, Problem> {
-    let key = own_key(&ledger, Namespace::Deployment, &name)?;
-    let NewDeployment { canary, min_workers, .. } = new;
-    let change = |model, selector| DeploymentChange::Deploy { model, selector, canary, min_workers };
-    // A request that is bound to fail should not register a model first.
-    ledger.command(Digest::MIN, &key, Operation::Deployment(change(String::new(), Selector::Latest)))?;
-    if canary.is_some() {
-        status::deployment(&ledger, &key, false).await?;
+impl Deployments<'_> {
+    /// Creates a deployment, or starts a rollout.
+    pub(crate) async fn deploy(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+        new: NewDeployment,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let NewDeployment { canary, min_workers, .. } = new;
+        let change = |model, selector| DeploymentChange::Deploy { model, selector, canary, min_workers };
+        // A request that is bound to fail should not register a model first.
+        ledger.command(Digest::MIN, &key, Operation::Deployment(change(String::new(), Selector::Latest)))?;
+        if canary.is_some() {
+            status::deployment(&ledger, &key, false).await?;
+        }
+        let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
+        apply(&ledger, idempotency, &key, change(model, selector)).await
     }
-    let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
-    apply(&ledger, &idempotency, &key, change(model, selector)).await
+
+    /// Returns a page of deployments in name order.
+    pub(crate) async fn list(
+        &self,
+        user: &Requester,
+        query: &NameQuery,
+    ) -> Result<Page<DeploymentView>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let after = query.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?;
+        let limit = limit(query)?;
+        let mut page = Page { items: Vec::new(), next_cursor: None };
+        if let Some((owner, prefix)) = ledger.own_prefix(query) {
+            let list = StatusQuery::Deployments { owner, prefix, after, limit, samples: false };
+            let response = status::read(&ledger.cx, list, query.stale).await?;
+            page.next_cursor =
+                response.deployments.last().filter(|_| response.has_more).map(|last| last.key.to_string());
+            page.items = response.deployments.into_iter().map(|status| view(status, ledger.own())).collect();
+        }
+        Ok(page)
+    }
+
+    /// Returns a deployment once its rollout has ended or `wait` has passed.
+    pub(crate) async fn show(
+        &self,
+        user: &Requester,
+        name: &str,
+        wait: Duration,
+        stale: bool,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        settled_view(&ledger, &key, wait, stale).await
+    }
+
+    /// Undoes the latest step of a deployment.
+    pub(crate) async fn roll_back(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        apply(
+            &ledger,
+            idempotency,
+            &own_key(&ledger, Namespace::Deployment, name)?,
+            DeploymentChange::RollBack,
+        )
+        .await
+    }
+
+    /// Removes a deployment that has no unfinished tasks.
+    pub(crate) async fn remove(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<(), Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        ledger.write(idempotency, &key, Operation::Deployment(DeploymentChange::Remove)).await?;
+        ledger.cx.worker.serving.routes().refresh(Duration::ZERO).await;
+        Ok(())
+    }
 }
 
 /// Returns the version that `text` names in the registry of the deployment's owner, and registers it if necessary.
@@ -77,46 +141,15 @@ async fn registered_version(
     Ok((key.name().into(), Selector::Number(register_unless_latest(ledger, &model, text).await?)))
 }
 
-pub(crate) async fn roll_back(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-) -> Result<Json<DeploymentView>, Problem> {
-    apply(&ledger, &idempotency, &own_key(&ledger, Namespace::Deployment, &name)?, DeploymentChange::RollBack)
-        .await
-}
-
 async fn apply(
     ledger: &UserLedger,
     idempotency: &IdempotencyKey,
     key: &Key,
     change: DeploymentChange,
-) -> Result<Json<DeploymentView>, Problem> {
+) -> Result<DeploymentView, Problem> {
     ledger.write(idempotency, key, Operation::Deployment(change)).await?;
     ledger.cx.worker.serving.wake();
-    settled_view(ledger, key, Duration::ZERO, false).await.map(Json)
-}
-
-pub(crate) async fn remove(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-) -> Result<StatusCode, Problem> {
-    let key = own_key(&ledger, Namespace::Deployment, &name)?;
-    ledger.write(&idempotency, &key, Operation::Deployment(DeploymentChange::Remove)).await?;
-    ledger.cx.worker.serving.routes().refresh(Duration::ZERO).await;
-    Ok(StatusCode::NO_CONTENT)
-}
-
-pub(crate) async fn show(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    QueryParams(query): QueryParams<ShowQuery>,
-) -> Result<Json<DeploymentView>, Problem> {
-    let key = own_key(&ledger, Namespace::Deployment, &name)?;
-    settled_view(&ledger, &key, query.wait()?, query.stale).await.map(Json)
+    settled_view(ledger, key, Duration::ZERO, false).await
 }
 
 /// Returns a deployment once its rollout has ended or `wait` has passed. It also waits until no worker routes by an
@@ -137,29 +170,6 @@ async fn settled_view(
     };
     let status = status::poll(&ledger.cx, || status::deployment(ledger, key, stale), is_done).await?;
     Ok(view(status, ledger.own()))
-}
-
-pub(crate) async fn list(
-    ledger: UserLedger,
-    QueryParams(query): QueryParams<NameQuery>,
-) -> Result<PageResponse<DeploymentView>, Problem> {
-    let prefix = query.prefix.as_deref().unwrap_or_default();
-    let (owner, prefix) = match prefix.split_once(':') {
-        Some((owner, prefix)) => (Some(owner), prefix),
-        None => (Some(ledger.own()).filter(|_| !(query.all_owners && ledger.is_admin())), prefix),
-    };
-    let after = query.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?;
-    let limit = limit(&query)?;
-    let mut page = Page { items: Vec::new(), next_cursor: None };
-    if ledger.is_admin() || owner == Some(ledger.own()) {
-        let owner = owner.map(Into::into);
-        let list = StatusQuery::Deployments { owner, prefix: prefix.into(), after, limit, samples: false };
-        let response = status::read(&ledger.cx, list, query.stale).await?;
-        page.next_cursor =
-            response.deployments.last().filter(|_| response.has_more).map(|last| last.key.to_string());
-        page.items = response.deployments.into_iter().map(|status| view(status, ledger.own())).collect();
-    }
-    Ok(PageResponse::of_names(page, query))
 }
 
 fn view(status: DeploymentStatus, own: &str) -> DeploymentView {

@@ -1,11 +1,10 @@
-//! `GET /v1/lineage`: traces a deployed or registered model back to the queries that produced its training data.
+//! Traces a deployed or registered model back to the queries that produced its training data.
 
 use dml_core::{
-    ErrorCode,
+    ErrorCode, Scope,
     ledger::{Item, Namespace},
 };
 use dml_net_protocol::{
-    json::Json,
     literal,
     problem::Problem,
     routes::FILE_PREFIX,
@@ -13,46 +12,52 @@ use dml_net_protocol::{
 };
 use futures_util::TryStreamExt;
 
-use super::status::{self, own_key, version_name};
-use crate::{
-    api::extract::QueryParams,
-    services::{
-        content::ContentReader, ledger::UserLedger, lookup::internal_error, registry::versions::version_view,
-    },
+use super::{
+    Deployments,
+    status::{self, own_key, version_name},
+};
+use crate::services::{
+    Requester, content::ContentReader, ledger::UserLedger, lookup::internal_error,
+    registry::versions::version_view,
 };
 
 /// The maximum number of versions in a chain of copies that are followed.
 const MAX_COPIES: usize = 8;
 
-pub(crate) async fn show(
-    ledger: UserLedger,
-    QueryParams(query): QueryParams<LineageQuery>,
-) -> Result<Json<LineageView>, Problem> {
-    let reference = match (query.model, query.deployment) {
-        (Some(model), None) => model,
-        (None, Some(name)) => serving_version(&ledger, &name).await?,
-        (Some(_), Some(_)) | (None, None) => {
-            return Err(Problem::of(
-                ErrorCode::BadQuery,
-                "give either model=NAME[@VERSION] or deployment=NAME",
-            ));
+impl Deployments<'_> {
+    /// Returns a version, and the runs that led to it.
+    pub(crate) async fn lineage(
+        &self,
+        user: &Requester,
+        query: LineageQuery,
+    ) -> Result<LineageView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let reference = match (query.model, query.deployment) {
+            (Some(model), None) => model,
+            (None, Some(name)) => serving_version(&ledger, &name).await?,
+            (Some(_), Some(_)) | (None, None) => {
+                return Err(Problem::of(
+                    ErrorCode::BadQuery,
+                    "give either model=NAME[@VERSION] or deployment=NAME",
+                ));
+            }
+        };
+        let mut item = ledger.resolve(Namespace::Model, &reference).await?;
+        let model = version_view(&item, ledger.own())?;
+        let mut runs = Vec::new();
+        for _ in 0..MAX_COPIES {
+            runs.extend(record(&ledger, &item).await?);
+            let source = version_view(&item, ledger.own())?.lineage.source;
+            let Some(source) = source.filter(|source| !source.starts_with(FILE_PREFIX)) else { break };
+            // A purged name's numbers can be reused for other models.
+            let digest = |item: &Item| item.version.content.map(|content| content.digest);
+            match find(&ledger, Namespace::Model, &source).await? {
+                Some(original) if digest(&original) == digest(&item) => item = original,
+                Some(_) | None => break,
+            }
         }
-    };
-    let mut item = ledger.resolve(Namespace::Model, &reference).await?;
-    let model = version_view(&item, ledger.own())?;
-    let mut runs = Vec::new();
-    for _ in 0..MAX_COPIES {
-        runs.extend(record(&ledger, &item).await?);
-        let source = version_view(&item, ledger.own())?.lineage.source;
-        let Some(source) = source.filter(|source| !source.starts_with(FILE_PREFIX)) else { break };
-        // A purged name's numbers can be reused for other models.
-        let digest = |item: &Item| item.version.content.map(|content| content.digest);
-        match find(&ledger, Namespace::Model, &source).await? {
-            Some(original) if digest(&original) == digest(&item) => item = original,
-            Some(_) | None => break,
-        }
+        Ok(literal!(LineageView { model, runs }))
     }
-    Ok(Json(literal!(LineageView { model, runs })))
 }
 
 async fn serving_version(ledger: &UserLedger, name: &str) -> Result<String, Problem> {

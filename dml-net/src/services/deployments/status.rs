@@ -11,32 +11,13 @@ use dml_net_protocol::{
     problem::Problem,
     serving::{StatusQuery, StatusRequest, StatusResponse},
 };
-use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    api::extract::parse_wait,
-    services::{Context, ledger::UserLedger},
-};
+use crate::services::{Context, ledger::UserLedger};
 
 /// The bounds of the interval at which a waiting request polls. It grows with the time waited.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-/// The query parameters of one deployment, task or run.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ShowQuery {
-    wait: Option<String>,
-    #[serde(default)]
-    pub(crate) stale: bool,
-}
-
-impl ShowQuery {
-    pub(crate) fn wait(&self) -> Result<Duration, Problem> {
-        self.wait.as_deref().map_or(Ok(Duration::ZERO), parse_wait)
-    }
-}
 
 pub(crate) fn not_found(key: &Key, own: &str) -> Problem {
     let noun = key.namespace().name();

@@ -1,112 +1,119 @@
-//! `/v1/tasks`: submitting, showing, cancelling and removing batch tasks.
+//! Submitting, showing, cancelling and removing batch tasks.
 
-use axum::http::{StatusCode, header};
+use std::time::Duration;
+
 use dml_core::{
-    Digest,
+    Digest, Scope,
     ledger::{Key, Namespace, Operation, TaskChange, TaskEnd},
     serving::TaskStatus,
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
     literal,
     problem::Problem,
-    routes::escape,
     serving::StatusQuery,
     view::{NewTask, Page, Paging, TaskQuery, TaskState, TaskView},
 };
 
 use super::{
-    status::{self, ShowQuery, own_key, version_name},
+    Deployments,
+    status::{self, own_key, version_name},
     submission,
 };
-use crate::{
-    api::{
-        extract::{Idempotent, NoParameters, PathParams, QueryParams},
-        responses::PageResponse,
-    },
-    services::{
-        ledger::UserLedger,
-        pagination::{bad_cursor, check_limit},
-    },
+use crate::services::{
+    Requester,
+    idempotency::IdempotencyKey,
+    pagination::{bad_cursor, check_limit},
 };
 
 /// The number of hexadecimal digits in a task's ID.
 const ID_DIGITS: usize = 16;
 
-pub(crate) async fn submit(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-    JsonBody(new): JsonBody<NewTask>,
-) -> Result<(StatusCode, [(header::HeaderName, String); 1], Json<TaskView>), Problem> {
-    let deployment = own_key(&ledger, Namespace::Deployment, &name)?;
-    // A repeated request gets the same ID, and so finds the task that it has already created.
-    let request = Digest::of_value(&(&deployment, &new));
-    let id = &idempotency.command_id(&request).to_string()[..ID_DIGITS];
-    let key = ledger.key(Namespace::Task, &format!("{}:{id}", deployment.owner()))?;
-    let change = submission::prepare(&ledger, &deployment, &key, new).await?;
-    ledger.write_for(&idempotency, request, &key, Operation::Task(change)).await?;
-    let task = view(status::task(&ledger, &key, false).await?, ledger.own());
-    ledger.cx.worker.serving.wake();
-    Ok((StatusCode::ACCEPTED, [(header::LOCATION, format!("/v1/tasks/{}", escape(&task.id)))], Json(task)))
-}
+impl Deployments<'_> {
+    /// Submits a batch of queries to the version that is serving now.
+    pub(crate) async fn submit_task(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+        new: NewTask,
+    ) -> Result<TaskView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let deployment = own_key(&ledger, Namespace::Deployment, name)?;
+        // A repeated request gets the same ID, and so finds the task that it has already created.
+        let request = Digest::of_value(&(&deployment, &new));
+        let id = &idempotency.command_id(&request).to_string()[..ID_DIGITS];
+        let key = ledger.key(Namespace::Task, &format!("{}:{id}", deployment.owner()))?;
+        let change = submission::prepare(&ledger, &deployment, &key, new).await?;
+        ledger.write_for(idempotency, request, &key, Operation::Task(change)).await?;
+        let task = view(status::task(&ledger, &key, false).await?, ledger.own());
+        ledger.cx.worker.serving.wake();
+        Ok(task)
+    }
 
-pub(crate) async fn list(
-    ledger: UserLedger,
-    QueryParams(query): QueryParams<TaskQuery>,
-) -> Result<PageResponse<TaskView>, Problem> {
-    let deployment =
-        query.deployment.as_deref().map(|name| own_key(&ledger, Namespace::Deployment, name)).transpose()?;
-    let list = StatusQuery::Tasks {
-        owner: deployment.as_ref().map_or(ledger.own(), Key::owner).into(),
-        deployment: deployment.as_ref().map(|key| key.name().into()),
-        before: query.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
-        limit: check_limit(query.limit.unwrap_or(Paging::default().limit))?,
-    };
-    let response = status::read(&ledger.cx, list, false).await?;
-    let next_cursor =
-        response.tasks.last().filter(|_| response.has_more).map(|last| last.task.number.to_string());
-    let items = response.tasks.into_iter().map(|status| view(status, ledger.own())).collect();
-    Ok(PageResponse::linked(Page { items, next_cursor }, |cursor| {
-        literal!(TaskQuery { cursor: Some(cursor), ..query })
-    }))
-}
+    /// Returns a page of tasks, newest first.
+    pub(crate) async fn tasks(&self, user: &Requester, query: &TaskQuery) -> Result<Page<TaskView>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let deployment = query
+            .deployment
+            .as_deref()
+            .map(|name| own_key(&ledger, Namespace::Deployment, name))
+            .transpose()?;
+        let list = StatusQuery::Tasks {
+            owner: deployment.as_ref().map_or(ledger.own(), Key::owner).into(),
+            deployment: deployment.as_ref().map(|key| key.name().into()),
+            before: query.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
+            limit: check_limit(query.limit.unwrap_or(Paging::default().limit))?,
+        };
+        let response = status::read(&ledger.cx, list, false).await?;
+        let next_cursor =
+            response.tasks.last().filter(|_| response.has_more).map(|last| last.task.number.to_string());
+        let items = response.tasks.into_iter().map(|status| view(status, ledger.own())).collect();
+        Ok(Page { items, next_cursor })
+    }
 
-pub(crate) async fn show(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    QueryParams(query): QueryParams<ShowQuery>,
-) -> Result<Json<TaskView>, Problem> {
-    let key = own_key(&ledger, Namespace::Task, &id)?;
-    let wait = query.wait()?;
-    let read = || status::task(&ledger, &key, query.stale);
-    let status =
-        status::poll(&ledger.cx, read, |status, waited| status.task.end.is_some() || waited >= wait).await?;
-    Ok(Json(view(status, ledger.own())))
-}
+    /// Returns a task once it has ended or `wait` has passed.
+    pub(crate) async fn task(
+        &self,
+        user: &Requester,
+        id: &str,
+        wait: Duration,
+        stale: bool,
+    ) -> Result<TaskView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let key = own_key(&ledger, Namespace::Task, id)?;
+        let read = || status::task(&ledger, &key, stale);
+        let status =
+            status::poll(&ledger.cx, read, |status, waited| status.task.end.is_some() || waited >= wait)
+                .await?;
+        Ok(view(status, ledger.own()))
+    }
 
-pub(crate) async fn cancel(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-) -> Result<Json<TaskView>, Problem> {
-    let key = own_key(&ledger, Namespace::Task, &id)?;
-    ledger.write(&idempotency, &key, Operation::Task(TaskChange::Cancel)).await?;
-    Ok(Json(view(status::task(&ledger, &key, false).await?, ledger.own())))
-}
+    /// Cancels a task, unless it has ended.
+    pub(crate) async fn cancel_task(
+        &self,
+        user: &Requester,
+        id: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<TaskView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Task, id)?;
+        ledger.write(idempotency, &key, Operation::Task(TaskChange::Cancel)).await?;
+        Ok(view(status::task(&ledger, &key, false).await?, ledger.own()))
+    }
 
-pub(crate) async fn remove(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-) -> Result<StatusCode, Problem> {
-    ledger
-        .write(&idempotency, &own_key(&ledger, Namespace::Task, &id)?, Operation::Task(TaskChange::Remove))
-        .await?;
-    Ok(StatusCode::NO_CONTENT)
+    /// Removes a task that has ended.
+    pub(crate) async fn remove_task(
+        &self,
+        user: &Requester,
+        id: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<(), Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        ledger
+            .write(idempotency, &own_key(&ledger, Namespace::Task, id)?, Operation::Task(TaskChange::Remove))
+            .await
+            .map(drop)
+    }
 }
 
 fn view(status: TaskStatus, own: &str) -> TaskView {

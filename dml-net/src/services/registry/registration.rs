@@ -1,19 +1,13 @@
-//! `POST /v1/registry/{name}/versions`: copies a model into the registry with its lineage, so that the version
-//! outlives its training.
+//! Copies a model into the registry with its lineage, so that the version outlives its training.
 
-use axum::{
-    extract::{FromRequest, Request},
-    http::StatusCode,
-};
 use bytes::Bytes;
 use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
-    Digest, ErrorCode, Params, RecordKind,
+    Digest, ErrorCode, Params, RecordKind, Scope,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
 use dml_net_protocol::{
-    json::{Json, JsonBody},
     ledger::Consistency,
     literal,
     problem::Problem,
@@ -29,28 +23,21 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::baseline;
-use crate::{
-    api::{
-        extract::{Idempotent, PathParams},
-        table_query::TableQuery,
+use super::{Registry, baseline};
+use crate::services::{
+    Context, Requester,
+    byte_stream::{self, ByteStream},
+    content::{ContentReader, ContentUpload, ContentWriter, UploadedChunks, bad_model},
+    idempotency::IdempotencyKey,
+    ledger::{UserLedger, bad_field},
+    lookup::resolve_id,
+    models::{
+        ensembles,
+        model_loader::{decode_and_cache, load},
+        model_resolution,
+        resolved_model::ModelSource,
     },
-    services::{
-        Context,
-        byte_stream::{self, ByteStream},
-        content::{ContentReader, ContentWriter, UploadedChunks, bad_model},
-        datasets::upload::media_type,
-        idempotency::IdempotencyKey,
-        ledger::{UserLedger, bad_field},
-        lookup::resolve_id,
-        models::{
-            ensembles,
-            model_loader::{decode_and_cache, load},
-            model_resolution,
-            resolved_model::ModelSource,
-        },
-        trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
-    },
+    trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
 
 /// The size of a report above which only its numbers are kept. Lineage is held in the memory of every db node.
@@ -62,41 +49,37 @@ const MAX_SIGNATURE_BYTES: usize = 16 << 10;
 /// Limits the number of uploaded models that are loaded at once, because each is held in memory whole.
 static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
 
-/// Registers the model that a JSON body names, or a body that is itself a model file.
-pub(crate) async fn register(
-    ledger: UserLedger,
-    PathParams(name): PathParams<String>,
-    query: TableQuery,
-    Idempotent(idempotency): Idempotent,
-    request: Request,
-) -> Result<(StatusCode, Json<NamedVersion>), Problem> {
-    let cx = &ledger.cx;
-    let key = ledger.key(Namespace::Model, &name)?;
-    let (new, upload) = if media_type(request.headers()) == "application/octet-stream" {
-        (from_query(&query)?, Some(request))
-    } else {
-        query.allow_only(&[])?;
-        (JsonBody::<NewModelVersion>::from_request(request, &()).await?.0, None)
-    };
-    let annotations = Annotations::new(new.description, new.tags);
-    annotations.check().map_err(bad_field)?;
-    let writer = ContentWriter::open(&ledger, &key, None).await?;
-    let (uploaded, origin) = match upload {
-        Some(request) => {
-            (writer.receive(crate::api::upload::content_upload(request)).await?, Origin::default())
-        }
-        None => {
-            let (body, origin) = open_source(&ledger, &new.model).await?;
-            (writer.upload(body).await?, origin)
-        }
-    };
-    let details = details(cx, &uploaded, origin).await?;
-    // The source's name may refer to another model by the time the request is repeated.
-    let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
-    let request = Digest::of_value(&(source, &annotations, new.expect));
-    let (content, _) = writer.replicate(uploaded).await?;
-    let append = Operation::Append { content, details, annotations, expect: new.expect };
-    Ok((StatusCode::CREATED, Json(ledger.write_for(&idempotency, request, &key, append).await?)))
+impl Registry<'_> {
+    /// Registers an uploaded model file, or else the model that `new` names.
+    pub(crate) async fn register(
+        &self,
+        user: &Requester,
+        name: &str,
+        new: NewModelVersion,
+        upload: Option<ContentUpload>,
+        idempotency: &IdempotencyKey,
+    ) -> Result<NamedVersion, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let cx = &ledger.cx;
+        let key = ledger.key(Namespace::Model, name)?;
+        let annotations = Annotations::new(new.description, new.tags);
+        annotations.check().map_err(bad_field)?;
+        let writer = ContentWriter::open(&ledger, &key, None).await?;
+        let (uploaded, origin) = match upload {
+            Some(content) => (writer.receive(content).await?, Origin::default()),
+            None => {
+                let (body, origin) = open_source(&ledger, &new.model).await?;
+                (writer.upload(body).await?, origin)
+            }
+        };
+        let details = details(cx, &uploaded, origin).await?;
+        // The source's name may refer to another model by the time the request is repeated.
+        let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
+        let request = Digest::of_value(&(source, &annotations, new.expect));
+        let (content, _) = writer.replicate(uploaded).await?;
+        let append = Operation::Append { content, details, annotations, expect: new.expect };
+        Ok(ledger.write_for(idempotency, request, &key, append).await?)
+    }
 }
 
 /// Registers the model that `text` names as a version of `key`, unless it is the newest version already. Returns the
@@ -120,25 +103,6 @@ pub(crate) async fn register_unless_latest(
     let (content, _) = writer.replicate(uploaded).await?;
     let append = Operation::Append { content, details, annotations: Annotations::default(), expect: None };
     Ok(ledger.write(&IdempotencyKey::default(), key, append).await?.version)
-}
-
-/// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
-fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
-    query.allow_only(&["description", "tag", "expect"])?;
-    let bad_query = |detail| Problem::of(ErrorCode::BadQuery, detail);
-    let mut new = NewModelVersion::default();
-    new.description.push_str(query.get("description")?.unwrap_or_default());
-    new.expect = query
-        .get("expect")?
-        .map(str::parse)
-        .transpose()
-        .map_err(|_| bad_query("expect must be a version number"))?;
-    for tag in query.all("tag") {
-        let (key, value) =
-            tag.split_once('=').ok_or_else(|| bad_query("a tag must have the form KEY=VALUE"))?;
-        new.tags.insert(key.into(), value.into());
-    }
-    Ok(new)
 }
 
 /// The part of a [`Lineage`] that the model file does not contain.

@@ -1,100 +1,122 @@
-//! `/v1/runs`: showing, cancelling and retrying runs, and reading their logs.
+//! Showing, cancelling and retrying runs, and reading their logs.
+
+use std::time::Duration;
 
 use dml_core::{
-    Digest,
+    Digest, Scope,
     ledger::{Namespace, Operation, RunChange},
 };
 use dml_net_client::link::Link;
 use dml_net_protocol::{
-    json::Json,
-    literal,
     problem::Problem,
     view::{AttemptLog, Page, Paging, RunQuery, RunView},
     workflows::WorkflowQuery,
 };
-use serde::Deserialize;
 
-use super::query;
-use crate::{
-    api::{
-        extract::{Idempotent, NoParameters, PathParams, QueryParams},
-        responses::PageResponse,
-    },
-    services::{
-        deployments::status::{ShowQuery, own_key, poll},
-        idempotency::IdempotencyKey,
-        ledger::UserLedger,
-        pagination::{bad_cursor, check_limit},
-    },
+use super::{Workflows, query};
+use crate::services::{
+    Requester,
+    deployments::status::{own_key, poll},
+    idempotency::IdempotencyKey,
+    ledger::UserLedger,
+    pagination::{bad_cursor, check_limit},
 };
 
 /// The size of the logs in one response, above which further ones must be requested by step and item.
 const MAX_LOG_BYTES: usize = 16 << 20;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LogQuery {
-    step: Option<String>,
-    item: Option<u32>,
-}
-
-pub(crate) async fn list(
-    ledger: UserLedger,
-    QueryParams(runs): QueryParams<RunQuery>,
-) -> Result<PageResponse<RunView>, Problem> {
-    let list = WorkflowQuery::Runs {
-        workflow: runs
-            .workflow
-            .as_deref()
-            .map(|name| own_key(&ledger, Namespace::Workflow, name))
-            .transpose()?,
-        state: runs.state,
-        before: runs.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
-        limit: check_limit(runs.limit.unwrap_or(Paging::default().limit))?,
-    };
-    let response = query::read(&ledger, list, false).await?;
-    let page = Page { items: response.runs, next_cursor: response.next_cursor };
-    Ok(PageResponse::linked(page, |cursor| literal!(RunQuery { cursor: Some(cursor), ..runs })))
-}
-
-pub(crate) async fn show(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    QueryParams(options): QueryParams<ShowQuery>,
-) -> Result<Json<RunView>, Problem> {
-    let prefix = own_key(&ledger, Namespace::Run, &id)?;
-    let wait = options.wait()?;
-    let read = || query::run(&ledger, &prefix, options.stale);
-    poll(&ledger.cx, read, |run, waited| run.summary.state.is_final() || waited >= wait).await.map(Json)
-}
-
-pub(crate) async fn logs(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    QueryParams(LogQuery { step, item }): QueryParams<LogQuery>,
-) -> Result<Json<Page<AttemptLog>>, Problem> {
-    let prefix = own_key(&ledger, Namespace::Run, &id)?;
-    let response =
-        query::read(&ledger, WorkflowQuery::Logs { run: prefix.clone(), step: step.clone(), item }, false)
-            .await?;
-    let run = query::only_run(&ledger, &prefix, response.runs)?;
-    if let Some(step) = step.filter(|step| !run.steps.contains_key(step)) {
-        return Err(Problem::not_found(format!("the run has no step '{step}': `dml run show` lists them")));
-    }
-    let mut items = Vec::new();
-    let mut bytes = 0;
-    for (mut log, content) in response.logs {
-        log.text = match content {
-            Some(_) if bytes > MAX_LOG_BYTES => {
-                "(omitted for its size: request this step and item alone)\n".into()
-            }
-            Some(content) => stored_log(&ledger.cx.worker.link, content).await?,
-            None => log.text,
+impl Workflows<'_> {
+    /// Returns a page of runs, newest first.
+    pub(crate) async fn runs(&self, user: &Requester, runs: &RunQuery) -> Result<Page<RunView>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let list = WorkflowQuery::Runs {
+            workflow: runs
+                .workflow
+                .as_deref()
+                .map(|name| own_key(&ledger, Namespace::Workflow, name))
+                .transpose()?,
+            state: runs.state,
+            before: runs.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
+            limit: check_limit(runs.limit.unwrap_or(Paging::default().limit))?,
         };
-        bytes += log.text.len();
-        items.push(log);
+        let response = query::read(&ledger, list, false).await?;
+        let page = Page { items: response.runs, next_cursor: response.next_cursor };
+        Ok(page)
     }
-    Ok(Json(Page { items, next_cursor: None }))
+
+    /// Returns a run once it has ended or `wait` has passed.
+    pub(crate) async fn run(
+        &self,
+        user: &Requester,
+        id: &str,
+        wait: Duration,
+        stale: bool,
+    ) -> Result<RunView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let prefix = own_key(&ledger, Namespace::Run, id)?;
+        let read = || query::run(&ledger, &prefix, stale);
+        poll(&ledger.cx, read, |run, waited| run.summary.state.is_final() || waited >= wait).await
+    }
+
+    /// Returns the log of each attempt in a run, or only those of a step or an item.
+    pub(crate) async fn logs(
+        &self,
+        user: &Requester,
+        id: &str,
+        step: Option<String>,
+        item: Option<u32>,
+    ) -> Result<Page<AttemptLog>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let prefix = own_key(&ledger, Namespace::Run, id)?;
+        let response = query::read(
+            &ledger,
+            WorkflowQuery::Logs { run: prefix.clone(), step: step.clone(), item },
+            false,
+        )
+        .await?;
+        let run = query::only_run(&ledger, &prefix, response.runs)?;
+        if let Some(step) = step.filter(|step| !run.steps.contains_key(step)) {
+            return Err(Problem::not_found(format!(
+                "the run has no step '{step}': `dml run show` lists them"
+            )));
+        }
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        for (mut log, content) in response.logs {
+            log.text = match content {
+                Some(_) if bytes > MAX_LOG_BYTES => {
+                    "(omitted for its size: request this step and item alone)\n".into()
+                }
+                Some(content) => stored_log(&ledger.cx.worker.link, content).await?,
+                None => log.text,
+            };
+            bytes += log.text.len();
+            items.push(log);
+        }
+        Ok(Page { items, next_cursor: None })
+    }
+
+    /// Cancels a run, unless it has ended.
+    pub(crate) async fn cancel(
+        &self,
+        user: &Requester,
+        id: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<RunView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        change(&ledger, id, idempotency, RunChange::Cancel).await
+    }
+
+    /// Continues a run from the steps that did not succeed.
+    pub(crate) async fn retry(
+        &self,
+        user: &Requester,
+        id: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<RunView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        change(&ledger, id, idempotency, RunChange::Retry).await
+    }
 }
 
 async fn stored_log(link: &Link, content: Digest) -> Result<String, Problem> {
@@ -102,24 +124,6 @@ async fn stored_log(link: &Link, content: Digest) -> Result<String, Problem> {
         return Ok("(this log is on no reachable db node)\n".into());
     };
     Ok(String::from_utf8_lossy(&link.blob(chunk.digest).await?).into_owned())
-}
-
-pub(crate) async fn cancel(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-) -> Result<Json<RunView>, Problem> {
-    change(&ledger, &id, &idempotency, RunChange::Cancel).await.map(Json)
-}
-
-pub(crate) async fn retry(
-    ledger: UserLedger,
-    PathParams(id): PathParams<String>,
-    _: QueryParams<NoParameters>,
-    Idempotent(idempotency): Idempotent,
-) -> Result<Json<RunView>, Problem> {
-    change(&ledger, &id, &idempotency, RunChange::Retry).await.map(Json)
 }
 
 async fn change(
