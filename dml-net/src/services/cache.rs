@@ -1,9 +1,8 @@
 //! Caches that keep bursts of API requests from reaching the db nodes.
 //!
-//! Name lookups and the views of resources that no longer change are cached for at most a second. Decoded
-//! models are keyed by digest and evicted in LRU order.
+//! Name lookups and the views of resources that no longer change are cached for at most a second.
 //!
-//! Any creation, deletion or cancellation through this worker clears everything but the models, so its
+//! Any creation, deletion or cancellation through this worker clears the cache, so its
 //! clients read their own writes. It also advances the *epoch*. A miss returns the current epoch, and an
 //! insert with an older one is dropped, so a lookup that raced with the write cannot cache a stale result.
 
@@ -14,12 +13,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use dml_compute::{Model, model::Predictor};
 use dml_core::{Digest, RecordKind};
 use dml_net_protocol::json::CachedJson;
 use serde::Serialize;
 
 use super::{models::resolved_model::ResolvedModel, trainings::training_status::TrainingSnapshot};
+
+pub(super) use dml_net_worker::serving::LoadedModel;
 
 /// Time to live of a cached lookup.
 const TTL: Duration = Duration::from_secs(1);
@@ -30,19 +30,7 @@ const MAX_ENTRIES: usize = 1000;
 /// Maximum size of a cached response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 16 << 10;
 
-/// A decoded model that is ready to predict.
-pub(crate) type LoadedModel = Predictor<Box<Model>>;
-
-/// Memory budget for all cached models, in bytes.
-const MODEL_BUDGET_BYTES: usize = 128 << 20;
-/// Maximum memory for one cached model, in bytes.
-const MAX_MODEL_BYTES: usize = 64 << 20;
-
-/// Estimated memory use of a loaded model as a multiple of its file size. The serialized form is kept
-/// alongside the decoded one.
-const MODEL_SIZE_FACTOR: usize = 3;
-
-/// A worker's cache of lookups, responses and models.
+/// A worker's cache of lookups and responses.
 #[derive(Default)]
 pub(crate) struct ApiCache(Mutex<ApiCacheState>);
 
@@ -57,10 +45,6 @@ struct ApiCacheState {
     responses: BTreeMap<&'static str, TtlMap<Bytes>>,
     /// Number of invalidations so far.
     epoch: u64,
-    /// Each model with the value of `clock` at its last use and its estimated size.
-    models: BTreeMap<Digest, (u64, usize, Arc<LoadedModel>)>,
-    model_bytes: usize,
-    clock: u64,
 }
 
 /// A bounded map from a name or ID to a value that expires after [`TTL`].
@@ -157,7 +141,7 @@ impl ApiCache {
         CachedJson(bytes)
     }
 
-    /// Clears everything but the models and advances the epoch. Call after a write.
+    /// Clears the cache and advances the epoch. Call after a write.
     pub(crate) fn invalidate(&self) {
         let mut state = self.lock();
         let state = &mut *state;
@@ -166,38 +150,5 @@ impl ApiCache {
         state.named_trainings.0.clear();
         state.responses.clear();
         state.epoch += 1;
-    }
-
-    /// Returns a cached model and marks it as recently used.
-    pub(crate) fn model(&self, digest: &Digest) -> Option<Arc<LoadedModel>> {
-        let mut state = self.lock();
-        state.clock += 1;
-        let clock = state.clock;
-        let (last_used, _, model) = state.models.get_mut(digest)?;
-        *last_used = clock;
-        Some(model.clone())
-    }
-
-    /// Caches a model whose file size is `bytes`, evicting the least recently used ones as needed.
-    pub(crate) fn insert_model(&self, digest: Digest, model: &Arc<LoadedModel>, bytes: usize) {
-        let bytes = bytes.saturating_mul(MODEL_SIZE_FACTOR);
-        let mut state = self.lock();
-        if bytes > MAX_MODEL_BYTES || state.models.contains_key(&digest) {
-            return;
-        }
-        state.clock += 1;
-        let clock = state.clock;
-        state.model_bytes += bytes;
-        state.models.insert(digest, (clock, bytes, model.clone()));
-        while state.model_bytes > MODEL_BUDGET_BYTES {
-            let Some(oldest) =
-                state.models.iter().min_by_key(|(_, (last_used, ..))| *last_used).map(|(d, _)| *d)
-            else {
-                return;
-            };
-            if let Some((_, bytes, _)) = state.models.remove(&oldest) {
-                state.model_bytes -= bytes;
-            }
-        }
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod deployments;
 pub(crate) mod download;
 pub(crate) mod files;
 pub(crate) mod idempotency;
+pub(crate) mod inference;
 pub(crate) mod ledger;
 pub(crate) mod lookup;
 pub(crate) mod models;

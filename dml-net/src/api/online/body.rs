@@ -1,69 +1,25 @@
-//! Receiving the body of an online request, and choosing the thread that processes it.
+//! Receiving and decompressing the body of an online request.
 
-use std::{io::Read, sync::Arc};
+use std::io::Read;
 
 use axum::{
     body::Bytes,
     extract::Request,
     http::{HeaderMap, header},
 };
+use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
-use dml_net_transport::telemetry::trace::propagate;
 use flate2::read::ZlibDecoder;
-use tokio::sync::SemaphorePermit;
+use http_body_util::BodyExt;
 
-use crate::{
-    api::extract::MAX_BODY_BYTES,
-    services::models::rows_body::{
-        LARGE_BODY_BYTES, LARGE_REQUEST_PERMITS, RowsBody, SMALL_BODY_BYTES, decompress, read_limited_body,
-    },
-};
+use crate::{api::extract::MAX_BODY_BYTES, services::inference::Offload};
 
-/// The size in bytes up to which a model's output is encoded without moving to a blocking thread.
-const SMALL_OUTPUT_BYTES: usize = 16 << 10;
+/// The size in bytes up to which rows are predicted without moving to a blocking thread.
+pub(super) const SMALL_BODY_BYTES: usize = 4 << 10;
 
-/// Runs the CPU-bound steps of one request. It holds the permit of a large request, so keep it until the response is
-/// built.
-#[derive(Clone)]
-pub(crate) struct Offload {
-    is_cheap: bool,
-    permit: Option<Arc<SemaphorePermit<'static>>>,
-}
-
-impl Offload {
-    /// Takes over the permit of `body`.
-    pub(crate) fn for_rows(body: &mut RowsBody) -> Self {
-        Self { is_cheap: body.is_small(), permit: body.permit.take().map(Arc::new) }
-    }
-
-    /// Returns a copy for a step that is expensive, however small the request, unless `is_cheap` is set.
-    pub(crate) fn and(&self, is_cheap: bool) -> Self {
-        Self { is_cheap: self.is_cheap && is_cheap, permit: self.permit.clone() }
-    }
-
-    /// Returns a copy for encoding an output of this size, which does not depend on the size of the request.
-    pub(crate) fn for_output(&self, bytes: usize) -> Self {
-        Self { is_cheap: bytes <= SMALL_OUTPUT_BYTES, permit: self.permit.clone() }
-    }
-
-    /// Runs `step` on this thread if it is cheap, and otherwise on a blocking one.
-    pub(crate) async fn run<T: Send + 'static>(
-        &self,
-        step: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-    ) -> Result<T, Problem> {
-        if self.is_cheap {
-            return step();
-        }
-        // The step runs on if the client disconnects, so it needs its own reference to the permit.
-        let permit = self.permit.clone();
-        let guarded = propagate(move || {
-            let _permit = permit;
-            step()
-        });
-        tokio::task::spawn_blocking(guarded).await.map_err(|error| Problem::internal(error.to_string()))?
-    }
-}
+/// Body size above which a request is large. A binary body always is, because it can expand greatly.
+pub(super) const LARGE_BODY_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Encoding {
@@ -78,9 +34,7 @@ pub(crate) async fn receive(request: Request) -> Result<(Bytes, Offload), Proble
     let encoding = encoding(request.headers())?;
     let body = read_limited_body(request, "send fewer queries at a time, or submit a task").await?;
     let is_large = body.len() > LARGE_BODY_BYTES || encoding != Encoding::Identity;
-    let permit = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
-    let offload =
-        Offload { is_cheap: !is_large && body.len() <= SMALL_BODY_BYTES, permit: permit.map(Arc::new) };
+    let offload = Offload::admit(is_large, !is_large && body.len() <= SMALL_BODY_BYTES).await;
     let body = match encoding {
         Encoding::Identity => body,
         Encoding::GzipOrZstd => offload.run(move || decompress(&body)).await?,
@@ -119,4 +73,24 @@ fn inflate(body: &[u8]) -> Result<Bytes, Problem> {
 pub(crate) fn too_large(excess: &str) -> Problem {
     let detail = format!("{excess}: send fewer queries at a time, or submit a task");
     Problem::of(ErrorCode::BodyTooLarge, detail)
+}
+
+/// Decompresses a gzip or zstd body to at most [`MAX_BODY_BYTES`].
+pub(crate) fn decompress(body: &[u8]) -> Result<Bytes, Problem> {
+    let reader = TableReader::new(ReadOptions::default()).with_max_expanded_bytes(MAX_BODY_BYTES as u64);
+    Ok(reader.decompress(body)?.into())
+}
+
+/// Reads the whole body, up to [`MAX_BODY_BYTES`]. `remedy` is appended to the error for a larger one.
+pub(crate) async fn read_limited_body(request: Request, remedy: &str) -> Result<Bytes, Problem> {
+    let body = http_body_util::Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
+    body.map(|body| body.to_bytes()).map_err(|error| {
+        if error.is::<http_body_util::LengthLimitError>() {
+            let detail =
+                format!("the body exceeds this route's limit of {} MiB: {remedy}", MAX_BODY_BYTES >> 20);
+            Problem::of(ErrorCode::BodyTooLarge, detail)
+        } else {
+            Problem::of(ErrorCode::UploadTruncated, "the body ended prematurely: send it again")
+        }
+    })
 }

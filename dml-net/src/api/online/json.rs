@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, fmt};
 
+use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -9,7 +10,6 @@ use serde::{
 };
 
 use super::body::too_large;
-use crate::services::models::rows_body::json_problem;
 
 /// Maximum number of values in a JSON body, and of cells in a table. A [`Datum`] takes 32 bytes.
 pub(crate) const MAX_VALUES: usize = 4_000_000;
@@ -222,6 +222,16 @@ impl<'de> Visitor<'de> for DatumVisitor {
         }
         fields.shrink_to_fit();
         Ok(Datum::Object(fields))
+    }
+}
+
+/// Converts an error in parsing a body. `shape` shows what the body should look like.
+pub(crate) fn json_problem(error: &serde_json::Error, shape: &str) -> Problem {
+    let detail = format!("{error}; expected {shape}");
+    if error.is_data() {
+        Problem::of(ErrorCode::BadField, detail)
+    } else {
+        Problem::of(ErrorCode::BadJson, detail)
     }
 }
 

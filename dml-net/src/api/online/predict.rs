@@ -1,27 +1,32 @@
-//! DML's own protocol: `POST /v1/deployments/{name}/predict`.
+//! DML's own protocol, for models and deployments.
 
-use axum::{extract::Request, response::Response};
-use dml_compute::table::OutputFormat;
+use axum::{
+    extract::{Path, Request},
+    response::Response,
+};
+use dml_compute::{
+    Model,
+    model::{CategoryReport, OutputOptions},
+    table::OutputFormat,
+};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
-use dml_net_worker::serving::{ServedModel, onnx::OnnxModel};
+use dml_net_worker::serving::{Predictions, Queries};
 use serde::Deserialize;
 
 use super::{
-    body::{self, Offload},
-    images,
+    body, finish, images,
     json::{Datum, JsonText},
-    tables::{self, ImportedColumns},
+    label,
+    rows::{RequestRows, RowsBody, request_format},
+    tables,
 };
 use crate::{
-    api::{extract::PathParams, table_query::TableQuery},
-    services::{
-        Context,
-        datasets::upload::media_type,
-        deployments::target::Target,
-        download::negotiate_format,
-        models::rows_body::{RequestRows, RowsBody, request_format},
+    api::{
+        call::Call, extract::PathParams, negotiation::negotiate_format, table_query::TableQuery,
+        upload::media_type,
     },
+    services::inference::{PredictOptions, Target},
 };
 
 /// The shape of a JSON body for an image model, for error messages.
@@ -33,68 +38,97 @@ struct ImagesToPredict<D> {
     images: Vec<D>,
 }
 
-pub(crate) async fn predict(
-    cx: Context,
+pub(crate) async fn with_model(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    query: TableQuery,
+    request: Request,
+) -> Result<Response, Problem> {
+    let target = services.inference().model(&user, &id).await?;
+    Ok(label(&target, predict_table(&target, &query, request).await?))
+}
+
+pub(crate) async fn with_deployment(
+    Call(services, user): Call,
     PathParams(name): PathParams<String>,
     query: TableQuery,
     request: Request,
 ) -> Result<Response, Problem> {
-    let target = Target::choose(&cx, &name, None).await?;
-    let result = match target.model() {
-        ServedModel::Onnx(model) if model.takes_images() => {
-            predict_images(&target, model, &query, request).await
+    let deployed = services.inference().deployment(&user, &name, None).await?;
+    let target = &deployed.target;
+    let respond = async {
+        let signature = target.signature();
+        if signature.takes_images {
+            return predict_images(target, &query, request).await;
         }
-        ServedModel::Native(_) | ServedModel::Onnx(_) => predict_table(&target, &query, request).await,
+        query.deny_unknown(match signature.trained {
+            Some(_) => &["escape", "explain", "threshold", "positive"],
+            None => &["escape"],
+        })?;
+        predict_table(target, &query, request).await
     };
-    target.finish(result)
+    finish(&deployed, respond.await)
 }
 
 async fn predict_table(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {
-    let native = match target.model() {
-        ServedModel::Native(predictor) => Some(predictor.model()),
-        ServedModel::Onnx(_) => None,
-    };
-    query.deny_unknown(if native.is_some() {
-        &["escape", "explain", "threshold", "positive"]
-    } else {
-        &["escape"]
-    })?;
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), input_format)?;
-    let mut body = RowsBody::receive(input_format, query, request).await?;
-    if let Some(model) = native {
-        body = body.with_output_options(query, model).await?;
-    }
-    let offload = Offload::for_rows(&mut body);
-    let version = Some(target.label());
-    match target.model() {
-        ServedModel::Native(predictor) => {
-            let offload = offload.and(target.is_fast());
-            let predictor = predictor.clone();
-            let target = target.clone();
-            let predict = move || {
-                body.predict(&predictor, target.feature_set(), version, format, |rows, report| {
-                    target.score(rows, Some(report))
-                })
-            };
-            offload.run(predict).await
-        }
-        ServedModel::Onnx(model) => {
-            let columns = ImportedColumns::of(model);
-            let rows = offload.run(move || columns.read(body)).await?;
-            let predicted = tables::predict_imported(target, model, &rows.batch).await?;
-            let offload = offload.for_output(predicted.get_array_memory_size());
-            offload.run(move || rows.respond_as_version(&predicted, format, version)).await
-        }
-    }
+    let body = RowsBody::receive(input_format, query, request).await?;
+    predict_rows(target, query, body, format).await
 }
 
-async fn predict_images(
+/// Predicts the rows in `body`, and responds in `format`.
+pub(super) async fn predict_rows(
     target: &Target,
-    model: &OnnxModel,
     query: &TableQuery,
-    request: Request,
+    body: RowsBody,
+    format: OutputFormat,
 ) -> Result<Response, Problem> {
+    let output = target.signature().trained.map(|model| output_options(query, model));
+    let output = output.transpose()?.unwrap_or_default();
+    let offload = body.admit(output.explain).await;
+    let decode = move |target: &Target| {
+        let rows = tables::read(target.signature(), body)?;
+        Ok((Queries::Rows(rows.batch.clone()), rows))
+    };
+    let encode =
+        move |target: &Target, mut rows: RequestRows, predicted: Predictions, unseen: CategoryReport| {
+            rows.notes.extend(unseen.notes());
+            rows.respond_as_version(&predicted.into_table()?, format, target.label())
+        };
+    target.predict(offload, PredictOptions { output, checks_categories: true }, decode, encode).await
+}
+
+/// Parses `explain`, `threshold` and `positive`, and checks them against the model.
+fn output_options(query: &TableQuery, model: &Model) -> Result<OutputOptions, Problem> {
+    let bad_query = |detail: &str| Problem::of(ErrorCode::BadQuery, detail);
+    let mut options = OutputOptions::default();
+    options.explain = match query.get("explain")? {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => return Err(bad_query("the parameter 'explain' must be true or false")),
+    };
+    let positive = query.get("positive")?;
+    match query.get("threshold")? {
+        Some(text) => {
+            let probability = text.parse().ok().filter(|probability| (0.0..=1.0).contains(probability));
+            let probability = probability
+                .ok_or_else(|| bad_query("the parameter 'threshold' must be a number from 0 to 1"))?;
+            let threshold = model.decision_threshold(probability, positive);
+            options.threshold =
+                Some(threshold.map_err(|error| Problem::of(ErrorCode::BadThreshold, error.to_string()))?);
+        }
+        None if positive.is_some() => {
+            return Err(bad_query(
+                "the parameter 'positive' names the class of a threshold: add 'threshold'",
+            ));
+        }
+        None => {}
+    }
+    Ok(options)
+}
+
+async fn predict_images(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {
     query.allow_only(&["escape"])?;
     let options = query.download_options()?;
     let format = negotiate_format(request.headers(), OutputFormat::Json)?;
@@ -110,19 +144,19 @@ async fn predict_images(
         }
     };
     let (body, offload) = body::receive(request).await?;
-    let files = if is_json {
-        let decode = move || {
-            let text = JsonText::new(&body)?;
-            let parsed: ImagesToPredict<Datum<'_>> = text.parse(IMAGES_SHAPE)?;
-            images::decode_all(&parsed.images)
-        };
-        offload.run(decode).await?
-    } else {
-        vec![body]
+    // An image file needs no parsing here, so it does not move to a blocking thread.
+    let offload = if is_json { offload } else { offload.inline() };
+    let decode = move |_: &Target| {
+        if !is_json {
+            return Ok((Queries::Images(vec![body]), ()));
+        }
+        let text = JsonText::new(&body)?;
+        let parsed: ImagesToPredict<Datum<'_>> = text.parse(IMAGES_SHAPE)?;
+        Ok((Queries::Images(images::decode_all(&parsed.images)?), ()))
     };
-    let predicted = tables::predict_images(target, model, files).await?;
-    let offload = offload.for_output(predicted.get_array_memory_size());
-    let rows = RequestRows::new(predicted.clone(), options);
-    let version = Some(target.label());
-    offload.run(move || rows.respond_as_version(&predicted, format, version)).await
+    let encode = move |target: &Target, (), predicted: Predictions, _| {
+        let predicted = predicted.into_table()?;
+        RequestRows::new(predicted.clone(), options).respond_as_version(&predicted, format, target.label())
+    };
+    target.predict(offload, PredictOptions::default(), decode, encode).await
 }

@@ -1,62 +1,38 @@
-//! Predicting the table or the images of a request, whichever protocol carried them.
+//! Decoding a table by a model's signature, whichever protocol carried it.
 
 use arrow_array::RecordBatch;
-use axum::body::Bytes;
-use dml_compute::{
-    Model,
-    table::{Limits, ReadOptions, TableReader},
-};
+use dml_compute::table::{Limits, ReadOptions, TableReader};
 use dml_net_protocol::problem::Problem;
-use dml_net_worker::serving::onnx::OnnxModel;
+use dml_net_worker::serving::{ModelSignature, Queries};
 
 use super::{
     body::too_large,
     frame::{Frame, bad_field},
     json::{Datum, JsonText},
-};
-use crate::services::{
-    deployments::target::Target,
-    models::rows_body::{ROWS_SHAPE, RequestRows, RowsBody},
+    rows::{JsonShapes, ROWS_SHAPE, RequestRows, RowsBody},
 };
 
 /// Maximum number of predictions and probabilities in a response. A classifier multiplies the size of a request.
 const MAX_OUTPUT_VALUES: usize = 16_000_000;
 
-/// Predicts rows with `model`, which is the native model of `target`.
-pub(crate) fn predict_native(
-    target: &Target,
-    model: &Model,
-    rows: &RecordBatch,
-) -> Result<RecordBatch, Problem> {
-    if rows.num_rows().saturating_mul(model.classes.len() + 1) > MAX_OUTPUT_VALUES {
+/// Returns the rows as queries, unless their predictions would exceed [`MAX_OUTPUT_VALUES`].
+pub(super) fn limited(signature: ModelSignature<'_>, rows: RecordBatch) -> Result<Queries, Problem> {
+    let width = signature.trained.map_or(0, |model| model.classes.len() + 1);
+    if rows.num_rows().saturating_mul(width) > MAX_OUTPUT_VALUES {
         return Err(too_large(&format!("the response would have more than {MAX_OUTPUT_VALUES} values")));
     }
-    Ok(model.output(&target.score(rows, None)?))
+    Ok(Queries::Rows(rows))
 }
 
-/// Predicts rows with `model`, which is the imported model of `target`.
-pub(crate) async fn predict_imported(
-    target: &Target,
-    model: &OnnxModel,
-    rows: &RecordBatch,
-) -> Result<RecordBatch, Problem> {
-    let predicted = model.predict_rows(rows).await?;
-    target.count(rows.num_rows());
-    Ok(predicted)
+/// Parses a table in any format.
+pub(super) fn read(signature: ModelSignature<'_>, body: RowsBody) -> Result<RequestRows, Problem> {
+    match signature.trained {
+        Some(model) => body.read(&[model], signature.feature_set, JsonShapes::Standard),
+        None => ImportedColumns::of(signature).read(body),
+    }
 }
 
-/// Predicts JPEG or PNG files with `model`, which is the imported model of `target`.
-pub(crate) async fn predict_images(
-    target: &Target,
-    model: &OnnxModel,
-    files: Vec<Bytes>,
-) -> Result<RecordBatch, Problem> {
-    let predicted = model.predict_images(files).await?;
-    target.count(predicted.num_rows());
-    Ok(predicted)
-}
-
-/// The columns that an imported model takes. Unlike the model, this can move to a blocking thread.
+/// The columns that an imported model takes.
 #[derive(Debug, Clone)]
 pub(crate) enum ImportedColumns {
     Named(Vec<String>),
@@ -65,11 +41,11 @@ pub(crate) enum ImportedColumns {
 }
 
 impl ImportedColumns {
-    pub(crate) fn of(model: &OnnxModel) -> Self {
-        if let Some(columns) = model.columns() {
+    pub(crate) fn of(signature: ModelSignature<'_>) -> Self {
+        if let Some(columns) = signature.columns {
             return Self::Named(columns.iter().map(|(name, _)| name.clone()).collect());
         }
-        let width = model.inputs().first().and_then(|input| input.shape.get(1));
+        let width = signature.inputs.first().and_then(|input| input.shape.get(1));
         let width = width.and_then(|width| usize::try_from(*width).ok());
         Self::Positional(width.filter(|width| *width <= Limits::default().max_columns))
     }
@@ -87,7 +63,7 @@ impl ImportedColumns {
     }
 
     /// Parses a table in any format. JSON rows are objects, or arrays with the model's columns in order.
-    pub(crate) fn read(&self, body: RowsBody) -> Result<RequestRows, Problem> {
+    fn read(&self, body: RowsBody) -> Result<RequestRows, Problem> {
         let mut rows = body.read_with(reader, |json, keep| {
             let batch = self.read_json(json, keep)?;
             Ok((batch.clone(), batch))

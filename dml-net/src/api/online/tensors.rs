@@ -194,12 +194,6 @@ pub(crate) fn to_nested(tensor: &Tensor) -> Result<Datum<'_>, Problem> {
     Ok(nest(tensor.shape(), &mut elements(tensor)?.into_iter()))
 }
 
-/// Returns the number of queries in a model's inputs: the size of the first dimension.
-pub(crate) fn query_count(inputs: &[Tensor]) -> usize {
-    let first = inputs.first().filter(|tensor| !tensor.data().is_empty());
-    first.map_or(0, |tensor| tensor.shape().first().copied().unwrap_or(1))
-}
-
 #[cfg(test)]
 mod tests {
     use super::{super::json::JsonText, *};

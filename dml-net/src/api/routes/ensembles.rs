@@ -1,12 +1,42 @@
 //! The operations on ensembles.
 
-use dml_net_protocol::view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, WithNotes};
+use axum::{
+    body::Body,
+    extract::{FromRequest, Request},
+    http::{HeaderValue, header},
+    response::{IntoResponse, Response},
+};
+use dml_compute::{Model, model::CategoryReport, table::OutputFormat};
+use dml_net_protocol::{
+    json::{Json, JsonBody},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, WithNotes},
+};
+use dml_net_sql::FeatureTransform;
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::operations::{
-    Operations,
-    content::{input_formats, table_formats, wait},
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams, parse_wait},
+    negotiation::negotiate_format,
+    online::{
+        body::read_limited_body,
+        rows::{JsonShapes, RequestRows, RowsBody, request_format},
+    },
+    operations::{
+        Operations,
+        content::{input_formats, table_formats, wait},
+    },
+    table_query::TableQuery,
 };
+
+/// Response header that is set if members are missing. Its value is `USED/TOTAL`.
+const DEGRADED_HEADER: &str = "dml-degraded";
+
+/// Default value of `wait` when fitting.
+const DEFAULT_FIT_WAIT: &str = "300s";
 
 pub(super) fn declare(api: &mut Operations) {
     let name_schema = json!({ "type": "string" });
@@ -14,7 +44,7 @@ pub(super) fn declare(api: &mut Operations) {
     let degraded = "Members used and total members, such as `3/5`. Set only if members are missing.";
     let new = api.json_body::<NewFit>();
     let view = api.json_body::<EnsembleView>();
-    api.operation("post", "/v1/ml-distributed/fit", "Fits an ensemble and waits for it")
+    api.post("/v1/ml-distributed/fit", Write, fit, "Fits an ensemble and waits for it")
         .description(
             "Identical requests create one training. Without a body, five models are trained on the \
              built-in house price dataset.",
@@ -29,7 +59,7 @@ pub(super) fn declare(api: &mut Operations) {
         .optional_body()
         .response_header("DML-Degraded", degraded)
         .response("200", "The ensemble, its quality and any errors.", [view.clone()]);
-    api.operation("post", "/v1/ml-distributed/evaluate", "Evaluates an ensemble")
+    api.post("/v1/ml-distributed/evaluate", Read, evaluate, "Evaluates an ensemble")
         .description("The available members are evaluated together on rows that none of them was trained on.")
         .query("name", name_schema.clone(), name)
         .response_header("DML-Degraded", degraded)
@@ -38,7 +68,7 @@ pub(super) fn declare(api: &mut Operations) {
     let predicted = api.json_body::<WithNotes<EnsemblePredictions>>();
     let dataset = "A dataset, or `file:NAME[@VERSION]`, to predict in full instead of the rows in the body. The \
                    response is CSV by default, and all rows use the same members.";
-    api.operation("post", "/v1/ml-distributed/predict", "Predicts rows with an ensemble")
+    api.post("/v1/ml-distributed/predict", Read, predict, "Predicts rows with an ensemble")
         .query("dataset", json!({ "type": "string" }), dataset)
         .description(
             "A JSON body may also be a single row, `{COLUMN: VALUE, …}`, or an array of rows. \
@@ -56,4 +86,90 @@ pub(super) fn declare(api: &mut Operations) {
             "The predictions, the members used, their combined quality and any errors.",
             table_formats().chain([predicted]),
         );
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct FitQuery {
+    wait: Option<String>,
+}
+
+async fn fit(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<FitQuery>,
+    Idempotent(key): Idempotent,
+    request: Request,
+) -> Result<Response, Problem> {
+    let wait = parse_wait(query.wait.as_deref().unwrap_or(DEFAULT_FIT_WAIT))?;
+    let view = services.ensembles().fit(&user, read_fit(request).await?, wait, &key).await?;
+    Ok(respond(Json(&view), &view))
+}
+
+/// Reads the request body. An empty body is equivalent to `{}`.
+async fn read_fit(request: Request) -> Result<NewFit, Problem> {
+    let headers = request.headers().clone();
+    let body = read_limited_body(request, "list fewer models").await?;
+    if body.trim_ascii().is_empty() {
+        return Ok(NewFit::default());
+    }
+    let mut request = Request::new(Body::from(body));
+    *request.headers_mut() = headers;
+    let JsonBody(new) = JsonBody::<NewFit>::from_request(request, &()).await?;
+    Ok(new)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct EnsembleQuery {
+    name: Option<String>,
+}
+
+async fn evaluate(
+    Call(services, user): Call,
+    QueryParams(query): QueryParams<EnsembleQuery>,
+) -> Result<Response, Problem> {
+    let view = services.ensembles().evaluate(&user, query.name.as_deref()).await?;
+    Ok(respond(Json(&view), &view))
+}
+
+async fn predict(
+    Call(services, user): Call,
+    query: TableQuery,
+    request: Request,
+) -> Result<Response, Problem> {
+    query.deny_unknown(&["name", "dataset", "escape"])?;
+    let name = query.get("name")?;
+    if let Some(dataset) = query.get("dataset")? {
+        let options = query.download_options()?;
+        let format = negotiate_format(request.headers(), OutputFormat::Csv)?;
+        let (view, table) =
+            services.ensembles().predict_dataset(&user, name, dataset, options, format).await?;
+        return Ok(respond(([(header::CONTENT_TYPE, format.media_type())], Body::from_stream(table)), &view));
+    }
+    let input_format = request_format(request.headers())?;
+    let format = negotiate_format(request.headers(), OutputFormat::Json)?;
+    let ensemble = services.ensembles().load(&user, name).await?;
+    let body = RowsBody::receive(input_format, &query, request).await?;
+    let offload = body.admit(false).await;
+    let decode = move |models: &[&Model], feature_set: Option<&FeatureTransform>| {
+        let rows = body.read(models, feature_set, JsonShapes::AlsoSingleRow)?;
+        Ok((rows.batch.clone(), rows))
+    };
+    let encode = move |view: &EnsembleView, mut rows: RequestRows, predicted, unseen: CategoryReport| {
+        rows.notes.extend(unseen.notes());
+        let document = |predictions| EnsemblePredictions { predictions, ensemble: view.clone() };
+        Ok(respond(rows.respond(&predicted, format, document)?, view))
+    };
+    ensemble.predict(offload, decode, encode).await
+}
+
+/// Builds the response, adding [`DEGRADED_HEADER`] if members are missing.
+fn respond(response: impl IntoResponse, view: &EnsembleView) -> Response {
+    let mut response = response.into_response();
+    if view.members_used < view.members_total {
+        let ratio = format!("{}/{}", view.members_used, view.members_total);
+        let ratio = HeaderValue::try_from(ratio).expect("digits and a slash are a valid header value");
+        response.headers_mut().insert(DEGRADED_HEADER, ratio);
+    }
+    response
 }

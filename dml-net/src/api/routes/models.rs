@@ -1,27 +1,53 @@
 //! The operations on algorithms and models.
 
-use dml_compute::{Algorithm, metrics::Report};
-use dml_net_protocol::view::{
-    ModelDetails, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithModelVersion, WithNotes,
+use axum::{
+    extract::Path,
+    http::{HeaderMap, header},
+    response::Response,
 };
+use dml_compute::{Algorithm, metrics::Report};
+use dml_net_protocol::{
+    json::{CachedJson, Json, JsonBody},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{
+        Annotated, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows,
+        RowsToPredict, WithModelVersion, WithNotes,
+    },
+};
+use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::operations::{
-    Operations,
-    content::{FILE, JSON, binary, input_formats, table_formats},
+use crate::api::{
+    call::Call,
+    extract::QueryParams,
+    online::{model_file, predict},
+    operations::{
+        Operations,
+        content::{FILE, JSON, binary, input_formats, table_formats, text},
+    },
+    range::Download,
+    responses::PageResponse,
 };
 
 pub(super) fn declare(api: &mut Operations) {
     // Algorithms are only ever serialized, so their schema describes the serialized form.
     let algorithms = api.json_body::<Page<Algorithm>>();
-    api.operation("get", "/v1/kinds", "Lists the algorithms and their hyperparameters").response(
+    api.get("/v1/kinds", Read, kinds, "Lists the algorithms and their hyperparameters").response(
         "200",
         "The algorithms.",
         [algorithms],
     );
-    api.annotated_list::<ModelDetails>("/v1/models", "models");
-    api.show::<ModelDetails>("/v1/models/{id}", "a model; a training's name selects its best model");
-    api.operation("get", "/v1/models/{id}/download", "Downloads a model with its preprocessing")
+    api.path_parameter(
+        "id",
+        text(),
+        "An ID, an ID prefix of at least eight hex digits, a name, or a registered model as \
+         `[OWNER:]NAME@VERSION`, `NAME@ALIAS` or `NAME@latest`.",
+    );
+    api.get("/v1/models", Read, list, "Lists models, newest first").record_page::<Annotated<ModelDetails>>();
+    api.get("/v1/models/{id}", Read, show, "Shows a model; a training's name selects its best model")
+        .view::<ModelDetails>();
+    api.get("/v1/models/{id}/download", Read, download, "Downloads a model with its preprocessing")
         .query(
             "format",
             json!({ "type": "string", "enum": ["native", "onnx", "json"] }),
@@ -31,25 +57,27 @@ pub(super) fn declare(api: &mut Operations) {
         .response("200", "The file.", [(FILE, binary()), (JSON, json!({ "type": "object" }))]);
     let new = api.json_body::<NewEvaluation>();
     let report = api.json_body::<Report>();
-    api.operation(
-        "post",
+    api.post(
         "/v1/models/{id}/evaluate",
+        Read,
+        evaluate,
         "Evaluates a model on a dataset that contains its target",
     )
     .description("All rows are used, so choose a dataset that the model was not trained on.")
     .request_body([new])
     .response("200", "The evaluation report.", [report]);
     let notes = api.json_body::<NoteList>();
-    api.operation(
-        "get",
+    api.get(
         "/v1/models/{id}/check",
+        Read,
+        check,
         "Counts the categories of a dataset that a model has not seen",
     )
     .required_query("dataset", "The ID or name of the dataset, or `file:NAME[@VERSION]`.")
     .response("200", "One note for each affected column.", [notes]);
     let rows = api.json_body::<RowsToPredict>();
     let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
-    api.operation("post", "/v1/models/{id}/predict", "Predicts rows synchronously")
+    api.post("/v1/models/{id}/predict", Read, predict::with_model, "Predicts rows synchronously")
         .description(
             "The body may be up to 32 MiB. Columns that the model does not use are not parsed. In JSON, an absent \
              key is a missing value. `Accept` selects the response format.",
@@ -59,23 +87,23 @@ pub(super) fn declare(api: &mut Operations) {
         .output_options()
         .request_body(input_formats().chain([rows]))
         .warnings_header()
-.model_header("200")
+        .model_header("200")
         .response(
             "200",
             "One prediction per row. A classifier also returns the probability of each class.",
             table_formats().chain([predicted]),
         );
-    describe_model_files(api);
+    declare_model_files(api);
 }
 
-fn describe_model_files(api: &mut Operations) {
+fn declare_model_files(api: &mut Operations) {
     let form = json!({
         "type": "object",
         "required": ["model", "rows"],
         "properties": { "model": binary(), "rows": binary() },
     });
     let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
-    api.operation("post", "/v1/model-files/predict", "Predicts rows with a model file")
+    api.post("/v1/model-files/predict", Write, model_file::predict, "Predicts rows with a model file").body_limit(model_file::MAX_FORM_BYTES)
         .description(
             "The form has a native model file in `model`, and a body of `POST /v1/models/{id}/predict` with its \
              media type in `rows`. It may be up to 192 MiB. Nothing is stored.",
@@ -86,4 +114,53 @@ fn describe_model_files(api: &mut Operations) {
         .request_body([("multipart/form-data", form)])
         .warnings_header()
         .response("200", "One prediction per row.", table_formats().chain([predicted]));
+}
+
+async fn kinds(Call(services, user): Call) -> Result<Json<Page<Algorithm>>, Problem> {
+    services.models().algorithms(&user).map(Json)
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<Annotated<ModelView>>, Problem> {
+    Ok(PageResponse::new(services.models().list(&user, &paging).await?, paging))
+}
+
+async fn show(Call(services, user): Call, Path(id): Path<String>) -> Result<CachedJson, Problem> {
+    services.models().show(&user, &id).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DownloadQuery {
+    format: Option<String>,
+}
+
+async fn download(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<DownloadQuery>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let file = services.models().export(&user, &id, query.format.as_deref().unwrap_or("native")).await?;
+    let disposition = format!("attachment; filename=\"{}\"", file.file_name);
+    let fields = [(header::CONTENT_TYPE, file.media_type.into()), (header::CONTENT_DISPOSITION, disposition)];
+    Download::new(&file.digest.to_string(), fields).bytes(&headers, file.bytes).await
+}
+
+async fn evaluate(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    JsonBody(new): JsonBody<NewEvaluation>,
+) -> Result<Json<Report>, Problem> {
+    services.models().evaluate(&user, &id, &new.dataset).await.map(Json)
+}
+
+async fn check(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<NewEvaluation>,
+) -> Result<Json<NoteList>, Problem> {
+    services.models().check(&user, &id, &query.dataset).await.map(Json)
 }

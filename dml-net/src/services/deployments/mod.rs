@@ -6,7 +6,6 @@ pub(crate) mod lineage;
 pub(crate) mod metrics;
 pub(crate) mod status;
 pub(crate) mod submission;
-pub(crate) mod target;
 pub(crate) mod tasks;
 
 use crate::services::Services;

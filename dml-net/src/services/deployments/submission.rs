@@ -19,7 +19,7 @@ use dml_net_protocol::{
 use dml_net_worker::{
     ChunkOwner,
     serving::{
-        LoadedVersion, ServedModel, model_columns,
+        InferencePipeline, Queries, model_columns,
         task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
     },
 };
@@ -101,7 +101,7 @@ pub(crate) async fn prepare(
     let destination = cx.worker.link.begin_upload().await?;
     let mut dataset = None;
     let mut chunks = Vec::new();
-    let parts = if model.image_model().is_some() {
+    let parts = if model.signature().takes_images {
         if new.dataset.is_some() || !new.keep.is_empty() {
             return Err(bad_task(
                 "this model takes images: give JPEG or PNG files, and no dataset or columns to keep",
@@ -219,27 +219,24 @@ async fn read_table(
     cx: &Context,
     destination: &Upload,
     item: &Item,
-    model: &LoadedVersion,
+    model: &InferencePipeline,
     keep: &[String],
 ) -> Result<Dataset, Problem> {
     let mut options = ReadOptions::from_pairs(keep.iter().map(|column| ("keep", column.as_str())))?;
-    if let ServedModel::Onnx(model) = &model.model {
+    let signature = model.signature();
+    if signature.trained.is_none() {
         for (column, _) in
-            model.columns().into_iter().flatten().filter(|(_, r#type)| *r#type == ColumnType::Text)
+            signature.columns.into_iter().flatten().filter(|(_, r#type)| *r#type == ColumnType::Text)
         {
             options.set("type", &format!("{column}=text"))?;
         }
     }
     let mut invalid_columns = Vec::new();
     loop {
-        let reader = match &model.model {
-            ServedModel::Native(_) if let Some(feature_set) = &model.feature_set => {
-                feature_set.reader(options.clone())
-            }
-            ServedModel::Native(predictor) => {
-                predictor.model().reader(options.clone()).skipping_unused_columns()
-            }
-            ServedModel::Onnx(_) => TableReader::new(options.clone()),
+        let reader = match (signature.feature_set, signature.trained) {
+            (Some(feature_set), _) => feature_set.reader(options.clone()),
+            (None, Some(model)) => model.reader(options.clone()).skipping_unused_columns(),
+            (None, None) => TableReader::new(options.clone()),
         };
         let reader = reader.assuming_json(upload::has_ndjson_extension(item.key.name()));
         let permit = cx.upload_permits.acquire().await?;
@@ -262,10 +259,10 @@ async fn read_table(
             problem.column.clone().filter(|column| is_bad_value && !invalid_columns.contains(column));
         let known = invalid_columns.len();
         invalid_columns.push(column.ok_or(problem)?);
-        if let (ServedModel::Native(predictor), MAX_INVALID_COLUMNS) = (&model.model, invalid_columns.len()) {
-            let mut others: Vec<String> = match &model.feature_set {
+        if let (Some(model), MAX_INVALID_COLUMNS) = (signature.trained, invalid_columns.len()) {
+            let mut others: Vec<String> = match signature.feature_set {
                 Some(feature_set) => feature_set.required.iter().map(|input| input.name.clone()).collect(),
-                None => predictor.model().required_inputs().into_iter().map(|(name, _)| name).collect(),
+                None => model.required_inputs().into_iter().map(|(name, _)| name).collect(),
             };
             others.retain(|name| !invalid_columns.contains(name));
             invalid_columns.extend(others);
@@ -280,7 +277,7 @@ async fn read_table(
 async fn row_parts(
     cx: &Context,
     uploaded: &Upload,
-    model: &Arc<LoadedVersion>,
+    model: &Arc<InferencePipeline>,
     sources: &[Source],
     keep: &[String],
 ) -> Result<Vec<TaskPart>, Problem> {
@@ -325,22 +322,26 @@ async fn row_parts(
 }
 
 /// Predicts a table's columns without any rows, which fails if one is missing.
-async fn check_columns(model: &Arc<LoadedVersion>, table: &Dataset, keep: &[String]) -> Result<(), Problem> {
+async fn check_columns(
+    model: &Arc<InferencePipeline>,
+    table: &Dataset,
+    keep: &[String],
+) -> Result<(), Problem> {
     scan::check_kept_columns(table, keep)?;
     let columns =
         table.columns.iter().map(|column| (&column.name, new_empty_array(&table::data_type(column.r#type))));
     let empty = RecordBatch::try_from_iter(columns).map_err(internal_error)?;
-    model.predict_rows(model_columns(model, &empty, keep), None).await.map(drop)
+    model.predict_batch(Queries::Rows(model_columns(model, &empty, keep)), None).await.map(drop)
 }
 
 /// Returns the cost of a query and the number of values in its prediction, from ever larger batches of `rows`.
-async fn probe(model: &Arc<LoadedVersion>, rows: &RecordBatch) -> (Duration, u64) {
+async fn probe(model: &Arc<InferencePipeline>, rows: &RecordBatch) -> (Duration, u64) {
     let mut width = 1;
     let measure = async {
         let mut size = 0;
         while let larger = model.queries_within(PROBE_TIME).min(rows.num_rows())
             && larger > 2 * size
-            && let Ok(predicted) = model.predict_rows(rows.slice(0, larger), None).await
+            && let Ok(predicted) = model.predict_batch(Queries::Rows(rows.slice(0, larger)), None).await
         {
             size = larger;
             width = predicted.num_columns().max(1) as u64;

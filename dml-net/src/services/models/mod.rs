@@ -1,56 +1,244 @@
-//! `/v1/kinds` and `/v1/models`: listing, download, evaluation and synchronous prediction.
+//! Lists, shows, exports and evaluates models.
 
 pub(crate) mod ensembles;
-pub(crate) mod model_files;
-pub(crate) mod model_loader;
-pub(crate) mod model_resolution;
-pub(crate) mod output_options;
-pub(crate) mod resolved_model;
-pub(crate) mod rows_body;
-pub(crate) mod scan;
+pub(super) mod model_loader;
+pub(super) mod model_resolution;
+pub(super) mod resolved_model;
+pub(super) mod scan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use axum::{
-    extract::{Path, Request as HttpRequest},
-    http::{HeaderMap, header},
-    response::Response as HttpResponse,
-};
+use bytes::Bytes;
 use dml_compute::{Algorithm, Model, metrics::Report, onnx::OnnxError, table::InputColumn};
-use dml_core::{ColumnType, Digest, ErrorCode, record::RecordKind};
+use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
-    json::{CachedJson, Json, JsonBody},
+    json::CachedJson,
     problem::Problem,
     routes::escape,
-    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging},
+    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, NoteList, Page, Paging},
 };
 use dml_net_sql::FeatureTransform;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use serde::Deserialize;
 
 use self::{
-    model_loader::{SMALL_MODEL_BYTES, load},
+    model_loader::load,
     model_resolution::{resolve, resolve_native},
     resolved_model::{ModelSource, ResolvedModel},
-    rows_body::{RowsBody, request_format},
     scan::check_columns,
 };
 use super::{
-    Context,
+    Context, Requester, Services,
     datasets::import::resolve_dataset,
-    download::negotiate_format,
     lookup::FETCH_CONCURRENCY,
     pagination::fetch_page,
     record_annotations::PageAnnotations,
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
-use crate::api::{extract::QueryParams, range::Download, responses::PageResponse, table_query::TableQuery};
 
-pub(crate) async fn kinds(cx: Context) -> Json<Page<Algorithm>> {
-    Json(Page { items: cx.worker.engine.registry().algorithms(), next_cursor: None })
+/// Lists, shows, exports and evaluates models.
+pub(crate) struct Models<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for models.
+    pub(crate) fn models(&self) -> Models<'_> {
+        Models(self)
+    }
+}
+
+/// A model as a file.
+pub(crate) struct ExportedModel {
+    /// The suggested name, which needs no escaping.
+    pub(crate) file_name: String,
+    /// The media type of the content.
+    pub(crate) media_type: &'static str,
+    /// The digest of the content.
+    pub(crate) digest: Digest,
+    /// The content.
+    pub(crate) bytes: Bytes,
+}
+
+impl Models<'_> {
+    /// Returns the algorithms and their hyperparameters.
+    pub(crate) fn algorithms(&self, user: &Requester) -> Result<Page<Algorithm>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        Ok(Page { items: cx.worker.engine.registry().algorithms(), next_cursor: None })
+    }
+
+    /// Returns a page of models, newest first.
+    pub(crate) async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<ModelView>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let (entries, next) = fetch_page(&cx, RecordKind::Model, paging).await?;
+        let annotations = &PageAnnotations::of(&entries);
+        let models: Vec<(Digest, Digest)> = entries
+            .into_iter()
+            .filter_map(|entry| Some((entry.id, entry.record.body?.parent_id()?)))
+            .collect();
+        // Fetch each training once, however many of its models are on the page.
+        let trainings: BTreeSet<Digest> = models.iter().map(|(_, training)| *training).collect();
+        let snapshots = stream::iter(trainings).map(|id| {
+            let cx = cx.clone();
+            async move { (id, TrainingSnapshot::fetch(&cx, id, 0, 0).await) }
+        });
+        let mut by_id: BTreeMap<Digest, Arc<TrainingSnapshot>> = BTreeMap::new();
+        let mut snapshots = snapshots.buffer_unordered(FETCH_CONCURRENCY);
+        while let Some((id, snapshot)) = snapshots.next().await {
+            match snapshot {
+                Ok(snapshot) => drop(by_id.insert(id, snapshot.into())),
+                // The training was deleted after it was listed.
+                Err(problem) if problem.status == 404 => {}
+                Err(problem) => return Err(problem),
+            }
+        }
+        let views = models
+            .into_iter()
+            .filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
+        let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
+            let cx = cx.clone();
+            async move { resolved.view(&cx).await.map(|view| annotations.attach(resolved.id, view)) }
+        });
+        let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
+        Ok(Page { items, next_cursor: next })
+    }
+
+    /// Returns the serialized [`ModelDetails`] of a model.
+    pub(crate) async fn show(&self, user: &Requester, id_or_name: &str) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let epoch = match cx.cache.answer(RecordKind::Model, id_or_name) {
+            Ok(cached) => return Ok(cached),
+            Err(epoch) => epoch,
+        };
+        let resolved = resolve(&cx, id_or_name).await?;
+        let mut details = ModelDetails::from(resolved.view(&cx).await?);
+        let view = &mut details.model;
+        if let ModelSource::Training { snapshot, index, .. } = &resolved.source
+            && let Some(report) = &snapshot.leaderboard(&cx).await?.reports[*index]
+        {
+            view.curves.clone_from(&report.curves);
+            if let Some(assessment) = &report.assessment {
+                details.calibration.clone_from(&assessment.calibration);
+                details.precision_recall.clone_from(&assessment.precision_recall);
+            }
+        }
+        if !resolved.is_onnx() {
+            let predictor = load(&cx, resolved.digest).await?;
+            let model = predictor.model();
+            let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
+            let features = model.features.iter().map(|(name, r#type)| {
+                let unused = unused.get(name.as_str()).map(|why| (*why).into());
+                FeatureView { name: name.clone(), r#type: *r#type, unused }
+            });
+            // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
+            view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
+                Ok(Some(feature_set)) => raw_features(&feature_set, &model.target),
+                Err(problem) if problem.status >= 500 => return Err(problem),
+                Ok(None) | Err(_) => {
+                    details.categories = categories(model);
+                    features.collect()
+                }
+            });
+            view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
+            details.threshold = model.threshold().map(|threshold| threshold.probability);
+            details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
+        }
+        // The evaluation may still be running, but the cache entry expires within a second.
+        let is_shared = resolved.is_final && !model_resolution::may_be_registered(id_or_name);
+        Ok(cx.cache.insert_response(RecordKind::Model, id_or_name, &details, is_shared, epoch))
+    }
+
+    /// Exports a model in the format `native`, `onnx` or `json`.
+    pub(crate) async fn export(
+        &self,
+        user: &Requester,
+        id: &str,
+        format: &str,
+    ) -> Result<ExportedModel, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve(&cx, id).await?;
+        let (media_type, extension) = match format {
+            "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
+            "json" if resolved.is_onnx() => {
+                let detail = "an imported model is available only as its ONNX file: download that, or serve it with `dml deploy`";
+                return Err(Problem::of(ErrorCode::NotExportable, detail));
+            }
+            "native" => ("application/octet-stream", "dml"),
+            "json" => ("application/json", "json"),
+            "onnx" => ("application/octet-stream", "onnx"),
+            other => {
+                let detail = format!("unknown model format '{other}': use native, onnx or json");
+                return Err(Problem::of(ErrorCode::UnknownFormat, detail).with_status(400_u16));
+            }
+        };
+        let name = match &resolved.source {
+            ModelSource::Training { snapshot, index, .. } => {
+                snapshot.training.spec.model_names().swap_remove(*index)
+            }
+            ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
+        };
+        let (digest, bytes) = if format == "native" || resolved.is_onnx() {
+            let digest = match &resolved.source {
+                ModelSource::Training { snapshot, .. } => {
+                    snapshot.file_digest(&cx, resolved.id, resolved.digest).await?
+                }
+                ModelSource::Registry(version) => version.digest,
+            };
+            (digest, cx.worker.blob(resolved.digest).await?)
+        } else {
+            let is_json = format == "json";
+            let predictor = load(&cx, resolved.digest).await?;
+            let convert = move || {
+                let model = predictor.model();
+                let registry = cx.worker.engine.registry();
+                if is_json {
+                    return Ok(model.to_json(registry).map_err(OnnxError::Model)?.into_bytes());
+                }
+                model.to_onnx(registry, &resolved.id.to_string())
+            };
+            let converted: Result<Vec<u8>, OnnxError> = tokio::task::spawn_blocking(convert)
+                .await
+                .map_err(|error| Problem::internal(error.to_string()))?;
+            let bytes = converted?;
+            (Digest::of(&bytes), bytes.into())
+        };
+        Ok(ExportedModel { file_name: format!("{name}.{extension}"), media_type, digest, bytes })
+    }
+
+    /// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the
+    /// dataset is assumed to differ from the training data.
+    pub(crate) async fn evaluate(
+        &self,
+        user: &Requester,
+        id: &str,
+        dataset: &str,
+    ) -> Result<Report, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve_native(&cx, id).await?;
+        let predictor = load(&cx, resolved.digest).await?;
+        let id = resolve_dataset(&cx, dataset, Some(predictor.clone())).await?;
+        let dataset = cx.worker.dataset(id).await?;
+        check_columns(predictor.model(), &dataset)?;
+        let target = &predictor.model().target;
+        let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+        if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
+            let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
+            return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
+        }
+        scan::run(&cx, dataset, move |batches| predictor.evaluate(batches)).await
+    }
+
+    /// Reports the values of a dataset that are not among a model's categories.
+    pub(crate) async fn check(&self, user: &Requester, id: &str, dataset: &str) -> Result<NoteList, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve_native(&cx, id).await?;
+        let dataset = resolve_dataset(&cx, dataset, Some(load(&cx, resolved.digest).await?)).await?;
+        scan::check_categories(&cx, resolved.digest, dataset).await
+    }
 }
 
 impl ResolvedModel {
@@ -124,84 +312,6 @@ impl ResolvedModel {
     }
 }
 
-pub(crate) async fn list(
-    cx: Context,
-    QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<Annotated<ModelView>>, Problem> {
-    let (entries, next) = fetch_page(&cx, RecordKind::Model, &paging).await?;
-    let annotations = &PageAnnotations::of(&entries);
-    let models: Vec<(Digest, Digest)> =
-        entries.into_iter().filter_map(|entry| Some((entry.id, entry.record.body?.parent_id()?))).collect();
-    // Fetch each training once, however many of its models are on the page.
-    let trainings: BTreeSet<Digest> = models.iter().map(|(_, training)| *training).collect();
-    let snapshots = stream::iter(trainings).map(|id| {
-        let cx = cx.clone();
-        async move { (id, TrainingSnapshot::fetch(&cx, id, 0, 0).await) }
-    });
-    let mut by_id: BTreeMap<Digest, Arc<TrainingSnapshot>> = BTreeMap::new();
-    let mut snapshots = snapshots.buffer_unordered(FETCH_CONCURRENCY);
-    while let Some((id, snapshot)) = snapshots.next().await {
-        match snapshot {
-            Ok(snapshot) => drop(by_id.insert(id, snapshot.into())),
-            // The training was deleted after it was listed.
-            Err(problem) if problem.status == 404 => {}
-            Err(problem) => return Err(problem),
-        }
-    }
-    let views = models
-        .into_iter()
-        .filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
-    let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
-        let cx = cx.clone();
-        async move { resolved.view(&cx).await.map(|view| annotations.attach(resolved.id, view)) }
-    });
-    let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
-    Ok(PageResponse::new(Page { items, next_cursor: next }, paging))
-}
-
-pub(crate) async fn show(cx: Context, Path(id_or_name): Path<String>) -> Result<CachedJson, Problem> {
-    let epoch = match cx.cache.answer(RecordKind::Model, &id_or_name) {
-        Ok(cached) => return Ok(cached),
-        Err(epoch) => epoch,
-    };
-    let resolved = resolve(&cx, &id_or_name).await?;
-    let mut details = ModelDetails::from(resolved.view(&cx).await?);
-    let view = &mut details.model;
-    if let ModelSource::Training { snapshot, index, .. } = &resolved.source
-        && let Some(report) = &snapshot.leaderboard(&cx).await?.reports[*index]
-    {
-        view.curves.clone_from(&report.curves);
-        if let Some(assessment) = &report.assessment {
-            details.calibration.clone_from(&assessment.calibration);
-            details.precision_recall.clone_from(&assessment.precision_recall);
-        }
-    }
-    if !resolved.is_onnx() {
-        let predictor = load(&cx, resolved.digest).await?;
-        let model = predictor.model();
-        let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
-        let features = model.features.iter().map(|(name, r#type)| {
-            let unused = unused.get(name.as_str()).map(|why| (*why).into());
-            FeatureView { name: name.clone(), r#type: *r#type, unused }
-        });
-        // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
-        view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
-            Ok(Some(feature_set)) => raw_features(&feature_set, &model.target),
-            Err(problem) if problem.status >= 500 => return Err(problem),
-            Ok(None) | Err(_) => {
-                details.categories = categories(model);
-                features.collect()
-            }
-        });
-        view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
-        details.threshold = model.threshold().map(|threshold| threshold.probability);
-        details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
-    }
-    // The evaluation may still be running, but the cache entry expires within a second.
-    let is_shared = resolved.is_final && !model_resolution::may_be_registered(&id_or_name);
-    Ok(cx.cache.insert_response(RecordKind::Model, &id_or_name, &details, is_shared, epoch))
-}
-
 /// Maximum number of categories that are listed for one feature, and for all features.
 const MAX_FEATURE_CATEGORIES: usize = 256;
 const MAX_CATEGORIES: usize = 10_000;
@@ -230,137 +340,6 @@ fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView
         FeatureView { name: input.name.clone(), r#type: input.r#type, unused }
     };
     inputs.map(view).collect()
-}
-
-/// Query parameters of a model download.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct DownloadQuery {
-    format: Option<String>,
-}
-
-pub(crate) async fn download(
-    cx: Context,
-    Path(id): Path<String>,
-    QueryParams(query): QueryParams<DownloadQuery>,
-    headers: HeaderMap,
-) -> Result<HttpResponse, Problem> {
-    let format = query.format.as_deref().unwrap_or("native");
-    let resolved = resolve(&cx, &id).await?;
-    let (content_type, extension) = match format {
-        "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
-        "json" if resolved.is_onnx() => {
-            let detail = "an imported model is available only as its ONNX file: download that, or serve it with `dml deploy`";
-            return Err(Problem::of(ErrorCode::NotExportable, detail));
-        }
-        "native" => ("application/octet-stream", "dml"),
-        "json" => ("application/json", "json"),
-        "onnx" => ("application/octet-stream", "onnx"),
-        other => {
-            let detail = format!("unknown model format '{other}': use native, onnx or json");
-            return Err(Problem::of(ErrorCode::UnknownFormat, detail).with_status(400_u16));
-        }
-    };
-    let name = match &resolved.source {
-        ModelSource::Training { snapshot, index, .. } => {
-            snapshot.training.spec.model_names().swap_remove(*index)
-        }
-        ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
-    };
-    let disposition = format!("attachment; filename=\"{name}.{extension}\"");
-    let (digest, body) = if format == "native" || resolved.is_onnx() {
-        let digest = match &resolved.source {
-            ModelSource::Training { snapshot, .. } => {
-                snapshot.file_digest(&cx, resolved.id, resolved.digest).await?
-            }
-            ModelSource::Registry(version) => version.digest,
-        };
-        (digest, cx.worker.blob(resolved.digest).await?)
-    } else {
-        let is_json = format == "json";
-        let predictor = load(&cx, resolved.digest).await?;
-        let convert = move || {
-            let model = predictor.model();
-            let registry = cx.worker.engine.registry();
-            if is_json {
-                return Ok(model.to_json(registry).map_err(OnnxError::Model)?.into_bytes());
-            }
-            model.to_onnx(registry, &resolved.id.to_string())
-        };
-        let converted: Result<Vec<u8>, OnnxError> = tokio::task::spawn_blocking(convert)
-            .await
-            .map_err(|error| Problem::internal(error.to_string()))?;
-        let bytes = converted?;
-        (Digest::of(&bytes), bytes.into())
-    };
-    let response_headers =
-        [(header::CONTENT_TYPE, content_type.to_string()), (header::CONTENT_DISPOSITION, disposition)];
-    Download::new(&digest.to_string(), response_headers).bytes(&headers, body).await
-}
-
-/// Predicts the rows in the body synchronously, and responds in the negotiated format.
-pub(crate) async fn predict(
-    cx: Context,
-    Path(id): Path<String>,
-    query: TableQuery,
-    headers: HeaderMap,
-    request: HttpRequest,
-) -> Result<HttpResponse, Problem> {
-    let resolved = resolve_native(&cx, &id).await?;
-    let predictor = load(&cx, resolved.digest).await?;
-    let input_format = request_format(&headers)?;
-    let output_format = negotiate_format(&headers, input_format)?;
-    let body = RowsBody::receive(input_format, &query, request).await?;
-    let body = body.with_output_options(&query, predictor.model()).await?;
-    let feature_set = cx.worker.serving.feature_sets().of(&[predictor.model()]).await?;
-    let is_cheap =
-        predictor.model().learner.len() <= SMALL_MODEL_BYTES && body.is_small() && feature_set.is_none();
-    let predict = move || -> Result<HttpResponse, Problem> {
-        let response = body.predict(
-            &predictor,
-            feature_set.as_deref(),
-            resolved.version(),
-            output_format,
-            |rows, report| Ok(predictor.scores_with_report(rows, Some(report))?),
-        )?;
-        Ok(resolved.label(response))
-    };
-    if is_cheap {
-        return predict();
-    }
-    tokio::task::spawn_blocking(predict).await.map_err(|error| Problem::internal(error.to_string()))?
-}
-
-/// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the
-/// dataset is assumed to differ from the training data.
-pub(crate) async fn evaluate(
-    cx: Context,
-    Path(id): Path<String>,
-    JsonBody(new): JsonBody<NewEvaluation>,
-) -> Result<Json<Report>, Problem> {
-    let resolved = resolve_native(&cx, &id).await?;
-    let predictor = load(&cx, resolved.digest).await?;
-    let id = resolve_dataset(&cx, &new.dataset, Some(predictor.clone())).await?;
-    let dataset = cx.worker.dataset(id).await?;
-    check_columns(predictor.model(), &dataset)?;
-    let target = &predictor.model().target;
-    let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
-    if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
-        let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
-        return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
-    }
-    scan::run(&cx, dataset, move |batches| predictor.evaluate(batches)).await.map(Json)
-}
-
-/// Reports the values of a dataset that are not among a model's categories.
-pub(crate) async fn check(
-    cx: Context,
-    Path(id): Path<String>,
-    QueryParams(query): QueryParams<NewEvaluation>,
-) -> Result<Json<NoteList>, Problem> {
-    let resolved = resolve_native(&cx, &id).await?;
-    let dataset = resolve_dataset(&cx, &query.dataset, Some(load(&cx, resolved.digest).await?)).await?;
-    scan::check_categories(&cx, resolved.digest, dataset).await.map(Json)
 }
 
 #[cfg(test)]

@@ -2,41 +2,28 @@
 
 use std::sync::Arc;
 
-use axum::body::Bytes;
-use dml_compute::{Model, WorkError};
+use bytes::Bytes;
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::{LoadedModel, ModelOrigin};
 
-use crate::services::{Context, cache::LoadedModel};
-
-/// The size in bytes up to which using a model costs less than moving to a blocking thread.
-pub(crate) const SMALL_MODEL_BYTES: usize = 64 << 10;
+use crate::services::Context;
 
 /// Returns the decoded model, from the cache or from a db node.
 pub(crate) async fn load(cx: &Context, digest: Digest) -> Result<Arc<LoadedModel>, Problem> {
-    if let Some(model) = cx.cache.model(&digest) {
+    let cache = cx.worker.serving.model_cache();
+    if let Some(model) = cache.get(digest) {
         return Ok(model);
     }
-    let bytes = cx.worker.blob(digest).await?;
-    decode_and_cache(cx, digest, bytes).await.map_err(|error| Problem::internal(error.to_string()))
+    let worker = cx.worker.clone();
+    cache.load(digest, ModelOrigin::Fetch, Box::pin(async move { Ok(worker.blob(digest).await?) })).await
 }
 
-/// Decodes a model and adds it to the cache.
+/// Decodes an uploaded model and adds it to the cache.
 pub(crate) async fn decode_and_cache(
     cx: &Context,
     digest: Digest,
-    bytes: Bytes,
-) -> Result<Arc<LoadedModel>, WorkError> {
-    let engine = cx.worker.engine.clone();
-    let size = bytes.len();
-    let decode = move || LoadedModel::new(Box::new(Model::from_bytes(&bytes)?), engine.registry());
-    let model = if size <= SMALL_MODEL_BYTES {
-        decode()
-    } else {
-        let joined = tokio::task::spawn_blocking(decode).await;
-        joined.unwrap_or_else(|error| Err(WorkError::Unavailable(error.to_string())))
-    };
-    let model = Arc::new(model?);
-    cx.cache.insert_model(digest, &model, size);
-    Ok(model)
+    file: Bytes,
+) -> Result<Arc<LoadedModel>, String> {
+    cx.worker.serving.model_cache().insert(digest, file).await.map_err(|problem| problem.detail)
 }

@@ -13,8 +13,8 @@ use dml_net_protocol::{literal, problem::Problem, view::NoteList};
 use dml_net_transport::telemetry::trace::propagate;
 use dml_net_worker::BlockingInputs;
 
-use super::{model_loader, rows_body::LARGE_REQUEST_PERMITS};
-use crate::services::Context;
+use super::model_loader;
+use crate::services::{Context, inference::LARGE_REQUEST_PERMITS};
 
 /// Checks that the dataset has the features that the model uses, and that no numeric feature has other text in it.
 pub(crate) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Problem> {

@@ -4,14 +4,17 @@
 //! node. [`dml_core::serving`] decides which models it keeps loaded and which steps it performs.
 
 mod agent;
+mod explanation_limit;
 mod feature_sets;
 mod meter;
-mod model;
+mod model_cache;
 mod model_store;
 pub mod onnx;
 mod part;
+mod pipeline;
 mod publish;
 mod routes;
+mod runtime;
 mod step;
 #[doc(hidden)]
 pub mod task_input;
@@ -26,9 +29,11 @@ pub(crate) use self::agent::run;
 #[doc(hidden)]
 pub use self::{
     meter::Mode,
-    model::{LoadedVersion, ServedModel, VersionDetails},
+    model_cache::{ModelCache, ModelOrigin},
     part::model_columns,
+    pipeline::{InferencePipeline, Invocation, VersionDetails},
     routes::{OnlineRoute, ServedVersion},
+    runtime::{LoadedModel, ModelSignature, Predictions, Queries},
 };
 use dml_net_client::link::{InputCache, Link};
 
@@ -87,6 +92,10 @@ impl Serving {
 
     pub fn onnx(&self) -> &OnnxOptions {
         self.models.onnx()
+    }
+
+    pub fn model_cache(&self) -> &Arc<ModelCache> {
+        &self.models.cache
     }
 
     pub fn feature_sets(&self) -> &FeatureSets {

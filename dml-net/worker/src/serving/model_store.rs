@@ -1,4 +1,4 @@
-//! The model files that a worker has fetched and the models that it has loaded, within a memory budget.
+//! The deployed versions that a worker has fetched or loaded, within a memory budget.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_compute::{Engine, Model, model::Predictor};
+use dml_compute::{Engine, Model};
 use dml_core::{
     Digest, ErrorCode,
     ledger::{Actor, Key, Query, Selector},
@@ -26,12 +26,11 @@ use tokio::{
 
 use super::{
     feature_sets::FeatureSets,
-    model::{LoadedVersion, ServedModel, VersionDetails},
+    model_cache::{LOADED_SIZE_FACTOR, ModelCache},
     onnx::{LoadError, OnnxModel, OnnxOptions},
+    pipeline::{InferencePipeline, VersionDetails},
+    runtime::{LoadedModel, ModelRuntime},
 };
-
-/// The estimated memory of a loaded model with its file, as a multiple of the file's size.
-const LOADED_SIZE_FACTOR: u64 = 3;
 
 /// The time after which a model that failed to load is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -45,7 +44,7 @@ const MIN_IDLE: Duration = Duration::from_secs(2);
 /// A worker's models.
 pub(super) struct ModelStore {
     link: Link,
-    engine: Arc<Engine>,
+    pub(super) cache: Arc<ModelCache>,
     onnx: OnnxOptions,
     threads: usize,
     budget: u64,
@@ -83,8 +82,9 @@ struct Description {
 }
 
 struct SlotState {
-    file: Option<Bytes>,
-    loaded: Option<Arc<LoadedVersion>>,
+    /// The file, with the digest of the blob that holds it or lists its parts.
+    file: Option<(Digest, Bytes)>,
+    loaded: Option<Arc<InferencePipeline>>,
     /// The latest failure to load, with the time until which it holds.
     failure: Option<(LoadState, Instant)>,
     /// The memory that counts against the budget, including that of a transition in progress.
@@ -95,7 +95,7 @@ struct SlotState {
 impl SlotState {
     fn unload(&mut self) {
         self.loaded = None;
-        self.reserved = self.file.as_ref().map_or(0, |file| file.len() as u64);
+        self.reserved = self.file.as_ref().map_or(0, |(_, file)| file.len() as u64);
     }
 }
 
@@ -109,7 +109,11 @@ impl ModelStore {
         settled: Arc<Notify>,
     ) -> Self {
         let feature_sets = FeatureSets::new(link.clone());
-        Self { link, engine, onnx, threads, budget, feature_sets, slots: Mutex::default(), settled }
+        let decode =
+            move |file: &[u8]| LoadedModel::new(Box::new(Model::from_bytes(file)?), engine.registry());
+        let cache = ModelCache::new(Box::new(decode));
+        cache.set_spare_memory(budget);
+        Self { link, cache, onnx, threads, budget, feature_sets, slots: Mutex::default(), settled }
     }
 
     pub(super) fn onnx(&self) -> &OnnxOptions {
@@ -156,6 +160,13 @@ impl ModelStore {
         usage
     }
 
+    /// Lets the cache use the part of the budget that no version has reserved.
+    pub(super) fn lend_unused_memory(&self) {
+        let slots = self.lock();
+        let used = slots.values().filter_map(Weak::upgrade).map(|slot| slot.lock().reserved).sum();
+        self.cache.set_spare_memory(self.budget.saturating_sub(used));
+    }
+
     /// Raises a slot's reservation to `bytes`, and returns `false` if that exceeds the budget. If `evicts` is set, it
     /// first takes the memory of the models that have been unneeded for longest.
     fn reserve(&self, slot: &ModelSlot, bytes: u64, evicts: bool) -> bool {
@@ -177,8 +188,19 @@ impl ModelStore {
         let fits = used + bytes <= self.budget;
         if fits {
             slot.lock().reserved = bytes;
+            self.cache.set_spare_memory(self.budget - used - bytes);
         }
         fits
+    }
+
+    /// Loads a file with the runtime for its format.
+    async fn start_runtime(&self, digest: Digest, file: Bytes) -> Result<Arc<dyn ModelRuntime>, LoadError> {
+        if !Model::has_magic(&file) {
+            return Ok(Arc::new(OnnxModel::load(&self.onnx, self.threads, file).await?));
+        }
+        let model =
+            self.cache.pin(digest, file).await.map_err(|problem| LoadError::Invalid(problem.detail))?;
+        Ok(model)
     }
 }
 
@@ -188,7 +210,7 @@ impl ModelSlot {
     }
 
     /// Returns the model if it is loaded, and keeps it loaded for a while.
-    fn get(&self) -> Option<Arc<LoadedVersion>> {
+    fn get(&self) -> Option<Arc<InferencePipeline>> {
         let mut state = self.lock();
         state.needed_at = Instant::now();
         state.loaded.clone()
@@ -206,7 +228,7 @@ impl ModelSlot {
     }
 
     /// Returns the model, and loads it first if necessary. Every error is a 503.
-    pub async fn load(self: &Arc<Self>) -> Result<Arc<LoadedVersion>, Problem> {
+    pub async fn load(self: &Arc<Self>) -> Result<Arc<InferencePipeline>, Problem> {
         if let Some(loaded) = self.get() {
             return Ok(loaded);
         }
@@ -224,7 +246,7 @@ impl ModelSlot {
         }
     }
 
-    async fn load_once(&self) -> Result<Arc<LoadedVersion>, Problem> {
+    async fn load_once(&self) -> Result<Arc<InferencePipeline>, Problem> {
         let _transition = self.transition.lock().await;
         if let Some(loaded) = self.get() {
             return Ok(loaded);
@@ -276,30 +298,23 @@ impl ModelSlot {
     }
 
     /// The outer error is transient, such as an outage of the db nodes.
-    async fn try_load(&self, description: &Description) -> Result<Result<LoadedVersion, LoadError>, Problem> {
+    async fn try_load(
+        &self,
+        description: &Description,
+    ) -> Result<Result<InferencePipeline, LoadError>, Problem> {
         let store = &self.store;
         let Description { bytes, details } = description;
-        let file = self.fetch(*bytes).await?;
-        let model = if Model::has_magic(&file) {
-            let engine = store.engine.clone();
-            let decode = move || Predictor::new(Box::new(Model::from_bytes(&file)?), engine.registry());
-            let decoded = tokio::task::spawn_blocking(decode).await;
-            let decoded = decoded
-                .map_err(|panic| panic.to_string())
-                .and_then(|decoded| decoded.map_err(|e| e.to_string()));
-            decoded.map(|predictor| ServedModel::Native(Arc::new(predictor))).map_err(LoadError::Invalid)
-        } else {
-            OnnxModel::load(&store.onnx, store.threads, file).await.map(ServedModel::Onnx)
+        let (digest, file) = self.fetch(*bytes).await?;
+        let runtime = match store.start_runtime(digest, file).await {
+            Ok(runtime) => runtime,
+            Err(error) => return Ok(Err(error)),
         };
-        let feature_set = match &model {
-            Ok(ServedModel::Native(predictor)) => match store.feature_sets.of(&[predictor.model()]).await {
-                Ok(feature_set) => feature_set,
-                Err(problem) if problem.status >= 500 => return Err(Problem::unavailable(problem.detail)),
-                Err(problem) => return Ok(Err(LoadError::Invalid(problem.detail))),
-            },
-            Ok(ServedModel::Onnx(_)) | Err(_) => None,
+        let feature_set = match store.feature_sets.of(runtime.signature().trained.as_slice()).await {
+            Ok(feature_set) => feature_set,
+            Err(problem) if problem.status >= 500 => return Err(Problem::unavailable(problem.detail)),
+            Err(problem) => return Ok(Err(LoadError::Invalid(problem.detail))),
         };
-        Ok(model.map(|model| LoadedVersion::new(model, feature_set, details.clone())))
+        Ok(Ok(InferencePipeline::new(runtime, feature_set, Some(details.clone()))))
     }
 
     /// Fetches the model's file, if that fits into the budget as it is.
@@ -315,7 +330,7 @@ impl ModelSlot {
         Ok(())
     }
 
-    async fn fetch(&self, bytes: u64) -> Result<Bytes, Problem> {
+    async fn fetch(&self, bytes: u64) -> Result<(Digest, Bytes), Problem> {
         if let Some(file) = &self.lock().file {
             return Ok(file.clone());
         }
@@ -323,9 +338,9 @@ impl ModelSlot {
         let fetch = async {
             let chunks = link.content_chunks(self.file.content).await?;
             let first = chunks.and_then(|chunks| chunks.into_iter().next()).ok_or_else(|| self.missing())?;
-            Ok(link.assemble(link.blob(first.digest).await?, bytes).await?)
+            Ok((first.digest, link.assemble(link.blob(first.digest).await?, bytes).await?))
         };
-        let file: Bytes = fetch.await.map_err(|problem: Problem| Problem::unavailable(problem.detail))?;
+        let file = fetch.await.map_err(|problem: Problem| Problem::unavailable(problem.detail))?;
         Ok(self.lock().file.insert(file).clone())
     }
 
@@ -364,9 +379,7 @@ impl ModelSlot {
         let Ok(_transition) = self.transition.try_lock() else { return };
         let mut state = self.lock();
         if let Some(loaded) = state.loaded.clone() {
-            if let ServedModel::Onnx(model) = &loaded.model {
-                model.trim();
-            }
+            loaded.runtime.trim();
             // The slot and this function hold one reference each.
             if Arc::strong_count(&loaded) > 2 {
                 state.needed_at = Instant::now();

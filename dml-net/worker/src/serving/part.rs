@@ -23,8 +23,9 @@ use dml_net_protocol::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{
-    model::{LoadedVersion, ServedModel},
+    pipeline::InferencePipeline,
     routes::ServedVersion,
+    runtime::Queries,
     step::{RunningStep, StepError, blocking},
     task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
     turns::Turn,
@@ -43,7 +44,7 @@ const MAX_IMAGES_PER_CALL: usize = 64;
 const FETCH_CONCURRENCY: usize = 8;
 
 /// The queries of a part.
-enum Queries {
+enum PartQueries {
     Rows(RecordBatch),
     /// The content of each file, or the reason why it has none.
     Images(Vec<Result<Bytes, Problem>>),
@@ -62,8 +63,8 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         parts.into_iter().nth(index as usize).ok_or_else(|| StepError::fatal("the task has no such part"))?;
     let queries = fetch(step, &part, dataset).await?;
     let (queries, inputs) = match queries {
-        Queries::Rows(rows) => (Queries::Rows(model_columns(&model, &rows, &keep)), vec![rows]),
-        images @ Queries::Images(_) => (images, Vec::new()),
+        PartQueries::Rows(rows) => (PartQueries::Rows(model_columns(&model, &rows, &keep)), vec![rows]),
+        images @ PartQueries::Images(_) => (images, Vec::new()),
     };
     let outcomes = predict(step, &version, &model, &queries, part.queries() as usize).await?;
     step.update_report(|report| report.is_computed = true);
@@ -88,9 +89,9 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
 
 /// Returns the columns to pass to a model. One that takes its columns by position must not get those to keep.
 #[doc(hidden)]
-pub fn model_columns(model: &LoadedVersion, rows: &RecordBatch, keep: &[String]) -> RecordBatch {
+pub fn model_columns(model: &InferencePipeline, rows: &RecordBatch, keep: &[String]) -> RecordBatch {
     let mut rows = rows.clone();
-    if matches!(&model.model, ServedModel::Onnx(model) if model.columns().is_none()) {
+    if model.signature().columns.is_none() {
         let schema = rows.schema();
         let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
         let kept = table::find_columns(keep, &names).unwrap_or_default();
@@ -112,7 +113,11 @@ fn with_text_columns(rows: &RecordBatch, count: usize) -> Result<RecordBatch, St
     }
 }
 
-async fn fetch(step: &RunningStep, part: &TaskPart, dataset: Option<Digest>) -> Result<Queries, StepError> {
+async fn fetch(
+    step: &RunningStep,
+    part: &TaskPart,
+    dataset: Option<Digest>,
+) -> Result<PartQueries, StepError> {
     match part {
         TaskPart::Rows { chunk, rows, .. } => {
             let bytes = match (step.cached_chunk(dataset.unwrap_or(step.grant.input), *chunk).await, dataset)
@@ -128,11 +133,11 @@ async fn fetch(step: &RunningStep, part: &TaskPart, dataset: Option<Digest>) -> 
             if rows.start > rows.end || rows.end > batch.num_rows() as u64 {
                 return Err(StepError::fatal("a chunk has fewer rows than the task records"));
             }
-            Ok(Queries::Rows(batch.slice(rows.start as usize, part.queries() as usize)))
+            Ok(PartQueries::Rows(batch.slice(rows.start as usize, part.queries() as usize)))
         }
         TaskPart::Images(files) => {
             let fetches: Vec<_> = files.iter().map(|file| fetch_image(step, file)).collect();
-            Ok(Queries::Images(stream::iter(fetches).buffered(FETCH_CONCURRENCY).try_collect().await?))
+            Ok(PartQueries::Images(stream::iter(fetches).buffered(FETCH_CONCURRENCY).try_collect().await?))
         }
     }
 }
@@ -171,8 +176,8 @@ async fn fetch_image(step: &RunningStep, file: &ImageFile) -> Result<Result<Byte
 async fn predict(
     step: &RunningStep,
     version: &ServedVersion,
-    model: &Arc<LoadedVersion>,
-    queries: &Queries,
+    model: &Arc<InferencePipeline>,
+    queries: &PartQueries,
     count: usize,
 ) -> Result<Vec<Outcome>, StepError> {
     let mut outcomes = Vec::new();
@@ -189,7 +194,8 @@ async fn predict(
         }
         let time = turn.as_ref().and_then(Turn::remaining).unwrap_or(Duration::ZERO);
         let size = model.queries_within(time).min(limit).min(count - next);
-        let size = if matches!(queries, Queries::Images(_)) { size.min(MAX_IMAGES_PER_CALL) } else { size };
+        let size =
+            if matches!(queries, PartQueries::Images(_)) { size.min(MAX_IMAGES_PER_CALL) } else { size };
         let (done, failed) = match call(model, version, queries, next..next + size).await {
             Ok(predicted) => {
                 outcomes.push(Ok(predicted));
@@ -226,25 +232,18 @@ async fn predict(
 }
 
 async fn call(
-    model: &Arc<LoadedVersion>,
+    model: &Arc<InferencePipeline>,
     version: &ServedVersion,
-    queries: &Queries,
+    queries: &PartQueries,
     range: Range<usize>,
 ) -> Result<RecordBatch, Problem> {
-    match queries {
-        Queries::Rows(rows) => {
-            model.predict_rows(rows.slice(range.start, range.len()), Some(version.meter.clone())).await
+    let batch = match queries {
+        PartQueries::Rows(rows) => Queries::Rows(rows.slice(range.start, range.len())),
+        PartQueries::Images(files) => {
+            Queries::Images(files[range].iter().cloned().collect::<Result<_, _>>()?)
         }
-        Queries::Images(files) => {
-            let files = files[range.clone()].iter().cloned().collect::<Result<_, _>>()?;
-            let image_model =
-                model.image_model().ok_or_else(|| Problem::internal("the model takes no images"))?;
-            let started = Instant::now();
-            let predicted = image_model.predict_images(files).await?;
-            model.observe(range.len(), started);
-            Ok(predicted)
-        }
-    }
+    };
+    model.predict_batch(batch, Some(version.meter.clone())).await
 }
 
 /// Removes the position from the error of a batch of one query. The output states the real one.

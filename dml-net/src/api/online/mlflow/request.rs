@@ -1,14 +1,10 @@
 //! The JSON input forms of `/invocations`: two for pandas data frames, and two from TensorFlow Serving.
 
-use arrow_array::RecordBatch;
-use axum::body::Bytes;
-use dml_compute::Model;
 use dml_net_protocol::{
     problem::Problem,
     tensor::{Tensor, TensorSpec},
 };
-use dml_net_sql::FeatureTransform;
-use dml_net_worker::serving::onnx::OnnxModel;
+use dml_net_worker::serving::{ModelSignature, Queries};
 use serde::Deserialize;
 
 use super::response::PredictMethod;
@@ -16,7 +12,7 @@ use crate::api::online::{
     frame::{Frame, bad_field},
     images,
     json::{Datum, JsonText},
-    tables::ImportedColumns,
+    tables::{self, ImportedColumns},
     tensors::{self, Strings, bad_tensor},
 };
 
@@ -91,13 +87,12 @@ fn from_tensor_form(data: Datum<'_>) -> Result<Input<'_>, Problem> {
 }
 
 impl<'a> Input<'a> {
-    /// Returns the rows for one of DML's own models.
-    pub(crate) fn into_features(
-        self,
-        model: &Model,
-        feature_set: Option<&FeatureTransform>,
-    ) -> Result<RecordBatch, Problem> {
-        self.unwrap_tensor().into_frame()?.into_features(model, feature_set)
+    pub(crate) fn into_queries(self, signature: ModelSignature<'_>) -> Result<Queries, Problem> {
+        let Some(model) = signature.trained else { return imported_queries(signature, self) };
+        tables::limited(
+            signature,
+            self.unwrap_tensor().into_frame()?.into_features(model, signature.feature_set)?,
+        )
     }
 
     /// Drops the name of a single tensor such as `{"x": [[1, 2], [3, 4]]}`, so that its rows are the queries.
@@ -122,67 +117,38 @@ fn has_arrays(frame: &Frame<'_>) -> bool {
     frame.columns().iter().any(|column| matches!(column.first(), Some(Datum::Array(_))))
 }
 
-/// The queries of a request to an imported model.
-pub(crate) enum ImportedInput {
-    Rows(RecordBatch),
-    Images(Vec<Bytes>),
-    Tensors(Vec<Tensor>),
-}
-
-/// What an imported model takes. Unlike the model, this can move to a blocking thread.
-pub(crate) struct ImportedSignature {
-    inputs: Vec<TensorSpec>,
-    columns: ImportedColumns,
-    takes_images: bool,
-}
-
-impl ImportedSignature {
-    pub(crate) fn of(model: &OnnxModel) -> Self {
-        Self {
-            inputs: model.inputs().to_vec(),
-            columns: ImportedColumns::of(model),
-            takes_images: model.takes_images(),
+/// Arrays that are named after the model's inputs, or have more than two dimensions, are tensors. Anything else is
+/// a table or a list of images.
+fn imported_queries(signature: ModelSignature<'_>, input: Input<'_>) -> Result<Queries, Problem> {
+    let has_input = |name: &String| signature.inputs.iter().any(|spec| spec.name == *name);
+    let input = match input {
+        Input::Columns(frame) if has_arrays(&frame) && frame.names().iter().all(has_input) => {
+            let tensor = |(name, rows): (String, _)| {
+                let spec = signature.inputs.iter().find(|spec| spec.name == name);
+                spec.map(|spec| to_tensor(spec, rows))
+            };
+            let tensors = frame.into_columns().filter_map(tensor).collect::<Result<_, _>>()?;
+            return Ok(Queries::Tensors(tensors));
         }
-    }
-
-    /// Arrays that are named after the model's inputs, or have more than two dimensions, are tensors. Anything else is
-    /// a table or a list of images.
-    pub(crate) fn convert(&self, input: Input<'_>) -> Result<ImportedInput, Problem> {
-        let input = match input {
-            Input::Columns(frame)
-                if has_arrays(&frame) && frame.names().iter().all(|name| self.has_input(name)) =>
-            {
-                let tensor = |(name, rows): (String, _)| {
-                    let spec = self.inputs.iter().find(|spec| spec.name == name);
-                    spec.map(|spec| to_tensor(spec, rows))
-                };
-                let tensors = frame.into_columns().filter_map(tensor).collect::<Result<_, _>>()?;
-                return Ok(ImportedInput::Tensors(tensors));
-            }
-            Input::Columns(_) | Input::Rows(_) => input.unwrap_tensor(),
-        };
-        match input {
-            Input::Rows(rows) if rows.first().is_some_and(|row| row.shape().len() > 1) => {
-                let [spec] = &self.inputs[..] else {
-                    return Err(bad_tensor(
-                        "the model has several inputs: send an object with their names as keys",
-                    ));
-                };
-                Ok(ImportedInput::Tensors(vec![to_tensor(spec, rows)?]))
-            }
-            Input::Columns(_) | Input::Rows(_) if self.takes_images => match input.into_frame()?.columns() {
-                [] => Ok(ImportedInput::Images(Vec::new())),
-                [files] => images::decode_all(files).map(ImportedInput::Images),
-                _ => Err(bad_field("this model takes images: send a single column of base64 strings")),
-            },
-            Input::Columns(_) | Input::Rows(_) => {
-                self.columns.select(input.into_frame()?).map(ImportedInput::Rows)
-            }
+        Input::Columns(_) | Input::Rows(_) => input.unwrap_tensor(),
+    };
+    match input {
+        Input::Rows(rows) if rows.first().is_some_and(|row| row.shape().len() > 1) => {
+            let [spec] = signature.inputs else {
+                return Err(bad_tensor(
+                    "the model has several inputs: send an object with their names as keys",
+                ));
+            };
+            Ok(Queries::Tensors(vec![to_tensor(spec, rows)?]))
         }
-    }
-
-    fn has_input(&self, name: &str) -> bool {
-        self.inputs.iter().any(|spec| spec.name == name)
+        Input::Columns(_) | Input::Rows(_) if signature.takes_images => match input.into_frame()?.columns() {
+            [] => Ok(Queries::Images(Vec::new())),
+            [files] => images::decode_all(files).map(Queries::Images),
+            _ => Err(bad_field("this model takes images: send a single column of base64 strings")),
+        },
+        Input::Columns(_) | Input::Rows(_) => {
+            ImportedColumns::of(signature).select(input.into_frame()?).map(Queries::Rows)
+        }
     }
 }
 

@@ -5,13 +5,12 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
 };
-use dml_net_worker::serving::ServedModel;
 use serde_json::{Value, json};
 
 use super::{native, path::ModelPath};
 use crate::{
-    api::extract::PathParams,
-    services::{Context, deployments::target::Target, lookup::is_disconnected},
+    api::{call::Call, extract::PathParams},
+    services::inference::DeployedTarget,
 };
 
 pub(crate) async fn server() -> Json<ServerMetadata> {
@@ -26,62 +25,46 @@ pub(crate) async fn live() -> Json<Value> {
     Json(json!({ "live": true }))
 }
 
-/// Unlike `/readyz`, this succeeds without db nodes if the worker has deployments, because they keep serving.
-pub(crate) async fn ready(cx: Context) -> Result<Json<Value>, Problem> {
-    if cx.worker.is_stopping() {
-        return Err(Problem::unavailable("this worker is shutting down"));
-    }
-    if is_disconnected(&cx) && cx.worker.serving.routes().is_empty() {
-        return Err(Problem::unavailable("this worker has no deployments, and no db node is responding"));
-    }
+pub(crate) async fn ready(Call(services, user): Call) -> Result<Json<Value>, Problem> {
+    services.inference().check_ready(&user)?;
     Ok(Json(json!({ "ready": true })))
 }
 
 pub(crate) async fn model_ready(
-    cx: Context,
+    call: Call,
     PathParams(path): PathParams<ModelPath>,
 ) -> Result<Json<Value>, Problem> {
-    path.describe(&cx).await?;
+    path.describe(call).await?;
     Ok(Json(json!({ "name": path.name, "ready": true })))
 }
 
 pub(crate) async fn model(
-    cx: Context,
+    call: Call,
     PathParams(path): PathParams<ModelPath>,
 ) -> Result<Json<ModelMetadata>, Problem> {
-    let target = path.describe(&cx).await?;
+    let target = path.describe(call).await?;
     Ok(Json(metadata(path.name, &target)))
 }
 
 pub(crate) async fn model_config(
-    cx: Context,
+    call: Call,
     PathParams(path): PathParams<ModelPath>,
 ) -> Result<Json<ModelConfig>, Problem> {
-    let target = path.describe(&cx).await?;
+    let target = path.describe(call).await?;
     let ModelMetadata { name, platform, inputs, outputs, .. } = metadata(path.name, &target);
     let input = inputs.into_iter().map(Into::into).collect();
     let output = outputs.into_iter().map(Into::into).collect();
     Ok(Json(ModelConfig { name, platform, max_batch_size: 0, input, output }))
 }
 
-fn metadata(name: String, target: &Target) -> ModelMetadata {
-    let versions = target.versions().iter().map(u64::to_string).collect();
-    match target.model() {
-        ServedModel::Native(predictor) => ModelMetadata {
-            name,
-            versions,
-            platform: "dml",
-            inputs: native::inputs(target, predictor.model()),
-            outputs: native::outputs(predictor.model()),
-            classes: predictor.model().classes.clone(),
-        },
-        ServedModel::Onnx(model) => ModelMetadata {
-            name,
-            versions,
-            platform: "onnxruntime_onnx",
-            inputs: model.inputs().to_vec(),
-            outputs: model.outputs().to_vec(),
-            classes: Vec::new(),
-        },
+fn metadata(name: String, deployed: &DeployedTarget) -> ModelMetadata {
+    let signature = deployed.target.signature();
+    ModelMetadata {
+        name,
+        versions: deployed.versions().iter().map(u64::to_string).collect(),
+        platform: signature.platform,
+        inputs: native::inputs(signature),
+        outputs: native::outputs(signature).into(),
+        classes: native::classes(signature).into(),
     }
 }

@@ -1,24 +1,21 @@
-//! DML's own models as functions of tensors.
+//! Presents DML's own models as functions of tensors. The tensors of other models pass through.
 
 use std::{borrow::Cow, collections::BTreeSet};
 
-use arrow_array::{Float64Array, RecordBatch, cast::AsArray};
-use dml_compute::Model;
+use arrow_array::{Float64Array, cast::AsArray};
 use dml_core::ColumnType;
 use dml_net_protocol::{
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},
 };
+use dml_net_worker::serving::{ModelSignature, Predictions, Queries};
 
-use crate::{
-    api::online::{
-        frame::{Frame, check_size},
-        json::{Datum, quote},
-        labels::LabelType,
-        tables::predict_native,
-        tensors::{self, Strings, bad_tensor},
-    },
-    services::deployments::target::Target,
+use crate::api::online::{
+    frame::{Frame, check_size},
+    json::{Datum, quote},
+    labels::LabelType,
+    tables,
+    tensors::{self, Strings, bad_tensor},
 };
 
 const PREDICTION: &str = "prediction";
@@ -28,17 +25,20 @@ const PROBABILITIES: &str = "probabilities";
 type Features = [(String, ColumnType)];
 
 /// Returns the model's features, or the raw columns that its feature set needs.
-fn features<'a>(target: &Target, model: &'a Model) -> Cow<'a, Features> {
-    match target.feature_set() {
+fn features(signature: ModelSignature<'_>) -> Cow<'_, Features> {
+    match signature.feature_set {
         Some(feature_set) => {
             feature_set.required.iter().map(|input| (input.name.clone(), input.r#type)).collect()
         }
-        None => Cow::Borrowed(&model.features),
+        None => Cow::Borrowed(signature.columns.unwrap_or_default()),
     }
 }
 
 /// Returns one input per feature, in training order. A request may use any type that converts to the stated one.
-pub(crate) fn inputs(target: &Target, model: &Model) -> Vec<TensorSpec> {
+pub(crate) fn inputs(signature: ModelSignature<'_>) -> Vec<TensorSpec> {
+    if signature.trained.is_none() {
+        return signature.inputs.to_vec();
+    }
     let spec = |(name, r#type): &(String, ColumnType)| {
         let datatype = match r#type {
             // An integer tensor cannot hold a missing value.
@@ -48,28 +48,35 @@ pub(crate) fn inputs(target: &Target, model: &Model) -> Vec<TensorSpec> {
         };
         TensorSpec::new(name, datatype, vec![-1])
     };
-    features(target, model).iter().map(spec).collect()
+    features(signature).iter().map(spec).collect()
 }
 
-pub(crate) fn outputs(model: &Model) -> Vec<TensorSpec> {
-    if model.classes.is_empty() {
-        return vec![TensorSpec::new(PREDICTION, ElementType::Fp64, vec![-1])];
+pub(crate) fn classes(signature: ModelSignature<'_>) -> &[String] {
+    signature.trained.map_or(&[], |model| &model.classes)
+}
+
+pub(crate) fn outputs(signature: ModelSignature<'_>) -> Cow<'_, [TensorSpec]> {
+    if signature.trained.is_none() {
+        return signature.outputs.into();
     }
-    vec![
-        TensorSpec::new(PREDICTION, LabelType::of(&model.classes).datatype(), vec![-1]),
-        TensorSpec::new(PROBABILITIES, ElementType::Fp64, vec![-1, model.classes.len() as i64]),
-    ]
+    Cow::Owned(match classes(signature) {
+        [] => vec![TensorSpec::new(PREDICTION, ElementType::Fp64, vec![-1])],
+        classes => vec![
+            TensorSpec::new(PREDICTION, LabelType::of(classes).datatype(), vec![-1]),
+            TensorSpec::new(PROBABILITIES, ElementType::Fp64, vec![-1, classes.len() as i64]),
+        ],
+    })
 }
 
-/// Returns the [`outputs`] for one tensor per feature, or for one matrix of all features.
-pub(crate) fn infer(target: &Target, model: &Model, inputs: &[Tensor]) -> Result<Vec<Tensor>, Problem> {
-    let features = features(target, model);
-    let frame = match inputs {
+/// Converts one tensor per feature, or one matrix of all features.
+pub(crate) fn to_queries(signature: ModelSignature<'_>, inputs: Vec<Tensor>) -> Result<Queries, Problem> {
+    let Some(model) = signature.trained else { return Ok(Queries::Tensors(inputs)) };
+    let features = features(signature);
+    let frame = match &inputs[..] {
         [only] if is_matrix(&features, only) => split_matrix(&features, only)?,
-        _ => join_columns(&features, inputs)?,
+        _ => join_columns(&features, &inputs)?,
     };
-    let predicted = predict_native(target, model, &frame.into_features(model, target.feature_set())?)?;
-    to_tensors(model, &predicted)
+    tables::limited(signature, frame.into_features(model, signature.feature_set)?)
 }
 
 /// Returns `true` if the only tensor of a request stands for all features, not for one.
@@ -130,8 +137,12 @@ fn join_columns<'a>(features: &Features, inputs: &'a [Tensor]) -> Result<Frame<'
     Frame::new(Some(inputs.iter().map(|input| input.name().into()).collect()), columns)
 }
 
-/// Converts the columns of [`Model::output`].
-fn to_tensors(model: &Model, predicted: &RecordBatch) -> Result<Vec<Tensor>, Problem> {
+/// Converts predictions to the [`outputs`].
+pub(crate) fn to_tensors(predicted: Predictions, classes: &[String]) -> Result<Vec<Tensor>, Problem> {
+    let predicted = match predicted {
+        Predictions::Table(table) => table,
+        Predictions::Tensors(tensors) => return Ok(tensors),
+    };
     let rows = predicted.num_rows();
     let numbers: Vec<&Float64Array> =
         predicted.columns().iter().filter_map(|column| column.as_primitive_opt()).collect();
@@ -142,7 +153,7 @@ fn to_tensors(model: &Model, predicted: &RecordBatch) -> Result<Vec<Tensor>, Pro
     let Some(labels) = predicted.column(0).as_string_opt::<i32>() else {
         return Ok(vec![Tensor::new(PREDICTION, ElementType::Fp64, vec![rows], data.into())?]);
     };
-    let label_type = LabelType::of(&model.classes);
+    let label_type = LabelType::of(classes);
     let labels =
         Datum::Array(labels.iter().map(|label| label_type.convert(label.unwrap_or_default())).collect());
     Ok(vec![

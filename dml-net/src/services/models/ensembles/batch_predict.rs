@@ -3,47 +3,42 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use axum::{
-    body::Body,
-    http::{HeaderMap, header},
-    response::Response as HttpResponse,
-};
 use dml_compute::{
-    ensemble::combine,
     model::PredictError,
     table::{OutputFormat, TableWriter},
 };
 use dml_core::dataset::Chunk;
-use dml_net_protocol::{problem::Problem, view::DownloadOptions};
+use dml_net_protocol::{
+    problem::Problem,
+    view::{DownloadOptions, EnsembleView},
+};
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use dml_net_worker::BlockingInputs;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
-use super::{AvailableMembers, ResolvedEnsemble, respond};
+use super::ResolvedEnsemble;
 use crate::services::{
     Context,
+    byte_stream::ByteStream,
     datasets::import::resolve_dataset,
-    download::{apply_options, negotiate_format},
+    download::apply_options,
+    inference::LARGE_REQUEST_PERMITS,
     lookup::internal_error,
-    models::{
-        rows_body::LARGE_REQUEST_PERMITS,
-        scan::{check_columns, check_kept_columns},
-    },
+    models::scan::{check_columns, check_kept_columns},
 };
 
 /// Number of chunks that one request predicts concurrently.
 const CHUNK_CONCURRENCY: usize = 2;
 
 impl ResolvedEnsemble {
-    /// Streams the predictions for a dataset in the negotiated format.
-    pub(crate) async fn predict_all(
+    /// Streams the predictions for a dataset.
+    pub(super) async fn predict_all(
         &self,
         cx: &Context,
         dataset: &str,
         options: DownloadOptions,
-        headers: &HeaderMap,
-    ) -> Result<HttpResponse, Problem> {
-        let format = negotiate_format(headers, OutputFormat::Csv)?;
+        format: OutputFormat,
+    ) -> Result<(EnsembleView, ByteStream), Problem> {
         let (members, errors) = self.load_members(cx).await?;
         let id = resolve_dataset(cx, dataset, members.first().map(|member| member.model.clone())).await?;
         let dataset = cx.worker.dataset(id).await?;
@@ -51,20 +46,15 @@ impl ResolvedEnsemble {
         for member in &members {
             check_columns(member.model.model(), &dataset)?;
         }
-        let AvailableMembers { view, members } = self.evaluate_patiently(cx, members, errors).await;
+        let available = self.evaluate_patiently(cx, members, errors).await;
         let inputs = BlockingInputs::new(cx.worker.clone(), id);
-        let method = view.method;
-        let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
+        let view = available.view.clone();
         let chunk_count = dataset.chunks.len();
         let predict = move |chunk: &Chunk| -> Result<RecordBatch, Problem> {
             let batch = inputs.rows(chunk, chunk_count).map_err(PredictError::from)?;
-            let all_scores = members.iter().map(|member| member.model.scores(&batch));
-            let all_scores = all_scores.collect::<Result<Vec<_>, _>>()?;
-            let combined = combine(method, &weights, &all_scores.iter().collect::<Vec<_>>());
-            let (Some(combined), Some(first)) = (combined, members.first()) else {
-                return Err(Problem::internal("the ensemble members have incompatible outputs"));
-            };
-            Ok(apply_options(&options, &[batch], &first.model.model().output(&combined))?)
+            let scores = available.members.iter().map(|member| member.scores(&batch));
+            let scores = scores.collect::<Result<Vec<_>, _>>()?;
+            Ok(apply_options(&options, &[batch], &available.combine(&scores)?)?)
         };
         let predict = Arc::new(predict);
         let part = move |chunk: Chunk| {
@@ -85,8 +75,7 @@ impl ResolvedEnsemble {
             }
         };
         let parts = stream::iter(dataset.chunks.clone()).map(part).buffered(CHUNK_CONCURRENCY);
-        let body = Body::from_stream(encode(parts, format));
-        Ok(respond(([(header::CONTENT_TYPE, format.media_type())], body), &view))
+        Ok((view, encode(parts, format).map_ok(Into::into).boxed()))
     }
 }
 

@@ -9,15 +9,18 @@ use std::{
     time::{Duration, Instant},
 };
 
+use arrow_array::RecordBatch;
 use dml_compute::{
     Scores, WorkError,
     engine::{EnsembleEvaluation, HeldOut},
 };
 use dml_core::{Digest, TrainingSpec};
+use dml_net_protocol::problem::Problem;
 use dml_net_transport::telemetry::trace::propagate;
-use dml_net_worker::{BlockingInputs, WorkerState};
-
-use crate::services::cache::LoadedModel;
+use dml_net_worker::{
+    BlockingInputs, WorkerState,
+    serving::{InferencePipeline, LoadedModel},
+};
 
 /// Budget for the cached scores of one ensemble, counted as rows × members × classes.
 const MAX_SCORES: usize = 1 << 20;
@@ -45,6 +48,13 @@ pub(crate) struct LoadedMember {
     pub(crate) id: Digest,
     pub(crate) name: String,
     pub(crate) model: Arc<LoadedModel>,
+}
+
+impl LoadedMember {
+    /// Scores rows that have been through the ensemble's feature set. Blocks.
+    pub(super) fn scores(&self, rows: &RecordBatch) -> Result<Scores, Problem> {
+        InferencePipeline::undeployed(self.model.clone(), None).scores(rows.clone())
+    }
 }
 
 /// Evaluates subsets of one ensemble and caches the results.

@@ -10,16 +10,17 @@ use std::{
 };
 
 use dml_core::Digest;
-use dml_net_protocol::view::{EnsembleStep, MemberError};
+use dml_net_protocol::{
+    problem::Problem,
+    view::{EnsembleStep, MemberError},
+};
 use dml_net_transport::telemetry::trace::Trace;
+use dml_net_worker::serving::{LoadedModel, ModelOrigin};
 use futures_util::future::join_all;
 use tracing::Span;
 
 use super::evaluation::{EvaluatorCache, LoadedMember};
-use crate::services::{
-    Context, cache::LoadedModel, models::model_loader::decode_and_cache,
-    trainings::training_status::TrainingSnapshot,
-};
+use crate::services::{Context, trainings::training_status::TrainingSnapshot};
 
 /// Timeout for fetching one member's model.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,7 +81,7 @@ pub(crate) async fn load_available(
 }
 
 async fn load(cx: &Context, digest: Digest) -> Result<Arc<LoadedModel>, String> {
-    if let Some(model) = cx.cache.model(&digest) {
+    if let Some(model) = cx.worker.serving.model_cache().get(digest) {
         return Ok(model);
     }
     let ensembles = &cx.ensembles;
@@ -98,16 +99,19 @@ async fn load(cx: &Context, digest: Digest) -> Result<Arc<LoadedModel>, String> 
 
 async fn fetch(cx: &Context, digest: Digest) -> Result<Arc<LoadedModel>, String> {
     let ensembles = &cx.ensembles;
-    let result = match cx.worker.blob_hedged(digest, FETCH_TIMEOUT).await {
-        Ok(bytes) => decode_and_cache(cx, digest, bytes).await.map_err(|error| error.to_string()),
-        Err(error) => Err(error.to_string()),
+    let worker = cx.worker.clone();
+    let file = async move {
+        worker
+            .blob_hedged(digest, FETCH_TIMEOUT)
+            .await
+            .map_err(|error| Problem::unavailable(error.to_string()))
     };
-    match result {
+    match cx.worker.serving.model_cache().load(digest, ModelOrigin::HedgedFetch, Box::pin(file)).await {
         Ok(model) => {
             ensembles.failures().remove(&digest);
             Ok(model)
         }
-        Err(why) => {
+        Err(Problem { detail: why, .. }) => {
             tracing::warn!(model = %digest, why, "ensemble member is unavailable: using the others");
             ensembles.record_failure(digest, &why);
             Err(why)

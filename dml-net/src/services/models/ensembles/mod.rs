@@ -1,4 +1,4 @@
-//! `/v1/ml-distributed`: fitting, evaluation and prediction with ensembles.
+//! Fitting, evaluation and prediction with ensembles.
 //!
 //! An ensemble responds using whichever members are available. The response lists those members, explains why
 //! the others are missing, and reports the quality of exactly that subset. A worker keeps only caches, so any
@@ -12,185 +12,183 @@ mod request;
 use std::{sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
-use axum::{
-    extract::Request as HttpRequest,
-    http::{HeaderMap, HeaderValue, StatusCode},
-    response::{IntoResponse, Response as HttpResponse},
-};
 use dml_compute::{
     Model, Scores,
     ensemble::{combine, uniform_weights},
-    model::{CategoryReport, PredictError},
+    model::CategoryReport,
     table::OutputFormat,
 };
-use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, record::RecordKind};
+use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, Scope, record::RecordKind};
 use dml_net_protocol::{
-    json::Json,
     problem::Problem,
-    view::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView},
+    view::{DownloadOptions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit},
 };
+use dml_net_sql::FeatureTransform;
 use dml_net_transport::telemetry::trace::propagate;
-use serde::Deserialize;
+use dml_net_worker::serving::InferencePipeline;
+use tokio::time::Instant;
 
 use self::evaluation::LoadedMember;
-use super::{
-    model_resolution::serving_training,
-    rows_body::{JsonShapes, RowsBody, request_format},
-};
-use crate::{
-    api::{
-        extract::{Idempotent, QueryParams},
-        table_query::TableQuery,
-    },
-    services::{
-        Context,
-        cache::LoadedModel,
-        download::negotiate_format,
-        lookup::{check_name, resolve_id, unreachable_hint},
-        trainings::{
-            self,
-            long_running::{LongRunning, WaitQuery, wait_for},
-            training_status::TrainingSnapshot,
-        },
+use super::model_resolution::serving_training;
+use crate::services::{
+    Context, Requester, Services,
+    byte_stream::ByteStream,
+    idempotency::IdempotencyKey,
+    inference::Offload,
+    lookup::{check_name, internal_error, resolve_id, unreachable_hint},
+    trainings::{
+        self,
+        long_running::{LongRunning, wait_for},
+        training_status::TrainingSnapshot,
     },
 };
-
-/// Response header that is set if members are missing. Its value is `USED/TOTAL`.
-const DEGRADED_HEADER: &str = "dml-degraded";
 
 /// Name of an ensemble if the request gives none.
 const DEFAULT_NAME: &str = "ml-distributed";
-
-/// Default value of `wait` when fitting.
-const DEFAULT_FIT_WAIT: &str = "300s";
 
 /// Number of times to poll for the stacking weights before falling back to uniform weights.
 const MAX_WEIGHT_POLLS: usize = 30;
 const WEIGHT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Query parameters that select an ensemble.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct EnsembleQuery {
-    name: Option<String>,
-}
+/// Fits and evaluates ensembles, and predicts with them. Without a name, a method uses the default ensemble.
+pub(crate) struct Ensembles<'a>(&'a Services);
 
-impl EnsembleQuery {
-    fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or(DEFAULT_NAME)
+impl Services {
+    /// Returns the service for ensembles.
+    pub(crate) fn ensembles(&self) -> Ensembles<'_> {
+        Ensembles(self)
     }
 }
 
-/// Fits an ensemble and waits for it. Identical requests map to one training, so a client can retry on any
-/// worker.
-pub(crate) async fn fit(
-    cx: Context,
-    QueryParams(wait): QueryParams<WaitQuery>,
-    Idempotent(key): Idempotent,
-    request: HttpRequest,
-) -> Result<HttpResponse, Problem> {
-    let until = WaitQuery { wait: wait.wait.or(Some(DEFAULT_FIT_WAIT.into())) }.until()?;
-    let new = request::read(request).await?;
-    let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
-    let new_training = request::to_training(&cx, new, &name).await?;
-    let id = trainings::start(&cx, &key, &new_training, &Default::default(), &Default::default()).await?.id;
-    let snapshot: TrainingSnapshot = wait_for(&cx, id, until).await?;
-    if !snapshot.is_over() && cx.worker.is_stopping() {
-        // The client, or a proxy in front of this worker, retries on another worker.
-        return Err(Problem::unavailable("this worker is shutting down: retry on another worker"));
+impl Ensembles<'_> {
+    /// Fits an ensemble and waits for it. Identical requests map to one training, so a client can retry on any
+    /// worker.
+    pub(crate) async fn fit(
+        &self,
+        user: &Requester,
+        new: NewFit,
+        wait: Duration,
+        key: &IdempotencyKey,
+    ) -> Result<EnsembleView, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let until = Instant::now() + wait;
+        let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
+        let new_training = request::to_training(&cx, new, &name).await?;
+        let id =
+            trainings::start(&cx, key, &new_training, &Default::default(), &Default::default()).await?.id;
+        let snapshot: TrainingSnapshot = wait_for(&cx, id, until).await?;
+        if !snapshot.is_over() && cx.worker.is_stopping() {
+            // The client, or a proxy in front of this worker, retries on another worker.
+            return Err(Problem::unavailable("this worker is shutting down: retry on another worker"));
+        }
+        let resolved = ResolvedEnsemble::new(snapshot.into(), name)?;
+        let available = resolved.load_and_evaluate(&cx).await?;
+        for error in available.view.errors.iter().filter(|error| error.step == EnsembleStep::Fit) {
+            tracing::warn!(
+                ensemble = resolved.name,
+                member = error.member.as_deref(),
+                why = error.why,
+                "ensemble member was not fitted"
+            );
+        }
+        Ok(available.view)
     }
-    let resolved = ResolvedEnsemble::new(snapshot.into(), name)?;
-    let available = resolved.load_and_evaluate(&cx).await?;
-    for error in available.view.errors.iter().filter(|error| error.step == EnsembleStep::Fit) {
-        tracing::warn!(
-            ensemble = resolved.name,
-            member = error.member.as_deref(),
-            why = error.why,
-            "ensemble member was not fitted"
-        );
-    }
-    Ok(respond(Json(available.view.clone()), &available.view))
-}
 
-/// Evaluates the ensemble of the available members.
-pub(crate) async fn evaluate(
-    cx: Context,
-    QueryParams(query): QueryParams<EnsembleQuery>,
-) -> Result<HttpResponse, Problem> {
-    let available = ResolvedEnsemble::find(&cx, query.name()).await?.load_and_evaluate(&cx).await?;
-    Ok(respond(Json(available.view.clone()), &available.view))
-}
-
-/// Predicts rows with the available members.
-pub(crate) async fn predict(
-    cx: Context,
-    query: TableQuery,
-    headers: HeaderMap,
-    request: HttpRequest,
-) -> Result<HttpResponse, Problem> {
-    query.deny_unknown(&["name", "dataset", "escape"])?;
-    let name = query.get("name")?.unwrap_or(DEFAULT_NAME);
-    if let Some(dataset) = query.get("dataset")? {
-        let options = query.download_options()?;
-        return ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, &headers).await;
+    /// Evaluates the ensemble of the available members.
+    pub(crate) async fn evaluate(
+        &self,
+        user: &Requester,
+        name: Option<&str>,
+    ) -> Result<EnsembleView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        Ok(ResolvedEnsemble::find(&cx, name).await?.load_and_evaluate(&cx).await?.view)
     }
-    let input_format = request_format(&headers)?;
-    let output_format = negotiate_format(&headers, OutputFormat::Json)?;
-    let resolved = ResolvedEnsemble::find(&cx, name).await?;
-    let (members, mut errors) = resolved.load_members(&cx).await?;
-    let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
-    let feature_set = cx.worker.serving.feature_sets().of(&models).await?;
-    let mut body = RowsBody::receive(input_format, &query, request).await?;
-    let permit = body.permit.take();
-    let score_all = move || -> Result<_, Problem> {
+
+    /// Streams the predictions for a dataset, with the view of the members that make them.
+    pub(crate) async fn predict_dataset(
+        &self,
+        user: &Requester,
+        name: Option<&str>,
+        dataset: &str,
+        options: DownloadOptions,
+        format: OutputFormat,
+    ) -> Result<(EnsembleView, ByteStream), Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, format).await
+    }
+
+    /// Loads the available members, to predict the rows of one request.
+    pub(crate) async fn load(&self, user: &Requester, name: Option<&str>) -> Result<LoadedEnsemble, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = ResolvedEnsemble::find(&cx, name).await?;
+        let (members, errors) = resolved.load_members(&cx).await?;
         let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
-        let mut rows = body.read(&models, feature_set.as_deref(), JsonShapes::AlsoSingleRow)?;
-        // The members were trained on the same table, so one of them speaks for all.
-        if let Some(first) = members.first() {
-            let mut categories = CategoryReport::default();
-            first.model.check_categories(&rows.batch, &mut categories)?;
-            rows.notes.extend(categories.notes());
-        }
-        let scored = members
-            .into_iter()
-            .map(|member| score_member(&member.model, &rows.batch).map(|result| (member, result)));
-        Ok((scored.collect::<Result<Vec<_>, _>>()?, rows))
-    };
-    let (scored, rows) = run_blocking(score_all).await?;
-    let mut members = Vec::new();
-    let mut scores = Vec::new();
-    for (member, result) in scored {
-        match result {
-            Ok(member_scores) => {
-                members.push(member);
-                scores.push(member_scores);
-            }
-            Err(why) => {
-                tracing::warn!(
-                    ensemble = resolved.name,
-                    member = member.name,
-                    why,
-                    "ensemble member failed to predict"
-                );
-                errors.push(MemberError { member: Some(member.name), step: EnsembleStep::Predict, why });
-            }
-        }
+        let feature_set = cx.worker.serving.feature_sets().of(&models).await?;
+        Ok(LoadedEnsemble { cx, resolved, members, errors, feature_set })
     }
-    resolved.require_min_members(members.len(), &errors)?;
-    let AvailableMembers { view, members } = resolved.evaluate(&cx, members, errors).await;
-    let write = move || {
-        let _permit = permit;
-        let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
-        let all_scores: Vec<&Scores> = scores.iter().collect();
-        let combined = combine(view.method, &weights, &all_scores);
-        let (Some(combined), Some(first)) = (combined, members.first()) else {
-            return Err(Problem::internal("the ensemble members have incompatible outputs"));
+}
+
+/// An ensemble that a user may query.
+pub(crate) struct LoadedEnsemble {
+    cx: Context,
+    resolved: ResolvedEnsemble,
+    /// At least one.
+    members: Vec<LoadedMember>,
+    errors: Vec<MemberError>,
+    feature_set: Option<Arc<FeatureTransform>>,
+}
+
+impl LoadedEnsemble {
+    /// Answers a request. `decode` returns the rows, and the state that `encode` needs.
+    pub(crate) async fn predict<S: Send + 'static, T: Send + 'static>(
+        self,
+        offload: Offload,
+        decode: impl FnOnce(&[&Model], Option<&FeatureTransform>) -> Result<(RecordBatch, S), Problem>
+        + Send
+        + 'static,
+        encode: impl FnOnce(&EnsembleView, S, RecordBatch, CategoryReport) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let Self { cx, resolved, members, mut errors, feature_set } = self;
+        let offload = offload.and(false);
+        let score_all = move || {
+            let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
+            let (rows, state) = decode(&models, feature_set.as_deref())?;
+            // The members were trained on the same table, so they share their features and categories.
+            let first = &members[0].model;
+            let rows = InferencePipeline::undeployed(first.clone(), feature_set).derive_features(rows)?;
+            let mut categories = CategoryReport::default();
+            first.check_categories(&rows, &mut categories)?;
+            // Invalid input fails the request, but the failure of a member only excludes that member.
+            let scored = members.into_iter().map(|member| match member.scores(&rows) {
+                Err(problem) if !problem.is(ErrorCode::Internal) => Err(problem),
+                result => Ok((member, result.map_err(|problem| problem.detail))),
+            });
+            Ok((scored.collect::<Result<Vec<_>, _>>()?, state, categories))
         };
-        let table = first.model.model().output(&combined);
-        let document = |predictions| EnsemblePredictions { predictions, ensemble: view.clone() };
-        Ok(respond(rows.respond(&table, output_format, document)?, &view))
-    };
-    run_blocking(write).await
+        let (scored, state, categories) = offload.run(score_all).await?;
+        let mut members = Vec::new();
+        let mut scores = Vec::new();
+        for (member, result) in scored {
+            match result {
+                Ok(member_scores) => {
+                    members.push(member);
+                    scores.push(member_scores);
+                }
+                Err(why) => {
+                    tracing::warn!(
+                        ensemble = resolved.name,
+                        member = member.name,
+                        why,
+                        "ensemble member failed to predict"
+                    );
+                    errors.push(MemberError { member: Some(member.name), step: EnsembleStep::Predict, why });
+                }
+            }
+        }
+        resolved.require_min_members(members.len(), &errors)?;
+        let available = resolved.evaluate(&cx, members, errors).await;
+        offload.run(move || encode(&available.view, state, available.combine(&scores)?, categories)).await
+    }
 }
 
 /// Combines all fitted members of a finished ensemble into one model file. Returns it with its metrics.
@@ -214,42 +212,13 @@ pub(crate) async fn freeze(
         )));
     }
     let metrics = view.quality.as_ref().and_then(|quality| serde_json::to_value(quality).ok());
-    let combine = move || {
+    let combine = move || -> Result<_, Problem> {
         let weights = view.members.iter().map(|member| member.weight);
         let weighted: Vec<_> = members.iter().map(|member| member.model.model()).zip(weights).collect();
         let model = Model::ensemble(view.method, &weighted);
         Ok(model.map_err(|error| Problem::of(ErrorCode::BadModel, error.to_string()))?.to_bytes())
     };
-    Ok((run_blocking(combine).await?, metrics))
-}
-
-/// Runs CPU-bound work on a blocking thread, so that it does not delay other requests.
-async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
-    let joined = tokio::task::spawn_blocking(propagate(work)).await;
-    joined.unwrap_or_else(|error| Err(Problem::internal(error.to_string())))
-}
-
-/// Scores rows with one member. The outer error is invalid input, which fails the request. The inner error is
-/// a failure of this member, which only excludes it.
-fn score_member(member: &LoadedModel, batch: &RecordBatch) -> Result<Result<Scores, String>, Problem> {
-    match member.scores(batch) {
-        Ok(scores) => Ok(Ok(scores)),
-        Err(PredictError::Model(error)) => Ok(Err(error.to_string())),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Builds the response, adding [`DEGRADED_HEADER`] if members are missing.
-fn respond(response: impl IntoResponse, view: &EnsembleView) -> HttpResponse {
-    let mut response = response.into_response();
-    if view.members_used < view.members_total {
-        let ratio = format!("{}/{}", view.members_used, view.members_total);
-        let ratio = HeaderValue::try_from(ratio).expect("digits and a slash are a valid header value");
-        response.headers_mut().insert(DEGRADED_HEADER, ratio);
-    }
-    response
+    Ok((tokio::task::spawn_blocking(propagate(combine)).await.map_err(internal_error)??, metrics))
 }
 
 /// The ensemble that a request refers to.
@@ -265,9 +234,22 @@ struct AvailableMembers {
     members: Vec<LoadedMember>,
 }
 
+impl AvailableMembers {
+    /// Returns the ensemble's predictions, given the scores of each member.
+    fn combine(&self, scores: &[Scores]) -> Result<RecordBatch, Problem> {
+        let weights: Vec<f64> = self.view.members.iter().map(|member| member.weight).collect();
+        let combined = combine(self.view.method, &weights, &scores.iter().collect::<Vec<_>>());
+        let (Some(combined), Some(first)) = (combined, self.members.first()) else {
+            return Err(Problem::internal("the ensemble members have incompatible outputs"));
+        };
+        Ok(first.model.model().output(&combined))
+    }
+}
+
 impl ResolvedEnsemble {
     /// Looks up the ensemble that was most recently fitted under `name`.
-    async fn find(cx: &Context, name: &str) -> Result<Self, Problem> {
+    async fn find(cx: &Context, name: Option<&str>) -> Result<Self, Problem> {
+        let name = name.unwrap_or(DEFAULT_NAME);
         let epoch = match cx.cache.training(name) {
             Ok(snapshot) => return Self::new(snapshot, name.into()),
             Err(epoch) => epoch,
@@ -332,8 +314,8 @@ impl ResolvedEnsemble {
         let is_permanent =
             self.snapshot.state().is_final() && self.snapshot.fitted_count() < self.min_members();
         let (status, remedy) = match is_permanent {
-            true => (StatusCode::CONFLICT, "the others failed to fit, so choose different models"),
-            false => (StatusCode::SERVICE_UNAVAILABLE, "retry, or fit the ensemble again"),
+            true => (409_u16, "the others failed to fit, so choose different models"),
+            false => (503, "retry, or fit the ensemble again"),
         };
         let detail = format!(
             "{members} of {} members are available, but the ensemble '{}' requires {}: {remedy} ({})",

@@ -1,9 +1,5 @@
-//! Parses a request to fit an ensemble and fills in its defaults.
+//! Fills in the defaults of a request to fit an ensemble.
 
-use axum::{
-    body::Body as HttpBody,
-    extract::{FromRequest, Request as HttpRequest},
-};
 use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::{
     Digest, ErrorCode, Method, Task,
@@ -11,7 +7,6 @@ use dml_core::{
     record::RecordKind,
 };
 use dml_net_protocol::{
-    json::JsonBody,
     problem::Problem,
     view::{NewEnsemble, NewFit, NewModel, NewTraining, NewValidation},
 };
@@ -22,7 +17,6 @@ use crate::services::{
     Context,
     datasets::import::{self, resolve_dataset},
     lookup::{db_request, resolve_id, unexpected_response},
-    models::rows_body::read_limited_body,
     trainings::{
         MAX_MEMBERS,
         training_options::{needs_regression, resolve_task},
@@ -48,19 +42,6 @@ const DEFAULT_CLASSIFIERS: [&str; 5] =
 
 /// Default algorithm for bagging. Its trees are deep enough that their errors differ.
 const DEFAULT_BAGGED_ALGORITHM: &str = "decision_tree";
-
-/// Reads the request body. An empty body is equivalent to `{}`.
-pub(crate) async fn read(request: HttpRequest) -> Result<NewFit, Problem> {
-    let headers = request.headers().clone();
-    let body = read_limited_body(request, "list fewer models").await?;
-    if body.trim_ascii().is_empty() {
-        return Ok(NewFit::default());
-    }
-    let mut request = HttpRequest::new(HttpBody::from(body));
-    *request.headers_mut() = headers;
-    let JsonBody(new) = JsonBody::<NewFit>::from_request(request, &()).await?;
-    Ok(new)
-}
 
 /// Converts a fit request into the equivalent training request.
 pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result<NewTraining, Problem> {

@@ -30,18 +30,21 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_core::{ColumnType, ErrorCode, Task};
+use dml_compute::model::CategoryReport;
+use dml_core::{ErrorCode, Task};
 use dml_net_protocol::{
     format::size,
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},
 };
+use futures_util::future::BoxFuture;
 
 use self::{
     pool::Pool,
     signature::Signature,
     wire::{ImagePipeline, Request},
 };
+use super::runtime::{ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput};
 
 pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
 #[doc(hidden)]
@@ -49,6 +52,9 @@ pub use host::LoadError;
 #[doc(hidden)]
 pub use options::MAX_FILE_BYTES;
 pub use options::OnnxOptions;
+
+/// The most rows that a task passes in one call.
+const MAX_ROWS: usize = 16 << 10;
 
 /// Maximum number of images in one request.
 const MAX_IMAGES: usize = 1_024;
@@ -92,23 +98,13 @@ impl OnnxModel {
         &self.signature.outputs
     }
 
-    /// Returns `true` if the model declares how to turn an image file into its input.
-    pub fn takes_images(&self) -> bool {
-        self.signature.image.is_some()
-    }
-
-    /// Returns the columns that a table must have, or `None` if the model takes them by position or takes no tables.
-    pub fn columns(&self) -> Option<&[(String, ColumnType)]> {
-        self.signature.table.as_ref()?.columns()
-    }
-
     /// Returns classification if the predictions are classes, and otherwise regression.
     pub fn task(&self) -> Task {
         self.signature.predictions.task()
     }
 
     /// Runs the graph and returns all its outputs. An image model also accepts one `BYTES` tensor of image files.
-    pub async fn infer(&self, inputs: Vec<Tensor>) -> Result<Vec<Tensor>, Problem> {
+    async fn infer(&self, inputs: Vec<Tensor>) -> Result<Vec<Tensor>, Problem> {
         if let (Some(pipeline), [files]) = (&self.signature.image, inputs.as_slice())
             && files.datatype() == ElementType::Bytes
         {
@@ -120,7 +116,7 @@ impl OnnxModel {
     }
 
     /// Predicts the rows of a table, whose columns are cast to the types of the model's inputs.
-    pub async fn predict_rows(&self, rows: &RecordBatch) -> Result<RecordBatch, Problem> {
+    async fn predict_rows(&self, rows: &RecordBatch) -> Result<RecordBatch, Problem> {
         let signature = self.signature.clone();
         let table = rows.clone();
         let inputs = convert(rows.num_rows() * rows.num_columns(), move || signature.tensors(&table)).await?;
@@ -132,18 +128,13 @@ impl OnnxModel {
     }
 
     /// Predicts one row for each JPEG or PNG file.
-    pub async fn predict_images(&self, files: Vec<Bytes>) -> Result<RecordBatch, Problem> {
+    async fn predict_images(&self, files: Vec<Bytes>) -> Result<RecordBatch, Problem> {
         let Some(pipeline) = &self.signature.image else {
             return Err(bad_image("this model takes no images: register it with an `image` declaration"));
         };
         let rows = files.len();
         let outputs = self.run_images(pipeline, files).await?;
         self.predictions(outputs, rows).await
-    }
-
-    /// Stops a surplus host that has been idle. Call it about once a second.
-    pub fn trim(&self) {
-        self.pool.trim();
     }
 
     async fn run_images(&self, pipeline: &ImagePipeline, files: Vec<Bytes>) -> Result<Vec<Tensor>, Problem> {
@@ -179,6 +170,45 @@ impl OnnxModel {
         let values = outputs.iter().map(|output| output.shape().iter().product::<usize>()).sum();
         convert(values, move || signature.predictions.table(&outputs, rows).map_err(pool::inference_failed))
             .await
+    }
+}
+
+impl ModelRuntime for OnnxModel {
+    fn signature(&self) -> ModelSignature<'_> {
+        ModelSignature {
+            platform: "onnxruntime_onnx",
+            inputs: self.inputs(),
+            outputs: self.outputs(),
+            columns: self.signature.table.as_ref().and_then(|table| table.columns()),
+            takes_images: self.signature.image.is_some(),
+            ..Default::default()
+        }
+    }
+
+    fn is_blocking(&self) -> bool {
+        false
+    }
+
+    fn max_rows(&self) -> usize {
+        MAX_ROWS
+    }
+
+    fn run<'a>(
+        &'a self,
+        queries: Queries,
+        _: Option<&'a mut CategoryReport>,
+    ) -> BoxFuture<'a, Result<RuntimeOutput, Problem>> {
+        Box::pin(async move {
+            Ok(RuntimeOutput::Final(match queries {
+                Queries::Rows(rows) => Predictions::Table(self.predict_rows(&rows).await?),
+                Queries::Images(files) => Predictions::Table(self.predict_images(files).await?),
+                Queries::Tensors(inputs) => Predictions::Tensors(self.infer(inputs).await?),
+            }))
+        })
+    }
+
+    fn trim(&self) {
+        self.pool.trim();
     }
 }
 

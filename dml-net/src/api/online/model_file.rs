@@ -1,32 +1,25 @@
-//! `/v1/model-files/predict`: prediction with a model file that the request carries. Stores nothing.
+//! The form that carries a model file and the rows to predict with it.
 
 use axum::{
     body::{Body, Bytes},
-    extract::{DefaultBodyLimit, FromRequest, Multipart, Request, multipart::MultipartError},
+    extract::{FromRequest, Multipart, Request, multipart::MultipartError},
     http::{HeaderMap, StatusCode},
     response::Response,
-    routing::{MethodRouter, post},
 };
-use dml_compute::{Model, WorkError};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 
-use super::rows_body::{RowsBody, request_format};
-use crate::{
-    api::table_query::TableQuery,
-    services::{Context, Services, cache::LoadedModel, download::negotiate_format},
+use super::{
+    predict::predict_rows,
+    rows::{RowsBody, request_format},
 };
+use crate::api::{call::Call, negotiation::negotiate_format, table_query::TableQuery};
 
 /// Maximum size of the form. It fits a forest of the default size, and stays within the worker's body budget.
-const MAX_FORM_BYTES: usize = 192 << 20;
+pub(crate) const MAX_FORM_BYTES: usize = 192 << 20;
 
-/// Returns the handler with its own body limit.
-pub(crate) fn route() -> MethodRouter<Services> {
-    post(predict).layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
-}
-
-async fn predict(
-    cx: Context,
+pub(crate) async fn predict(
+    Call(services, user): Call,
     query: TableQuery,
     headers: HeaderMap,
     request: Request,
@@ -34,28 +27,9 @@ async fn predict(
     let form = PredictionForm::receive(request).await?;
     let input_format = request_format(&form.rows_headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
-    let engine = cx.worker.engine.clone();
-    let file = form.model;
-    // The model is not cached, where it would evict those that the cluster serves.
-    let decode = move || -> Result<LoadedModel, WorkError> {
-        LoadedModel::new(Box::new(Model::from_bytes(&file)?), engine.registry())
-    };
-    let predictor = run_blocking(decode).await?.map_err(|error| {
-        let detail = format!("cannot load the model: {error}; send a file that `dml model download` wrote");
-        Problem::of(ErrorCode::BadModel, detail)
-    })?;
+    let target = services.inference().model_file(&user, form.model).await?;
     let rows = RowsBody::receive(input_format, &query, Request::new(Body::from(form.rows))).await?;
-    let rows = rows.with_output_options(&query, predictor.model()).await?;
-    let respond = move || {
-        rows.predict(&predictor, None, None, output_format, |batch, report| {
-            Ok(predictor.scores_with_report(batch, Some(report))?)
-        })
-    };
-    run_blocking(respond).await?
-}
-
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    tokio::task::spawn_blocking(work).await.map_err(|error| Problem::internal(error.to_string()))
+    predict_rows(&target, &query, rows, output_format).await
 }
 
 /// The fields `model` and `rows` of a multipart form.

@@ -8,11 +8,10 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
-    Model, Scores,
-    model::{CategoryReport, OutputOptions, reader_for, rows_from_json},
+    Model,
+    model::{reader_for, rows_from_json},
     table::{self, Note, OutputFormat, ReadOptions, TableReader},
 };
-use dml_core::ErrorCode;
 use dml_net_protocol::{
     json::Json,
     literal,
@@ -20,26 +19,20 @@ use dml_net_protocol::{
     view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
 };
 use dml_net_sql::FeatureTransform;
-use http_body_util::BodyExt;
 use serde::Serialize;
 use serde_json::{Map, Value};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::output_options;
-use crate::{
-    api::{extract::MAX_BODY_BYTES, table_query::TableQuery},
-    services::{
-        cache::LoadedModel,
-        datasets::upload::{check_media_type, is_ndjson, media_type},
-        download::apply_options,
-    },
+use super::{
+    body::{LARGE_BODY_BYTES, SMALL_BODY_BYTES, decompress, read_limited_body},
+    json::json_problem,
 };
-
-/// The size in bytes up to which rows are predicted without moving to a blocking thread.
-pub(crate) const SMALL_BODY_BYTES: usize = 4 << 10;
-
-/// Body size above which a request is large. A binary body always is, because it can expand greatly.
-pub(crate) const LARGE_BODY_BYTES: usize = 1 << 20;
+use crate::{
+    api::{
+        table_query::TableQuery,
+        upload::{check_media_type, is_ndjson, media_type},
+    },
+    services::{download::apply_options, inference::Offload},
+};
 
 /// Maximum size of the rows once they are decompressed or decoded.
 const MAX_DECODED_BYTES: usize = 256 << 20;
@@ -52,9 +45,6 @@ const MAX_WARNINGS_BYTES: usize = 1_500;
 
 /// The shape of a JSON body, for error messages.
 pub(crate) const ROWS_SHAPE: &str = r#"{"rows": [{COLUMN: VALUE, …}, …]}"#;
-
-/// Limits the number of concurrent requests that need much memory or time.
-pub(crate) static LARGE_REQUEST_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// Returns the format in which a request's rows are answered by default, or 415 if its media type is unsupported.
 pub(crate) fn request_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
@@ -72,9 +62,6 @@ pub(crate) struct RowsBody {
     body: Bytes,
     read_options: ReadOptions,
     download_options: DownloadOptions,
-    output_options: OutputOptions,
-    /// Permit for a large request. Hold it until the rows and everything derived from them are dropped.
-    pub(crate) permit: Option<SemaphorePermit<'static>>,
 }
 
 /// The shapes of JSON that a route accepts, apart from `{"rows": […]}` and an array of rows.
@@ -95,60 +82,21 @@ impl RowsBody {
         let download_options = query.download_options()?;
         let body =
             read_limited_body(request, "upload the table as a dataset and create a prediction").await?;
-        let is_binary = table::is_compressed(&body)
-            || table::is_parquet(&body)
+        Ok(Self { format, body, read_options, download_options })
+    }
+
+    /// Waits until the request may be processed. One that `explains` its predictions counts as large.
+    pub(crate) async fn admit(&self, explains: bool) -> Offload {
+        let body = &self.body;
+        let is_binary = table::is_compressed(body)
+            || table::is_parquet(body)
             || body.iter().take(64).any(|byte| *byte < b'\t');
-        let is_large = body.len() > LARGE_BODY_BYTES || is_binary;
-        let permit = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
-        let output_options = OutputOptions::default();
-        Ok(Self { format, body, read_options, download_options, output_options, permit })
+        let is_small =
+            self.format == OutputFormat::Json && body.starts_with(b"{") && body.len() <= SMALL_BODY_BYTES;
+        Offload::admit(body.len() > LARGE_BODY_BYTES || is_binary || explains, is_small && !explains).await
     }
 
-    /// Reads the parameters `explain`, `threshold` and `positive` for [`Self::predict`]. A request for explanations
-    /// counts as large.
-    pub(crate) async fn with_output_options(
-        mut self,
-        query: &TableQuery,
-        model: &Model,
-    ) -> Result<Self, Problem> {
-        self.output_options = output_options::parse(query, model)?;
-        if self.output_options.explain && self.permit.is_none() {
-            self.permit = LARGE_REQUEST_PERMITS.acquire().await.ok();
-        }
-        Ok(self)
-    }
-
-    /// Returns `true` for a small, uncompressed JSON body without explanations, which is cheap to answer.
-    pub(crate) fn is_small(&self) -> bool {
-        self.format == OutputFormat::Json
-            && self.body.starts_with(b"{")
-            && self.body.len() <= SMALL_BODY_BYTES
-            && !self.output_options.explain
-    }
-
-    /// Predicts the rows with `model`, and responds in `format`. `version` is the model's `NAME@NUMBER`, if it has one.
-    pub(crate) fn predict(
-        mut self,
-        model: &LoadedModel,
-        feature_set: Option<&FeatureTransform>,
-        version: Option<String>,
-        format: OutputFormat,
-        score: impl FnOnce(&RecordBatch, &mut CategoryReport) -> Result<Scores, Problem>,
-    ) -> Result<HttpResponse, Problem> {
-        let _permit = self.permit.take();
-        let options = self.output_options;
-        let mut rows = self.read(&[model.model()], feature_set, JsonShapes::Standard)?;
-        if options.explain {
-            output_options::check_explanation(model, rows.batch.num_rows())?;
-        }
-        let mut categories = CategoryReport::default();
-        let scores = score(&rows.batch, &mut categories)?;
-        rows.notes.extend(categories.notes());
-        let output = model.output_with(&rows.batch, &scores, options)?;
-        rows.respond_as_version(&output, format, version)
-    }
-
-    /// Parses the columns that `models` use. If they have a feature set, parses raw rows and applies it.
+    /// Parses the columns that `models` use, or the raw columns of their feature set.
     pub(crate) fn read(
         self,
         models: &[&Model],
@@ -162,8 +110,7 @@ impl RowsBody {
                 let raw = feature_set.rows_from_json(&json_rows(body)?, keep)?;
                 Ok((raw.clone(), raw))
             };
-            let rows = self.read_with(|options| Ok(feature_set.reader(options)), from_json)?;
-            return Ok(RequestRows { batch: feature_set.apply(&rows.batch, 0)?, ..rows });
+            return self.read_with(|options| Ok(feature_set.reader(options)), from_json);
         }
         let reader = |options| Ok(reader_for(models, options).skipping_unused_columns());
         self.read_with(reader, |body, keep| Ok(rows_from_json(models, json_rows(body)?, keep)?))
@@ -187,22 +134,6 @@ impl RowsBody {
         let body = if table::is_compressed(&self.body) { decompress(&self.body)? } else { self.body };
         let (batch, kept) = from_json(&body, &options.keep)?;
         Ok(RequestRows { batch, kept, notes: Vec::new(), options })
-    }
-}
-
-/// Decompresses a gzip or zstd body to at most [`MAX_BODY_BYTES`].
-pub(crate) fn decompress(body: &[u8]) -> Result<Bytes, Problem> {
-    let reader = TableReader::new(ReadOptions::default()).with_max_expanded_bytes(MAX_BODY_BYTES as u64);
-    Ok(reader.decompress(body)?.into())
-}
-
-/// Converts an error in parsing a body. `shape` shows what the body should look like.
-pub(crate) fn json_problem(error: &serde_json::Error, shape: &str) -> Problem {
-    let detail = format!("{error}; expected {shape}");
-    if error.is_data() {
-        Problem::of(ErrorCode::BadField, detail)
-    } else {
-        Problem::of(ErrorCode::BadJson, detail)
     }
 }
 
@@ -247,8 +178,9 @@ impl RequestRows {
         self,
         predicted: &RecordBatch,
         format: OutputFormat,
-        model_version: Option<String>,
+        model_version: Option<&str>,
     ) -> Result<HttpResponse, Problem> {
+        let model_version = model_version.map(Into::into);
         let document = |predictions| {
             literal!(WithModelVersion::<PredictedRows> { view: PredictedRows { predictions }, model_version })
         };
@@ -287,18 +219,4 @@ fn warnings_header(notes: &[Note]) -> Option<HeaderValue> {
         if c == ' ' || c.is_ascii_graphic() { line.push(c) } else { line.extend(c.escape_unicode()) }
     }
     HeaderValue::try_from(line).ok().filter(|line| !line.is_empty())
-}
-
-/// Reads the whole body, up to [`MAX_BODY_BYTES`]. `remedy` is appended to the error for a larger one.
-pub(crate) async fn read_limited_body(request: HttpRequest, remedy: &str) -> Result<Bytes, Problem> {
-    let body = http_body_util::Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
-    body.map(|body| body.to_bytes()).map_err(|error| {
-        if error.is::<http_body_util::LengthLimitError>() {
-            let detail =
-                format!("the body exceeds this route's limit of {} MiB: {remedy}", MAX_BODY_BYTES >> 20);
-            Problem::of(ErrorCode::BodyTooLarge, detail)
-        } else {
-            Problem::of(ErrorCode::UploadTruncated, "the body ended prematurely: send it again")
-        }
-    })
 }
