@@ -138,13 +138,10 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     ledger.expect = options.expect.map(Into::into);
     ledger.quota = options.ledger_quota << 20;
     let settings = db::Options { settings, network, identity, keep_free, key, ..Default::default() };
-    let db = Db::start_with_ledger(store, settings, ledger)?;
-    if let Some(storage) = storage {
-        db.set_storage(storage)?;
-    }
+    let db =
+        Db::builder(store).options(settings).ledger(ledger).storage(storage).logs(logs.clone()).start()?;
     let started = format!("db node {} listens on {scheme}://{address}", db.id());
     logs.keep(Level::Info, "db", started.clone());
-    db.set_logs(logs);
     println!("{started}");
     let proxy = node.server.proxy();
     let server = Server { origins: node.server.allow_origin, tls, ..Default::default() };

@@ -126,7 +126,10 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     }
     let scheme = if tls.is_some() { "https" } else { "http" };
     logs.keep(Level::Info, "worker", format!("{} listens on {scheme}://{address}", settings.name));
-    let worker = Worker::with_resources(link, Engine::new(Registry::default()), settings, resources);
+    let worker = Worker::builder(link, Engine::new(Registry::default()))
+        .options(settings)
+        .resources(resources)
+        .build();
     let router = worker.router();
     println!("worker listens on {scheme}://{address}");
     let proxy = node.server.proxy();

@@ -81,7 +81,7 @@ train = { dataset = "${quality.dataset}", target = "species", models = [{ kind =
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut resources = Resources::default();
     resources.workflows.add_step(Completeness);
-    let cluster = Cluster::start_with_resources(Options::default(), resources)?;
+    let cluster = Cluster::builder().resources(resources).start()?;
     let client = cluster.client();
     let table = std::fs::read("data/penguins.csv")?;
     client.upload("penguins", "text/csv", futures_util::stream::iter([Ok(table.into())])).await?;

@@ -203,7 +203,11 @@ pub(crate) fn start(
     ledger: LedgerOptions,
 ) -> Result<Cluster, CliError> {
     let log_files = options.logs.clone().zip(options.data.clone());
-    let cluster = Cluster::start_with_ledger(options, resources, ledger)
+    let cluster = Cluster::builder()
+        .options(options)
+        .resources(resources)
+        .ledger(ledger)
+        .start()
         .map_err(|error| CliError::failed(error.to_string()))?;
     if let Some((logs, data)) = log_files {
         log_files::in_data_directory(&logs, &data, DEFAULT_LOG_BYTES);

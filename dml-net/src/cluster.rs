@@ -69,37 +69,45 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time allowed on shutdown for removing unused objects from the bucket.
 const COLLECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Cluster {
-    /// Starts a cluster. Call it within a tokio runtime.
-    pub fn start(options: Options) -> Result<Self, DbError> {
-        Self::start_with_resources(options, Resources::default())
+/// Configures a [`Cluster`]. Create it with [`Cluster::builder`].
+#[derive(Default)]
+#[must_use]
+pub struct ClusterBuilder {
+    options: Options,
+    resources: Resources,
+    ledger: LedgerOptions,
+}
+
+impl ClusterBuilder {
+    /// Sets the data directory, the numbers of nodes and the algorithms.
+    pub fn options(self, options: Options) -> Self {
+        Self { options, ..self }
     }
 
-    /// Like [`Cluster::start`]. Every worker gets the labels of `resources`, and an equal share of its memory.
-    /// Every node gets its [storage](Resources::storage).
-    pub fn start_with_resources(options: Options, resources: Resources) -> Result<Self, DbError> {
-        Self::start_with_ledger(options, resources, LedgerOptions::default())
+    /// Gives every worker these labels and an equal share of this memory, and every node this
+    /// [storage](Resources::storage).
+    pub fn resources(self, resources: Resources) -> Self {
+        Self { resources, ..self }
     }
 
-    /// Like [`Cluster::start_with_resources`], with these settings for the ledger on every db node.
-    pub fn start_with_ledger(
-        mut options: Options,
-        mut resources: Resources,
-        mut ledger: LedgerOptions,
-    ) -> Result<Self, DbError> {
+    /// Sets the options of the ledger on every db node.
+    pub fn ledger(self, ledger: LedgerOptions) -> Self {
+        Self { ledger, ..self }
+    }
+
+    /// Starts the cluster. Call it within a tokio runtime.
+    pub fn start(self) -> Result<Cluster, DbError> {
+        let Self { mut options, mut resources, mut ledger } = self;
         resources.memory = Some(resources.memory_limit() / options.workers.max(1) as u64);
         let network = InProcess::default();
         let stores = open_stores(&options)?;
         options.dbs = stores.len();
         ledger.expect.get_or_insert(options.dbs / 2 + 1);
-        let dbs = stores
+        let builders = stores
             .into_iter()
-            .enumerate()
-            .map(|(n, store)| start_db(n, store, &options, &network, ledger.clone()));
+            .map(|store| Db::builder(store).ledger(ledger.clone()).storage(resources.storage.clone()));
+        let dbs = builders.enumerate().map(|(n, builder)| start_db(n, builder, &options, &network));
         let dbs = dbs.collect::<Result<Vec<_>, _>>()?;
-        if let Some(storage) = &resources.storage {
-            dbs.iter().try_for_each(|db| db.set_storage(storage.clone()))?;
-        }
         let engine = Arc::new(Engine::new(options.registry));
         let start_worker = |n: usize| {
             let link = match dbs.as_slice() {
@@ -115,7 +123,8 @@ impl Cluster {
                 logs: options.logs.clone(),
                 ..Default::default()
             };
-            let worker = Worker::with_resources(link, engine.clone(), settings, resources.clone());
+            let worker =
+                Worker::builder(link, engine.clone()).options(settings).resources(resources.clone()).build();
             // The network keeps the db nodes alive for as long as any worker runs.
             let running = worker.clone();
             let network = network.clone();
@@ -126,7 +135,19 @@ impl Cluster {
             worker
         };
         let workers = (0..options.workers.max(1)).map(start_worker).collect();
-        Ok(Self { dbs, workers, network, is_in_memory: options.data.is_none() })
+        Ok(Cluster { dbs, workers, network, is_in_memory: options.data.is_none() })
+    }
+}
+
+impl Cluster {
+    /// Starts a cluster. Call it within a tokio runtime.
+    pub fn start(options: Options) -> Result<Self, DbError> {
+        Self::builder().options(options).start()
+    }
+
+    /// Returns a builder, which has more settings than [`Options`].
+    pub fn builder() -> ClusterBuilder {
+        ClusterBuilder::default()
     }
 
     /// Returns a client for the cluster's workers.
@@ -211,13 +232,7 @@ fn open_stores(options: &Options) -> Result<Vec<Arc<dyn Store>>, DbError> {
 }
 
 /// Starts db node `n`. In a cluster with several db nodes, it gets a virtual address.
-fn start_db(
-    n: usize,
-    store: Arc<dyn Store>,
-    options: &Options,
-    network: &InProcess,
-    ledger: LedgerOptions,
-) -> Result<Db, DbError> {
+fn start_db(n: usize, builder: db::DbBuilder, options: &Options, network: &InProcess) -> Result<Db, DbError> {
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let network_options = || {
         let sources = vec![static_discovery(options.dbs)];
@@ -226,14 +241,8 @@ fn start_db(
         Network { address: address(n), sources, dial: Box::new(move || network.dial()), swim, thread: true }
     };
     let db_network = (options.dbs > 1).then(network_options);
-    let db = Db::start_with_ledger(
-        store,
-        db::Options { settings, network: db_network, ..Default::default() },
-        ledger,
-    )?;
-    if let Some(logs) = &options.logs {
-        db.set_logs(logs.clone());
-    }
+    let db_options = db::Options { settings, network: db_network, ..Default::default() };
+    let db = builder.options(db_options).logs(options.logs.clone()).start()?;
     db.set_embedded();
     network.insert(db.address(), db.router());
     Ok(db)

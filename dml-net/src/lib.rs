@@ -8,6 +8,7 @@
 
 pub mod api;
 pub mod cluster;
+mod compat;
 mod services;
 pub mod snapshot;
 pub mod worker;
@@ -32,39 +33,10 @@ pub use dml_net_workflows as workflows;
 
 pub use client::{Client, ClientError};
 pub use cluster::Cluster;
+pub use compat::root::*;
 pub use db::Db;
 pub use dml_net_transport::{Storage, StorageError, peer::Peer};
 pub use protocol::problem::Problem;
 #[doc(inline)]
 pub use protocol::view;
 pub use worker::Worker;
-
-// Module paths of release 0.1.0.
-#[doc(hidden)]
-pub use db::membership;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `discovery`")]
-pub use discovery as discover;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `address_cache`")]
-pub use discovery::address_cache as addresses;
-#[doc(hidden)]
-pub use discovery::dns;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `format`")]
-pub use protocol::format as words;
-#[doc(hidden)]
-pub use protocol::problem;
-#[doc(hidden)]
-pub use telemetry::logs;
-#[doc(hidden)]
-pub use telemetry::trace;
-#[doc(hidden)]
-pub use transport::handshake;
-#[doc(hidden)]
-pub use transport::identity;
-#[doc(hidden)]
-pub use transport::peer;
-#[doc(hidden)]
-#[deprecated(note = "renamed to `server`")]
-pub use transport::server as serve;

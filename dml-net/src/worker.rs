@@ -26,17 +26,17 @@ pub struct Worker {
 impl Worker {
     /// Creates a worker that reaches the db nodes through `link` and supports the algorithms of `engine`.
     pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {
-        Self::with_resources(link, engine, options, Resources::default())
+        Self::builder(link, engine).options(options).build()
     }
 
-    /// Like [`Worker::new`], with labels and a memory limit.
-    pub fn with_resources(
-        link: Link,
-        engine: impl Into<Arc<Engine>>,
-        options: Options,
-        resources: Resources,
-    ) -> Self {
-        Self { shared: WorkerState::new(link, engine.into(), options, resources), routers: Arc::default() }
+    /// Returns a builder, which has more settings than [`Options`].
+    pub fn builder(link: Link, engine: impl Into<Arc<Engine>>) -> WorkerBuilder {
+        WorkerBuilder {
+            link,
+            engine: engine.into(),
+            options: Options::default(),
+            resources: Resources::default(),
+        }
     }
 
     /// Returns the router for the REST API and the web console. Serve it, nest it in a larger app, or call it in
@@ -73,5 +73,32 @@ impl Worker {
 
     fn routers(&self) -> &Routers {
         self.routers.get_or_init(|| Routers::new(self.shared.clone()))
+    }
+}
+
+/// Configures a [`Worker`]. Create it with [`Worker::builder`].
+#[must_use]
+pub struct WorkerBuilder {
+    link: Link,
+    engine: Arc<Engine>,
+    options: Options,
+    resources: Resources,
+}
+
+impl WorkerBuilder {
+    /// Sets the worker's name, slots and authentication.
+    pub fn options(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Sets the labels, the memory limit and the bucket.
+    pub fn resources(self, resources: Resources) -> Self {
+        Self { resources, ..self }
+    }
+
+    /// Creates the worker.
+    pub fn build(self) -> Worker {
+        let shared = WorkerState::new(self.link, self.engine, self.options, self.resources);
+        Worker { shared, routers: Arc::default() }
     }
 }

@@ -52,7 +52,7 @@ async fn read(client: &Client, name: &str, version: Option<u64>) -> Result<Bytes
 }
 
 fn client_of(store: Arc<dyn Store>, options: db::Options, ledger: LedgerOptions) -> Client {
-    let db = Db::start_with_ledger(store, options, ledger).unwrap();
+    let db = Db::builder(store).options(options).ledger(ledger).start().unwrap();
     let worker = Worker::new(
         Link::new([Peer::router(db.router())]),
         Engine::new(Registry::default()),

@@ -30,8 +30,10 @@ fn worker(name: &str, dbs: impl IntoIterator<Item = Router>) -> Worker {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query() {
-    let db = Db::in_memory().unwrap();
-    db.set_logs(logs_with("db"));
+    let db = Db::builder(std::sync::Arc::new(dml::store::MemoryStore::default()))
+        .logs(logs_with("db"))
+        .start()
+        .unwrap();
     let other = worker("other", [db.router()]);
     tokio::spawn(async move { other.run().await });
     // The first db node and the first worker stand for an older version, which lacks the routes.

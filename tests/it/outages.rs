@@ -98,12 +98,11 @@ async fn three_nodes(network: &InProcess) -> ([(Db, Arc<SlowStore>); 3], Client,
             Network::new(move || dialer.dial(), address, vec![Box::new(StaticAddresses(addresses.into()))]);
         let mut ledger = LedgerOptions::default();
         ledger.expect = Some(3);
-        let db = Db::start_with_ledger(
-            store.clone(),
-            db::Options { network: Some(Network { thread: false, ..own }), ..Default::default() },
-            ledger,
-        )
-        .unwrap();
+        let db = Db::builder(store.clone())
+            .options(db::Options { network: Some(Network { thread: false, ..own }), ..Default::default() })
+            .ledger(ledger)
+            .start()
+            .unwrap();
         network.insert(address, db.router());
         (db, store)
     });

@@ -69,7 +69,7 @@ impl Fixture {
         resources.memory = memory;
         let options = Options { name: name.into(), slots, ..Options::default() };
         let link = Link::new([Peer::router(self.db.router())]);
-        let worker = Worker::with_resources(link, self.engine.clone(), options, resources);
+        let worker = Worker::builder(link, self.engine.clone()).options(options).resources(resources).build();
         let running = worker.clone();
         tokio::spawn(async move { running.run().await });
         until(async || self.worker(name).await.is_some()).await;

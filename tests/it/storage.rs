@@ -43,7 +43,7 @@ impl DiskCluster {
         resources.storage = storage;
         let options =
             cluster::Options { data: Some(data.path().into()), dbs, slots: 2, ..Default::default() };
-        let cluster = Cluster::start_with_resources(options, resources).unwrap();
+        let cluster = Cluster::builder().options(options).resources(resources).start().unwrap();
         Self { client: cluster.client(), cluster, data }
     }
 

@@ -16,8 +16,11 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(180);
 pub(crate) async fn cluster(options: WorkflowOptions) -> Cluster {
     let mut resources = Resources::default();
     resources.workflows = options;
-    let cluster =
-        Cluster::start_with_resources(Options { slots: 2, ..Options::default() }, resources).unwrap();
+    let cluster = Cluster::builder()
+        .options(Options { slots: 2, ..Options::default() })
+        .resources(resources)
+        .start()
+        .unwrap();
     cluster.client().workflows(&Default::default()).await.unwrap();
     cluster
 }

@@ -8,7 +8,9 @@ mod allgather;
 mod authorization;
 mod backlog;
 mod blobs;
+mod builder;
 mod changes;
+mod compat;
 mod disk_health;
 mod dispatch;
 mod join;
@@ -69,7 +71,8 @@ use self::{
     storage::Directories,
 };
 
-pub use self::ledger::LedgerOptions;
+pub use self::{builder::DbBuilder, ledger::LedgerOptions};
+pub use crate::compat::root::*;
 pub use dml_core::node::Settings;
 
 /// An error that prevents a db node from starting or continuing.
@@ -223,19 +226,14 @@ impl Db {
         Self::start(Arc::new(dml_store::MemoryStore::default()), Options::default())
     }
 
-    /// Starts a node on any store.
+    /// Starts a node on any store. [`Db::builder`] has more settings.
     ///
     /// Must be called within a tokio runtime.
     pub fn start(store: Arc<dyn Store>, options: Options) -> Result<Self, DbError> {
-        Self::start_with_ledger(store, options, LedgerOptions::default())
+        Self::builder(store).options(options).start()
     }
 
-    /// Like [`Db::start`], with settings for the ledger.
-    pub fn start_with_ledger(
-        store: Arc<dyn Store>,
-        options: Options,
-        mut ledger: LedgerOptions,
-    ) -> Result<Self, DbError> {
+    fn spawn(store: Arc<dyn Store>, options: Options, mut ledger: LedgerOptions) -> Result<Self, DbError> {
         let Options { mut settings, network, keep_free, scrub, identity, key } = options;
         settings.expects_others |= network.as_ref().is_some_and(|network| !network.sources.is_empty());
         ledger.has_seeds = settings.expects_others;
@@ -379,12 +377,6 @@ impl Db {
             Err(_) => Arc::new(DbError::Stopped),
         }
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `neighbors`")]
-    pub fn neighbours(&self) -> Vec<Neighbor> {
-        self.neighbors()
-    }
 }
 
 /// Placeholder address of a standalone node.
@@ -525,10 +517,4 @@ async fn collect_garbage_periodically(state: Weak<DbState>) {
         drop(state);
         tokio::time::sleep(GC_INTERVAL).await;
     }
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `init_node_id`")]
-pub fn become_node(store: &dyn Store, id: NodeId) -> Result<(), DbError> {
-    init_node_id(store, id)
 }

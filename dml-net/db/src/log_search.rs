@@ -51,7 +51,7 @@ const RESPONSE_OVERHEAD_BYTES: usize = 256 << 10;
 
 impl Db {
     /// Includes the log of this node's process in log searches. Only the first call has an effect.
-    pub fn set_logs(&self, logs: Arc<LogBuffer>) {
+    pub(crate) fn attach_logs(&self, logs: Arc<LogBuffer>) {
         self.state.logs.get_or_init(|| logs).add_node(self.id());
     }
 }

@@ -17,11 +17,6 @@ mod routes;
 pub(crate) mod table_query;
 pub(crate) mod upload;
 
-use std::time::Duration;
-
 pub(crate) use self::routers::Routers;
+pub use crate::compat::api::*;
 pub use crate::services::lookup::DB_NODE_EXPIRY;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `DB_NODE_EXPIRY`")]
-pub const GONE: Duration = DB_NODE_EXPIRY;

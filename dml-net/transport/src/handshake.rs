@@ -23,6 +23,7 @@ use crate::{
     peer::{Peer, PeerError},
 };
 
+pub use crate::compat::handshake::*;
 pub use dml_net_protocol::VERSION;
 
 /// Path of the handshake.
@@ -173,10 +174,6 @@ pub async fn require_same_cluster(
     );
     Problem::of(ErrorCode::OtherCluster, detail).into_response()
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `HandshakeOutcome`")]
-pub use HandshakeOutcome as Greeting;
 
 #[cfg(test)]
 mod tests {

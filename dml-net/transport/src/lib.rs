@@ -1,6 +1,7 @@
 //! HTTP between nodes: peers, the server, TLS identity and the cluster handshake. Also discovery, telemetry, and
 //! clients for servers outside the cluster.
 
+mod compat;
 pub mod discovery;
 #[doc(hidden)]
 pub mod external;

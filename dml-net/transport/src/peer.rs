@@ -37,6 +37,8 @@ use crate::{
     identity::{Identity, NodeTlsConnector, RevocationList, Trust, UnknownAuthority, admin_proof},
 };
 
+pub use crate::compat::peer::*;
+
 /// An error from a request to a peer.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -174,12 +176,6 @@ impl Peer {
             request.headers_mut().insert(admin_proof::HEADER, proof);
         }
         self.service.clone().oneshot(request).await
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `with_header`")]
-    pub fn telling(self, name: impl IntoHeaderName, value: HeaderValue) -> Self {
-        self.with_header(name, value)
     }
 }
 
@@ -398,10 +394,6 @@ fn to_peer_error(address: String, error: &hyper_util::client::legacy::Error) -> 
     let why = causes.last().map(ToString::to_string).unwrap_or_default();
     PeerError::Silent { address, why }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Dialer`")]
-pub type Dial = Dialer;
 
 #[cfg(test)]
 mod tests {

@@ -50,8 +50,8 @@ const READ_ATTEMPTS: usize = 3;
 
 /// A location in an S3-compatible store for a cluster's datasets, batch predictions, task outputs and files.
 ///
-/// Every node needs the same URL. Pass it to db nodes with [`Db::set_storage`](dml_net::Db::set_storage), and to workers
-/// and in-process clusters in [`Resources::storage`](dml_net_worker::Resources::storage).
+/// Every node needs the same URL. Pass it to db nodes with `DbBuilder::storage`, and to workers
+/// and in-process clusters in `Resources::storage`.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Storage {

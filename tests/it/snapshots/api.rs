@@ -65,7 +65,7 @@ impl Api {
         let mut resources = Resources::default();
         resources.storage = storage;
         let options = Options { dbs, slots: 2, guarded: true, ..Options::default() };
-        let cluster = Cluster::start_with_resources(options, resources).unwrap();
+        let cluster = Cluster::builder().options(options).resources(resources).start().unwrap();
         let body = core::Body::Token(Token::new(ADMIN, Scope::Admin, None));
         for db in cluster.dbs() {
             db.ask(node::Request::Create { body: body.clone(), name: None }).await.unwrap();

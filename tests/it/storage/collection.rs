@@ -162,8 +162,8 @@ async fn nothing_is_removed_while_a_known_node_has_an_empty_disk() {
         let dials = network.clone();
         let seeds = Box::new(StaticAddresses(vec![address(1), address(2)]));
         let node_network = db::Network::new(move || dials.dial(), address(n), vec![seeds]);
-        let db = Db::start(disk, db::Options { network: Some(node_network), ..Default::default() }).unwrap();
-        db.set_storage(store.storage("dml")).unwrap();
+        let options = db::Options { network: Some(node_network), ..Default::default() };
+        let db = Db::builder(disk).options(options).storage(store.storage("dml")).start().unwrap();
         network.insert(address(n), db.router());
         db
     };
@@ -191,7 +191,7 @@ async fn an_in_memory_cluster_removes_its_objects_when_it_stops() {
     let store = MockStore::start().await;
     let mut resources = Resources::default();
     resources.storage = Some(store.storage("dml"));
-    let cluster = Cluster::start_with_resources(Default::default(), resources).unwrap();
+    let cluster = Cluster::builder().resources(resources).start().unwrap();
     upload_whole(&cluster.client(), "houses", houses()).await;
     cluster.stop().await;
     assert!(store.state().objects.is_empty());

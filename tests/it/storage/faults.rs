@@ -38,15 +38,13 @@ pub(super) fn worker(db: Router, storage: Option<Storage>) -> (Worker, Client) {
     let mut resources = Resources::default();
     resources.storage = storage;
     let engine = Arc::new(Engine::new(Registry::default()));
-    let worker = Worker::with_resources(Link::new([Peer::router(db)]), engine, Options::default(), resources);
+    let worker = Worker::builder(Link::new([Peer::router(db)]), engine).resources(resources).build();
     let client = Client::new([Peer::router(worker.router())]);
     (worker, client)
 }
 
 pub(super) fn db(storage: Option<Storage>) -> Db {
-    let db = Db::in_memory().unwrap();
-    storage.into_iter().for_each(|storage| db.set_storage(storage).unwrap());
-    db
+    Db::builder(std::sync::Arc::new(dml::store::MemoryStore::default())).storage(storage).start().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -118,8 +118,10 @@ fn start_worker(db: Router, name: &str, registry: Registry, step_slots: usize) -
     let options = Options { name: name.into(), slots: 2, ..Options::default() };
     let mut resources = Resources::default();
     resources.workflows.slots = Some(step_slots);
-    let worker =
-        Worker::with_resources(Link::new([Peer::router(db)]), Engine::new(registry), options, resources);
+    let worker = Worker::builder(Link::new([Peer::router(db)]), Engine::new(registry))
+        .options(options)
+        .resources(resources)
+        .build();
     let running = worker.clone();
     tokio::spawn(async move { running.run().await });
     worker

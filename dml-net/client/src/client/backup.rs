@@ -1,4 +1,4 @@
-//! The [`Client`] calls behind [snapshots](dml_net::snapshot).
+//! The [`Client`] calls behind snapshots.
 
 use axum::body::{Body, Bytes};
 use dml_core::{

@@ -42,6 +42,8 @@ use tokio::{
 
 use self::driver::{DriverCommand, MembershipDriver};
 
+pub use crate::compat::membership::*;
+
 /// Maximum size of a datagram, in bytes.
 const MAX_DATAGRAM_BYTES: usize = 16 << 10;
 
@@ -252,12 +254,6 @@ impl Membership {
             tracing::warn!("timed out announcing departure; other nodes will detect it");
         }
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `suspect`")]
-    pub fn doubt(&self, id: NodeId) {
-        self.suspect(id)
-    }
 }
 
 /// State of the membership routes.
@@ -304,10 +300,6 @@ async fn hello(
     let yours = seen.iter().find(|seen| Some(seen.member.id) == query.from);
     Ok(Json(Hello { yours: yours.map(|seen| seen.member.generation), ..state.hello }))
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Neighbor`")]
-pub type Neighbour = Neighbor;
 
 #[cfg(test)]
 mod tests;

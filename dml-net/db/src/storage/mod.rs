@@ -33,7 +33,7 @@ const CREATION_RETRY_DELAY: Duration = Duration::from_secs(2);
 impl Db {
     /// Makes the node keep the chunks of new tables and files in a bucket. Call it within a tokio runtime, before the
     /// node serves requests. Only the first call has an effect.
-    pub fn set_storage(&self, storage: Storage) -> Result<(), DbError> {
+    pub(crate) fn attach_storage(&self, storage: Storage) -> Result<(), DbError> {
         if self.state.storage.get().is_none() {
             let directories = Arc::new(Directories::open(storage, &self.store())?);
             if self.state.storage.set(directories.clone()).is_ok() {

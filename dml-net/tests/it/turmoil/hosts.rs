@@ -139,7 +139,7 @@ impl Machine {
             thread: false,
         };
         let options = db::Options { network: Some(network), ..Default::default() };
-        let db = Db::start_with_ledger(store.clone(), options, self.ledger.clone())?;
+        let db = Db::builder(store.clone()).options(options).ledger(self.ledger.clone()).start()?;
         *self.running() = Some((db.clone(), store));
         let machine = self.clone();
         let node = db.clone();

@@ -13,6 +13,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::compat::address_cache::*;
+
 /// Maximum number of cached addresses.
 pub const MAX_ENTRIES: usize = 1024;
 
@@ -191,24 +193,6 @@ pub fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {
     temporary.as_file().sync_all()?;
     temporary.persist(file)?;
     Ok(())
-}
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_ENTRIES`")]
-pub const MOST: usize = MAX_ENTRIES;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AddressCache`")]
-pub type Addresses = AddressCache;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `AddressCacheError`")]
-pub use AddressCacheError as NotAddresses;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `is_valid_node_address`")]
-pub fn plausible(address: SocketAddr) -> bool {
-    is_valid_node_address(address)
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ use tokio::time::Instant;
 
 use self::address_cache::{AddressCache, is_valid_node_address};
 
+pub use crate::compat::discovery::*;
+
 /// A source of addresses.
 #[async_trait]
 pub trait Discover: Send + Sync + 'static {
@@ -348,25 +350,7 @@ impl Discovery {
     fn lock(&self) -> std::sync::MutexGuard<'_, DiscoveryState> {
         self.shared.state.lock().expect("the lock is not poisoned")
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `mark_self`")]
-    pub fn itself(&self, address: SocketAddr) {
-        self.mark_self(address)
-    }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SeedAddress`")]
-pub use SeedAddress as Place;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParseSeedAddressError`")]
-pub use ParseSeedAddressError as NotAPlace;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `StaticAddresses`")]
-pub use StaticAddresses as Fixed;
 
 #[cfg(test)]
 mod tests {

@@ -52,6 +52,7 @@ use crate::{
     peer::{self, Dialer},
 };
 
+pub use crate::compat::identity::*;
 pub use certificate::{CertificateOptionError, CertificateOptions, SubjectName};
 pub use dml_net_protocol::secret::{ParseSecretError, Secret};
 pub use join::{JoinError, JoinToken, ParseJoinTokenError, join, join_with, request_renewal, scope};
@@ -252,12 +253,6 @@ impl Identity {
             .with_cert_resolver(self.0.slot.clone());
         Ok(Arc::new(config))
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `principal`")]
-    pub fn party(&self) -> Principal {
-        self.principal()
-    }
 }
 
 /// A client's TLS configuration: the cluster that it trusts and the certificate that it presents, if any.
@@ -410,26 +405,6 @@ impl Caller {
         Self(connection.peer_certificates().and_then(|chain| principal_of(chain.first()?)))
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `Principal`")]
-pub use Principal as Party;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `PrincipalId`")]
-pub use PrincipalId as Name;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RevocationList`")]
-pub use RevocationList as Revoked;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParseSecretError`")]
-pub use ParseSecretError as NotASecret;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParseJoinTokenError`")]
-pub use ParseJoinTokenError as NotAJoinToken;
 
 #[cfg(test)]
 mod tests;

@@ -64,12 +64,6 @@ impl Principal {
         let other = || number("worker-").map(Self::Worker).or_else(|| number("admin-").map(Self::Admin));
         db().or_else(other).ok_or(IdentityError::Nobody)
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `from_name`")]
-    pub fn named(name: &str) -> Result<Self, IdentityError> {
-        Self::from_name(name)
-    }
 }
 
 impl fmt::Display for Principal {

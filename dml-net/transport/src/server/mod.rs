@@ -56,6 +56,8 @@ use crate::{
     telemetry::{metrics, trace::Trace},
 };
 
+pub use crate::compat::server::*;
+
 #[doc(hidden)]
 pub use body_budget::BodyBudget;
 #[doc(hidden)]
@@ -399,7 +401,3 @@ fn is_utf8_path(path: &str) -> bool {
     }
     std::str::from_utf8(&bytes).is_ok()
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParseOriginError`")]
-pub use ParseOriginError as NotAnOrigin;

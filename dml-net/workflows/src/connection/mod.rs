@@ -22,7 +22,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let connections = dml_net::workflows::Connections::parse(
+/// # use dml_net_workflows::Connections;
+/// let connections = Connections::parse(
 ///     r#"
 ///     [warehouse]
 ///     url = "postgres://dml@127.0.0.1:5432/sales"

@@ -21,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use self::journal::Journal;
+
 pub use self::{directory::LogDirectory, fields::LogFields};
+pub use crate::compat::logs::*;
 
 /// Severity of a log line, from highest to lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
@@ -182,14 +184,6 @@ impl LogBuffer {
         found
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LogLine`")]
-pub type Line = LogLine;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `LogBuffer`")]
-pub use LogBuffer as Logs;
 
 #[cfg(test)]
 mod tests {

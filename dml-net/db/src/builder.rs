@@ -1,0 +1,65 @@
+//! The configuration of a db node before it starts.
+
+use std::sync::Arc;
+
+use dml_net_transport::{Storage, telemetry::logs::LogBuffer};
+use dml_store::Store;
+
+use crate::{Db, DbError, LedgerOptions, Options};
+
+/// Configures a [`Db`]. Create it with [`Db::builder`].
+#[must_use]
+pub struct DbBuilder {
+    store: Arc<dyn Store>,
+    options: Options,
+    ledger: LedgerOptions,
+    storage: Option<Storage>,
+    logs: Option<Arc<LogBuffer>>,
+}
+
+impl Db {
+    /// Returns a builder for a node on `store`. By default, the node is standalone.
+    pub fn builder(store: Arc<dyn Store>) -> DbBuilder {
+        DbBuilder {
+            store,
+            options: Options::default(),
+            ledger: LedgerOptions::default(),
+            storage: None,
+            logs: None,
+        }
+    }
+}
+
+impl DbBuilder {
+    /// Sets the node's network, certificate and replication.
+    pub fn options(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Sets the options of the ledger.
+    pub fn ledger(self, ledger: LedgerOptions) -> Self {
+        Self { ledger, ..self }
+    }
+
+    /// Keeps the chunks of new tables and files in a bucket.
+    pub fn storage(self, storage: impl Into<Option<Storage>>) -> Self {
+        Self { storage: storage.into(), ..self }
+    }
+
+    /// Includes the log of the node's process in log searches.
+    pub fn logs(self, logs: impl Into<Option<Arc<LogBuffer>>>) -> Self {
+        Self { logs: logs.into(), ..self }
+    }
+
+    /// Starts the node. Call it within a tokio runtime.
+    pub fn start(self) -> Result<Db, DbError> {
+        let db = Db::spawn(self.store, self.options, self.ledger)?;
+        if let Some(storage) = self.storage {
+            db.attach_storage(storage)?;
+        }
+        if let Some(logs) = self.logs {
+            db.attach_logs(logs);
+        }
+        Ok(db)
+    }
+}
