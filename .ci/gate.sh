@@ -52,6 +52,11 @@ gate_dependencies() {
         echo "dml-core, dml-store and dml-compute must not depend on tokio" >&2
         return 1
     fi
+    tree=$(cargo tree --locked --edges normal --prefix none -p dml-net-db)
+    if grep -E '^(dml-compute|rusqlite|maud) ' <<<"$tree"; then
+        echo "dml-net-db must build without the learners, SQL and the console" >&2
+        return 1
+    fi
     cargo deny --locked check licenses bans sources
 }
 

@@ -8,7 +8,6 @@
 use async_trait::async_trait;
 use dml::{
     Cluster,
-    cluster::Options,
     net::worker::Resources,
     view::{NewRun, RunState},
     workflows::{Step, StepCheck, StepContext, StepError},

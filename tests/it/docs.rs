@@ -1,6 +1,6 @@
-//! Checks the documentation against the repository: links, headings and error codes.
+//! Checks the documentation against the repository: links and headings.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{fs, path::Path};
 
 /// Returns the paths of the documentation pages.
 fn pages() -> Vec<String> {
@@ -73,63 +73,4 @@ fn relative_links_resolve() {
 #[test]
 fn the_table_packaged_with_dml_net_is_the_documented_one() {
     assert!(fs::read("dml-net/data/houses.csv").unwrap() == fs::read("data/houses.csv").unwrap());
-}
-
-/// Collects the Rust sources under a directory, without their tests.
-fn sources(folder: &Path, all: &mut Vec<String>) {
-    for entry in fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
-        if path.is_dir() {
-            sources(&path, all);
-        } else if path.extension().is_some_and(|ending| ending == "rs") && !path.ends_with("tests.rs") {
-            let text = fs::read_to_string(&path).unwrap();
-            all.push(text.split("#[cfg(test)]").next().unwrap().into());
-        }
-    }
-}
-
-/// Extracts the error codes from a source file: the first string passed to a `Problem` constructor, and the
-/// match arms of `code` methods.
-fn codes(text: &str) -> BTreeSet<String> {
-    let word = |rest: &str| {
-        let word: String = rest.split('"').nth(1)?.into();
-        let plain = |c: char| c.is_ascii_lowercase() || "-8".contains(c);
-        (!word.is_empty() && word.chars().all(plain)).then_some(word)
-    };
-    let mut found = BTreeSet::new();
-    for constructor in ["Problem::new(", "Self::new(Status", "bad_request(", "unprocessable(", "conflict("] {
-        let made = text.split(constructor).skip(1);
-        found.extend(made.filter_map(|rest| word(rest.split([';', '{', ')']).next()?)));
-    }
-    let arms = text.split("fn code(&self)").skip(1).filter_map(|rest| rest.split("\n    }").next());
-    found.extend(arms.flat_map(|arms| arms.split("=>").skip(1)).filter_map(word));
-    found
-}
-
-/// Every error code that a client can receive is documented, and every documented code exists.
-#[test]
-fn documented_error_codes_match_the_source() {
-    let mut all = Vec::new();
-    sources(Path::new("dml-net/src"), &mut all);
-    sources(Path::new("dml-compute/src"), &mut all);
-    let mut found: BTreeSet<String> = all.iter().flat_map(|text| codes(text)).collect();
-    // These codes are never sent. File system errors become `disk-full` or `internal`, `kind-taken` arises
-    // only in the library, and the client creates `no-words` for a response without an error message.
-    for own in ["io", "kind-taken", "no-words"] {
-        assert!(found.remove(own), "{own}");
-    }
-    let page = fs::read_to_string("docs/reference/errors.md").unwrap();
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
-    let documented: BTreeSet<String> = rows
-        .filter(|(_, rest)| rest.starts_with(|c: char| c.is_ascii_digit()))
-        .map(|(code, _)| code.into())
-        .collect();
-    assert!(documented.len() > 80, "{documented:?}");
-    let missing: Vec<_> = found.difference(&documented).collect();
-    let named = |code: &String| all.iter().any(|text| text.contains(&format!("\"{code}\"")));
-    let stale: Vec<_> = documented.iter().filter(|code| !named(code)).collect();
-    assert!(
-        missing.is_empty() && stale.is_empty(),
-        "not in docs/reference/errors.md: {missing:?}; only there: {stale:?}"
-    );
 }

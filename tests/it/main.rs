@@ -21,6 +21,8 @@ mod explanations;
 mod feature_sets;
 mod files;
 mod formats;
+#[path = "../support/generated.rs"]
+mod generated;
 mod hostile;
 mod inference;
 mod log_search;
@@ -29,6 +31,7 @@ mod outages;
 mod proxies;
 mod reading;
 mod recipes;
+mod reference;
 mod registry;
 mod replicas;
 mod rest;

@@ -1,4 +1,4 @@
-//! Checks the OpenAPI document against the routes and the reference page.
+//! Checks the OpenAPI document against the routes.
 
 use axum::body::Body;
 use dml::Peer;
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::common::cluster;
 
-async fn send(api: &Peer, method: &str, path: &str) -> (u16, Value) {
+pub(crate) async fn send(api: &Peer, method: &str, path: &str) -> (u16, Value) {
     let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
     let response = api.call(request).await.unwrap();
     let status = response.status().as_u16();
@@ -59,17 +59,5 @@ async fn every_described_operation_is_routed() {
     for reference in all {
         let pointer = reference.strip_prefix('#').unwrap();
         assert!(api.pointer(pointer).is_some(), "{reference} does not resolve");
-    }
-}
-
-/// The reference page mentions every path.
-#[tokio::test]
-async fn every_operation_is_documented() {
-    let page = std::fs::read_to_string("docs/reference/rest-api.md").unwrap();
-    let (_, api) = send(&cluster(1, 1).api, "GET", "/openapi.json").await;
-    for path in api["paths"].as_object().unwrap().keys() {
-        let last = path.rsplit_once('/').unwrap().1;
-        let end = if last == "{id}" { path.as_str() } else { last };
-        assert!(page.contains(end), "docs/reference/rest-api.md does not mention {path}");
     }
 }

@@ -1,6 +1,6 @@
 //! The release's error codes still exist, with their statuses.
 //!
-//! This checks the tables in the manual. `tests/it/docs.rs` checks that their codes match the source.
+//! This checks the tables in the manual, which `tests/it/reference.rs` generates from the source.
 
 use std::{collections::BTreeMap, fs};
 

@@ -328,6 +328,7 @@ fn invalid_messages(detail: String) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::StatusCode;
     use dml_core::{node::Message, swim::Settings};
     use dml_net_transport::{discovery::Discovery, peer::InProcess};
     use serde_json::json;

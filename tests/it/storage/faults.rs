@@ -7,10 +7,7 @@ use dml::{
     Client, ClientError, Db, Peer, Problem, Registry, Storage, Worker,
     compute::Engine,
     core::{RecordKind, training::State},
-    net::{
-        link::Link,
-        worker::{Options, Resources},
-    },
+    net::{link::Link, worker::Resources},
     view::{DatasetView, FileQuery},
 };
 use futures_util::stream;

@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Compares build times with those of an earlier commit, in CPU seconds and in the dev profile.
+#   benches/builds.sh db COMMIT        a cold build of a program that embeds a db node
+#   benches/builds.sh handler COMMIT   a rebuild of all tests after an edit to one handler
+set -euo pipefail
+cd "$(dirname "$0")/.."
+measure=${1:?db or handler} baseline=${2:?a commit}
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+export CARGO_PROFILE_DEV_DEBUG=0
+unset CARGO_TARGET_DIR CARGO_INCREMENTAL
+
+cpu_seconds() {
+    local TIMEFORMAT='%U %S'
+    { time "$@" 2>&3; } 3>&2 2>&1 | awk '{ print $1 + $2 }'
+}
+
+db() {
+    local tree=$1 package=dml-net path=dml-net
+    [[ -d $tree/dml-net/db ]] && package=dml-net-db path=dml-net/db
+    cargo new --quiet --vcs none --name embedder "$tree.app"
+    cd "$tree.app"
+    cp "$tree/Cargo.lock" .
+    cat >>Cargo.toml <<TOML
+db = { package = "$package", path = "$tree/$path" }
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+TOML
+    echo '#[tokio::main] async fn main() { let _ = db::Db::in_memory().unwrap().router(); }' >src/main.rs
+    cargo fetch --quiet
+    echo "$package: $(cargo tree --prefix none | cut -d' ' -f1,2 | sort -u | wc -l) packages" >&2
+    # Cargo does not build a dependency from a git URL incrementally.
+    CARGO_INCREMENTAL=0 cpu_seconds cargo build --quiet
+    target/debug/embedder
+}
+
+handler() {
+    cd "$1"
+    cargo test --quiet --workspace --no-run
+    grep -rlF '"datasets/{}"' dml-net/src/api | xargs sed -i 's|"datasets/{}"|"./datasets/{}"|'
+    cpu_seconds cargo test --quiet --workspace --no-run
+}
+
+shopt -s inherit_errexit
+git archive --prefix new/ HEAD | tar -x -C "$work"
+git archive --prefix old/ "$baseline" | tar -x -C "$work"
+new=$("$measure" "$work/new")
+old=$("$measure" "$work/old")
+awk -v new="$new" -v old="$old" 'BEGIN { printf "%.0f s against %.0f s: %.2f\n", new, old, new / old }'
