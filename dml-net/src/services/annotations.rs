@@ -101,9 +101,8 @@ impl Annotator<'_> {
             Location::Record(id) => edit_record(&ledger.cx, id, change).await?,
             Location::Ledger(key) => {
                 let AnnotationChange { description, tags, .. } = change;
-                ledger
-                    .write(idempotency, &key, Operation::Annotate { version: None, description, tags })
-                    .await?;
+                let operation = Operation::Annotate { version: None, description, tags };
+                ledger.write(idempotency, &key, operation).await?;
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ use dml_net_protocol::{problem::Problem, view::RetainedResource};
 
 use super::{
     Requester, Services,
-    lookup::{db_request, resolve_id, unexpected_response},
+    lookup::{db_request, fetch_family, resolve_id},
 };
 
 impl Services {
@@ -30,10 +30,7 @@ impl Services {
         let Response::Found(id) = db_request(&cx, Request::Delete { id, name }).await? else {
             return Ok(None);
         };
-        let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
-        let Response::Family { entries, .. } = db_request(&cx, watch).await? else {
-            return Err(unexpected_response());
-        };
+        let entries = fetch_family(&cx, id).await?;
         let name = entries.first().and_then(|entry| entry.record.names.latest()).map(Into::into);
         Ok(Some(RetainedResource { id, name }))
     }

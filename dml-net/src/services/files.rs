@@ -21,14 +21,6 @@ use super::{
     lookup::{FETCH_CONCURRENCY, db_request, unexpected_response},
 };
 
-/// Returns the version that a path and a query select.
-async fn select(ledger: &UserLedger, name: &str, query: &FileQuery) -> Result<Item, Problem> {
-    match query.version {
-        Some(number) => ledger.get(ledger.key(File, name)?, Selector::Number(number)).await,
-        None => ledger.resolve(File, name).await,
-    }
-}
-
 /// A version of a file that a user may download.
 pub(crate) struct FileDownload {
     /// The last segment of the file's name.
@@ -128,14 +120,12 @@ impl Files<'_> {
         &self,
         user: &Requester,
         name: &str,
-        query: FileQuery,
+        version: Option<u64>,
         idempotency: &IdempotencyKey,
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
-        ledger
-            .write(idempotency, &ledger.key(File, name)?, Operation::Purge { version: query.version })
-            .await
-            .map(drop)
+        let operation = Operation::Purge { version };
+        ledger.write(idempotency, &ledger.key(File, name)?, operation).await.map(drop)
     }
 
     /// Returns the db nodes that store a version.
@@ -163,9 +153,9 @@ impl Files<'_> {
     pub(crate) async fn share(
         &self,
         user: &Requester,
-        is_granted: bool,
         name: &str,
         reader: String,
+        is_granted: bool,
         idempotency: &IdempotencyKey,
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
@@ -206,4 +196,12 @@ async fn route(cx: &Context, id: Digest) -> Result<Option<Route>, Problem> {
 fn views(ledger: &UserLedger, page: Page<Item>) -> Page<FileView> {
     let items = page.items.into_iter().map(|item| FileView::new(item, ledger.own())).collect();
     Page { items, next_cursor: page.next_cursor }
+}
+
+/// Returns the version that a name and a query select.
+async fn select(ledger: &UserLedger, name: &str, query: &FileQuery) -> Result<Item, Problem> {
+    match query.version {
+        Some(number) => ledger.get(ledger.key(File, name)?, Selector::Number(number)).await,
+        None => ledger.resolve(File, name).await,
+    }
 }

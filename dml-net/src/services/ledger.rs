@@ -19,7 +19,7 @@ use super::{
     Context, Requester, Services,
     idempotency::IdempotencyKey,
     lookup::unexpected_response,
-    pagination::{bad_cursor, check_limit},
+    pagination::{bad_cursor, check_limit, parse_cursor},
 };
 
 /// The ledger as a user sees it.
@@ -106,7 +106,7 @@ impl UserLedger {
 
     /// Returns a page of a name's versions, newest first.
     pub(crate) async fn versions(&self, key: &Key, query: &NameQuery) -> Result<Page<Item>, Problem> {
-        let before = query.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?;
+        let before = parse_cursor(query.cursor.as_deref())?;
         let listing =
             self.read_name(key, Query::Versions { key: key.clone(), before, limit: limit(query)? }).await?;
         Ok(page(listing, |last| last.version.number.to_string()))

@@ -1,10 +1,10 @@
-//! Requests from API handlers to the db nodes, and resolution of names to IDs.
+//! Requests from the services to the db nodes, and resolution of names to IDs.
 
 use std::time::Duration;
 
 use dml_core::{
     Digest, ErrorCode,
-    node::{Request, Response},
+    node::{RecordEntry, Request, Response},
     record::RecordKind,
 };
 use dml_net_client::link::LinkError;
@@ -34,6 +34,12 @@ pub(crate) async fn db_request_as(
     }
     let response = response?;
     if let Response::Refused(refusal) = response { Err(refusal.into()) } else { Ok(response) }
+}
+
+/// Returns a record, followed by its jobs.
+pub(super) async fn fetch_family(cx: &Context, id: Digest) -> Result<Vec<RecordEntry>, Problem> {
+    let response = db_request(cx, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
+    if let Response::Family { entries, .. } = response { Ok(entries) } else { Err(unexpected_response()) }
 }
 
 /// Returns the error for a response that does not match its request, which indicates a db node of another

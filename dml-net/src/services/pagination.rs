@@ -1,4 +1,4 @@
-//! Cursor-based pagination of list endpoints.
+//! Cursor-based pagination of lists.
 
 use dml_core::{
     ErrorCode,
@@ -20,7 +20,7 @@ pub(crate) async fn fetch_page(
 ) -> Result<(Vec<RecordEntry>, Option<String>), Problem> {
     let limit = check_limit(paging.limit)?;
     let list =
-        Request::List { kind, after: parse_cursor(paging)?, limit, search: paging.search().map(Into::into) };
+        Request::List { kind, after: record_cursor(paging)?, limit, search: paging.search().map(Into::into) };
     let Response::Page { entries, next } = db_request(cx, list).await? else {
         return Err(unexpected_response());
     };
@@ -38,7 +38,11 @@ pub(crate) fn bad_cursor() -> Problem {
     Problem::of(ErrorCode::BadCursor, "invalid cursor: use next_cursor from the previous page")
 }
 
-fn parse_cursor(paging: &Paging) -> Result<Option<Cursor>, Problem> {
+pub(super) fn parse_cursor<T: std::str::FromStr>(cursor: Option<&str>) -> Result<Option<T>, Problem> {
+    cursor.map(str::parse).transpose().map_err(|_| bad_cursor())
+}
+
+fn record_cursor(paging: &Paging) -> Result<Option<Cursor>, Problem> {
     let Some(text) = &paging.cursor else { return Ok(None) };
     let cursor = text
         .split_once('-')

@@ -193,6 +193,12 @@ operation["responses"]["default"] =
             .query("all_owners", json!({ "type": "boolean" }), all_owners)
     }
 
+    /// Adds the parameter that makes a read wait for `event`.
+    pub(crate) fn wait_option(self, event: &str) -> Self {
+        let description = format!("The longest time to wait for {event}, such as `30s`; at most 5 minutes.");
+        self.query("wait", text(), &description)
+    }
+
     /// Adds the parameter that lets a read of the ledger succeed without a quorum.
     pub(crate) fn stale_option(self) -> Self {
         let description =
@@ -233,6 +239,10 @@ operation["responses"]["default"] =
     pub(crate) fn json<T: JsonSchema>(self, status: &str, description: &str) {
         let body = self.0.json_body::<T>();
         self.response(status, description, [body]);
+    }
+
+    pub(crate) fn no_content(self, description: &str) {
+        self.response("204", description, []);
     }
 
     /// Ends the declaration of an operation that shows a resource.

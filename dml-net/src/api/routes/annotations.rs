@@ -25,7 +25,7 @@ pub(super) fn declare(api: &mut Operations) {
         .description("Whatever the request does not mention stays as it is.")
         .idempotency_key()
         .json_request::<AnnotationChange>()
-        .response("204", "The change was made.", []);
+        .no_content("The change was made.");
 }
 
 async fn show(

@@ -74,7 +74,7 @@ pub(super) fn declare(api: &mut Operations) {
         .description(WRITES)
         .idempotency_key()
         .request_body(stored())
-        .response("204", "The ledger has the item.", []);
+        .no_content("The ledger has the item.");
 }
 
 async fn ledger(

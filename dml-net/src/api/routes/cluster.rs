@@ -27,7 +27,7 @@ use crate::api::{
     call::Call,
     extract::QueryParams,
     operations::{
-        Operations,
+        Operation, Operations,
         content::{strings, text},
     },
     responses::JsonResult,
@@ -42,15 +42,15 @@ pub(super) fn declare(api: &mut Operations) {
         .json::<Page<NodeDetails>>("200", "The nodes.");
     api.get("/v1/routing/{id}", Read, routing, "Shows a resource's replicas, owner and leases")
         .view::<RoutingDetails>();
-    api.get(
-        "/v1/backlog",
-        Read,
-        backlog,
-        "Shows the waiting and running work, and the workers that it needs",
-    )
-    .query("labels", text(), "The comma-separated labels of the pool of workers to size; none by default.")
-    .query("only_labeled", json!({ "type": "boolean" }), "Leave out work that requires no label.")
-    .json::<BacklogView>("200", "The backlog by scheduling class.");
+    let summary = "Shows the waiting and running work, and the workers that it needs";
+    api.get("/v1/backlog", Read, backlog, summary)
+        .query(
+            "labels",
+            text(),
+            "The comma-separated labels of the pool of workers to size; none by default.",
+        )
+        .query("only_labeled", json!({ "type": "boolean" }), "Leave out work that requires no label.")
+        .json::<BacklogView>("200", "The backlog by scheduling class.");
     api.get("/v1/usage", Read, usage, "Shows the CPU, memory and disk usage of nodes")
         .description(
             "Without `node`, returns the latest sample of every node. Nodes without samples are left out.",
@@ -68,17 +68,12 @@ pub(super) fn declare(api: &mut Operations) {
             "Maximum number of items; 50 by default.",
         )
         .json::<Page<JobTiming>>("200", "The timings, the most recently active first.");
-    api.get(
-        "/v1/timelines/{id}",
-        Read,
-        timeline,
-        "Shows when and where the work units of a training, study or prediction ran",
-    )
-    .view::<Timeline>();
+    let summary = "Shows when and where the work units of a training, study or prediction ran";
+    api.get("/v1/timelines/{id}", Read, timeline, summary).view::<Timeline>();
     api.get("/v1/logs", Admin, logs, "Lists this worker's recent log entries, newest first")
         .description(
             "Requires an administrator if the cluster uses authentication. Entries are lost \
-                      when the worker restarts.",
+             when the worker restarts.",
         )
         .query(
             "level",
@@ -100,18 +95,12 @@ pub(super) fn declare(api: &mut Operations) {
         .json_request::<LogQuery>()
         .json::<LogResults>("200", "The matching lines, and the outcome on each node.");
     api.post(NODE_LOG_SEARCH, DbNode, search_own_logs, "Searches this worker's logs").unlisted();
-    api.get("/healthz", Public, alive, "Checks that the worker is alive").response(
-        "200",
-        "Success.",
-        [("text/plain", text())],
-    );
-    api.get("/readyz", Public, ready, "Checks that the worker can reach a db node and is not shutting down")
-        .response("200", "Success.", [("text/plain", text())]);
-    api.get(METRICS, Read, metrics, "Shows metrics in the Prometheus format").response(
-        "200",
-        "Success.",
-        [("text/plain", text())],
-    );
+    let plain_text =
+        |operation: Operation<'_>| operation.response("200", "Success.", [("text/plain", text())]);
+    plain_text(api.get("/healthz", Public, async || "alive\n", "Checks that the worker is alive"));
+    let summary = "Checks that the worker can reach a db node and is not shutting down";
+    plain_text(api.get("/readyz", Public, ready, summary));
+    plain_text(api.get(METRICS, Read, metrics, "Shows metrics in the Prometheus format"));
 }
 
 async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeDetails>> {
@@ -126,14 +115,6 @@ async fn routing(Call(services, user): Call, Path(id): Path<String>) -> JsonResu
 #[serde(deny_unknown_fields)]
 struct TimingsQuery {
     limit: Option<usize>,
-}
-
-/// Query parameters of `GET /v1/backlog`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct PoolParams {
-    labels: String,
-    only_labeled: bool,
 }
 
 async fn timings(
@@ -153,6 +134,14 @@ async fn usage(Call(services, user): Call, query: TableQuery) -> JsonResult<Page
     services.cluster().usage(&user, nodes).await.map(Json)
 }
 
+/// Query parameters of `GET /v1/backlog`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PoolParams {
+    labels: String,
+    only_labeled: bool,
+}
+
 async fn backlog(
     Call(services, user): Call,
     QueryParams(query): QueryParams<PoolParams>,
@@ -160,10 +149,6 @@ async fn backlog(
     let labels = query.labels.split_terminator(',').map(Into::into).collect();
     let pool = literal!(BacklogQuery { labels, only_labeled: query.only_labeled });
     services.cluster().backlog(&user, pool).await.map(Json)
-}
-
-async fn alive() -> &'static str {
-    "alive\n"
 }
 
 async fn ready(Call(services, user): Call) -> Result<&'static str, Problem> {

@@ -26,7 +26,7 @@ use crate::{
             content::{JSON, download_formats, input_formats, row_array, text, upload_form},
         },
         range::Download,
-        responses::PageResponse,
+        responses::{JsonResult, PageResponse},
         table_query::TableQuery,
         upload::{byte_stream, receive_table},
     },
@@ -34,7 +34,8 @@ use crate::{
 };
 
 pub(super) fn declare(api: &mut Operations) {
-    api.post("/v1/datasets", Write, create, "Uploads a table").body_limit(usize::MAX)
+    api.post("/v1/datasets", Write, create, "Uploads a table")
+        .body_limit(usize::MAX)
 .description(
             "The body is streamed. Its format is detected from the content, and column types are inferred from \
              the whole table. `Content-Encoding` may be gzip or zstd. In a form, reading options are fields \
@@ -141,7 +142,7 @@ async fn rows(
     Call(services, user): Call,
     Path(id): Path<String>,
     QueryParams(range): QueryParams<RowRange>,
-) -> Result<Json<RowsView>, Problem> {
+) -> JsonResult<RowsView> {
     services.datasets().rows(&user, &id, range).await.map(Json)
 }
 
@@ -160,6 +161,6 @@ async fn replace_notes(
     Call(services, user): Call,
     Path(id): Path<String>,
     JsonBody(notes): JsonBody<NoteList>,
-) -> Result<Json<NoteList>, Problem> {
+) -> JsonResult<NoteList> {
     services.datasets().replace_notes(&user, &id, notes).await.map(Json)
 }

@@ -46,17 +46,13 @@ fn declare_deployments(api: &mut Operations) {
         .description(
             "After this response, no connected worker starts a request on a version that it does not list.",
         )
-        .query(
-            "wait",
-            text(),
-            "The longest time to wait for the end of a rollout, such as `30s`; at most 5 minutes.",
-        )
+        .wait_option("the end of a rollout")
         .stale_option()
         .json::<DeploymentView>("200", "The deployment.");
     api.delete("/v1/deployments/{name}", Write, remove, "Removes a deployment")
         .description("It must have no unfinished tasks. Its models and the outputs of its tasks stay.")
         .idempotency_key()
-        .response("204", "The deployment was removed.", []);
+        .no_content("The deployment was removed.");
     api.post("/v1/deployments/{name}/rollback", Write, roll_back, "Undoes the latest step of a deployment")
         .description(
             "Stops the rollout in progress, or else removes the canary, or else starts a rollout of the previous version.",
@@ -65,16 +61,12 @@ fn declare_deployments(api: &mut Operations) {
         .json::<DeploymentView>("200", "The deployment.");
     api.get("/v1/deployments/{name}/drift", Read, drift, "Compares recent queries with the training data")
         .json::<Page<DriftView>>("200", "The drift of the serving version, and of the canary.");
-    api.get(
-        "/v1/lineage",
-        Read,
-        lineage,
-        "Traces a model back to the workflow steps and queries that produced it",
-    )
-    .description("Give either `model` or `deployment`.")
-    .query("model", text(), "A registered model as `NAME[@VERSION-or-ALIAS]`.")
-    .query("deployment", text(), "A deployment, which stands for its serving version.")
-    .json::<LineageView>("200", "The version, and the runs that led to it.");
+    let summary = "Traces a model back to the workflow steps and queries that produced it";
+    api.get("/v1/lineage", Read, lineage, summary)
+        .description("Give either `model` or `deployment`.")
+        .query("model", text(), "A registered model as `NAME[@VERSION-or-ALIAS]`.")
+        .query("deployment", text(), "A deployment, which stands for its serving version.")
+        .json::<LineageView>("200", "The version, and the runs that led to it.");
 }
 
 fn declare_tasks(api: &mut Operations) {
@@ -88,11 +80,7 @@ fn declare_tasks(api: &mut Operations) {
         .query("deployment", text(), "The only deployment whose tasks to list.")
         .page::<TaskView>();
     api.get("/v1/tasks/{id}", Read, task, "Shows a task")
-        .query(
-            "wait",
-            text(),
-            "The longest time to wait for the task's end, such as `30s`; at most 5 minutes.",
-        )
+        .wait_option("the task's end")
         .stale_option()
         .json::<TaskView>("200", "The task. Fetch its outputs from `/v1/files`.");
     api.post("/v1/tasks/{id}/cancel", Write, cancel_task, "Cancels a task")
@@ -100,7 +88,7 @@ fn declare_tasks(api: &mut Operations) {
         .json::<TaskView>("200", "The task. One that had already ended is unchanged.");
     api.delete("/v1/tasks/{id}", Write, remove_task, "Removes a task that has ended")
         .idempotency_key()
-        .response("204", "The task was removed. Its output stays.", []);
+        .no_content("The task was removed. Its output stays.");
 }
 
 async fn deploy(

@@ -80,7 +80,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.delete("/v1/file-versions/{*name}", Write, purge, "Permanently removes versions of a file")
         .query("version", version_number(), "The version to remove; all by default.")
         .idempotency_key()
-        .response("204", "The versions were removed.", []);
+        .no_content("The versions were removed.");
     api.path_parameter("name", text(), NAME_AND_VERSION);
     api.get("/v1/file-replicas/{*name}", Read, replicas, "Lists the db nodes that store a version of a file")
         .query("version", version_number(), VERSION)
@@ -90,11 +90,11 @@ pub(super) fn declare(api: &mut Operations) {
     api.put("/v1/file-readers/{*name}", Write, share, "Lets another owner read a file")
         .required_query("reader", "An owner, or `*` for all.")
         .idempotency_key()
-        .response("204", "The change was made.", []);
+        .no_content("The change was made.");
     api.delete("/v1/file-readers/{*name}", Write, share, "Revokes another owner's access to a file")
         .required_query("reader", "An owner, or `*` for all.")
         .idempotency_key()
-        .response("204", "The change was made.", []);
+        .no_content("The change was made.");
 }
 
 /// The condition of a write.
@@ -150,7 +150,7 @@ async fn purge(
     QueryParams(query): QueryParams<FileQuery>,
     Idempotent(key): Idempotent,
 ) -> Result<StatusCode, Problem> {
-    services.files().purge(&user, &name, query, &key).await.map(no_content)
+    services.files().purge(&user, &name, query.version, &key).await.map(no_content)
 }
 
 async fn replicas(
@@ -161,6 +161,7 @@ async fn replicas(
     services.files().replicas(&user, &name, query).await.map(Json)
 }
 
+/// Grants read access for PUT, and revokes it for DELETE.
 async fn share(
     Call(services, user): Call,
     method: Method,
@@ -168,7 +169,7 @@ async fn share(
     QueryParams(ReaderQuery { reader }): QueryParams<ReaderQuery>,
     Idempotent(key): Idempotent,
 ) -> Result<StatusCode, Problem> {
-    services.files().share(&user, method == Method::PUT, &name, reader, &key).await.map(no_content)
+    services.files().share(&user, &name, reader, method == Method::PUT, &key).await.map(no_content)
 }
 
 async fn download(

@@ -32,32 +32,26 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .json_request::<NewRecovery>()
         .json::<LedgerView>("200", "The state after the recovery.");
-    api.get(
-        "/v1/ledger/entries",
-        Read,
-        entries,
-        "Lists all versions of files and registered models for a backup",
-    )
-    .description("An administrator gets the names of all owners, and other users only their own.")
-    .query("prefix", text(), "The start of the names. `OWNER:PREFIX` selects one owner's names.")
-    .stale_option()
-    .paging()
-    .json::<Page<BackupItem>>("200", "One page of results. It may be empty and still have a next one.");
+    let summary = "Lists all versions of files and registered models for a backup";
+    api.get("/v1/ledger/entries", Read, entries, summary)
+        .description("An administrator gets the names of all owners, and other users only their own.")
+        .query("prefix", text(), "The start of the names. `OWNER:PREFIX` selects one owner's names.")
+        .stale_option()
+        .paging()
+        .json::<Page<BackupItem>>("200", "One page of results. It may be empty and still have a next one.");
     api.post("/v1/ledger/content", Admin, store_content, "Stores the content of a version to restore")
         .description("The body is streamed. Requires an administrator if the cluster uses authentication.")
         .required_query("key", "The entry's `key`, as `NAMESPACE:OWNER:NAME`.")
         .request_body([(FILE, binary())])
         .optional_body()
         .json::<ContentRef>("201", "The value for the entry's `version.content`.");
-    api.post(
-        "/v1/ledger/entries",
+    let summary = "Restores a version with its number, author and time";
+    api.post("/v1/ledger/entries",
         Admin,
-        restore_entry,
-        "Restores a version with its number, author and time",
-    )
+        restore_entry, summary)
     .description(
         "Store its content with `/v1/ledger/content` first. Requires an administrator if the cluster uses \
-             authentication.",
+         authentication.",
     )
     .idempotency_key()
     .json_request::<BackupItem>()

@@ -54,34 +54,27 @@ fn declare_names(api: &mut Operations) {
     api.patch(path, Write, annotate, "Changes the description and tags of a registered model")
         .idempotency_key()
         .json_request::<AnnotationChange>()
-        .response("204", CHANGED, []);
+        .no_content(CHANGED);
     api.delete(path, Write, purge, "Permanently removes a registered model with all its versions")
         .idempotency_key()
         .description("Fails with 409 while an alias points to one of them.")
-        .response("204", "The model was removed.", []);
+        .no_content("The model was removed.");
     api.path_parameter("reader", text(), "An owner, or `*` for all.");
-    api.put(
-        "/v1/registry/{name}/readers/{reader}",
-        Write,
-        share,
-        "Lets another owner read and use a registered model",
-    )
-    .idempotency_key()
-    .response("204", CHANGED, []);
-    api.delete(
-        "/v1/registry/{name}/readers/{reader}",
-        Write,
-        share,
-        "Revokes another owner's access to a registered model",
-    )
-    .idempotency_key()
-    .response("204", CHANGED, []);
+    let summary = "Lets another owner read and use a registered model";
+    api.put("/v1/registry/{name}/readers/{reader}", Write, share, summary)
+        .idempotency_key()
+        .no_content(CHANGED);
+    let summary = "Revokes another owner's access to a registered model";
+    api.delete("/v1/registry/{name}/readers/{reader}", Write, share, summary)
+        .idempotency_key()
+        .no_content(CHANGED);
 }
 
 fn declare_versions(api: &mut Operations) {
     let path = "/v1/registry/{name}/versions";
     let new = api.json_body::<NewModelVersion>();
-    api.post(path, Write, register, "Registers a model as the next version of a name").idempotency_key()
+    api.post(path, Write, register, "Registers a model as the next version of a name")
+        .idempotency_key()
         .description(
             "The model is copied, so the version outlives its training. The body either names a model in JSON, or is \
              a model file in the native format or in ONNX. Only a file takes the query parameters. Without a majority \
@@ -104,11 +97,11 @@ fn declare_versions(api: &mut Operations) {
     api.patch(path, Write, annotate, "Changes the description and tags of a version")
         .idempotency_key()
         .json_request::<AnnotationChange>()
-        .response("204", CHANGED, []);
+        .no_content(CHANGED);
     api.delete(path, Write, purge, "Permanently removes a version")
         .idempotency_key()
         .description("Fails with 409 while an alias points to it.")
-        .response("204", "The version was removed.", []);
+        .no_content("The version was removed.");
 }
 
 fn declare_aliases(api: &mut Operations) {
@@ -125,7 +118,7 @@ fn declare_aliases(api: &mut Operations) {
         .json::<NamedVersion>("200", "The version that the alias now points to.");
     api.delete(path, Write, remove_alias, "Removes an alias, and keeps its history")
         .idempotency_key()
-        .response("204", "The alias was removed.", []);
+        .no_content("The alias was removed.");
     let path = "/v1/registry/{name}/aliases/{alias}/rollback";
     api.post(path, Write, roll_back, "Moves an alias back to its previous version")
         .idempotency_key()
@@ -224,12 +217,13 @@ async fn roll_back(
     services.registry().roll_back(&user, &name, alias, &key).await.map(Json)
 }
 
+/// Grants read access for PUT, and revokes it for DELETE.
 async fn share(
     method: Method,
     PathParams((name, reader)): PathParams<(String, String)>,
     Change(services, user, key): Change,
 ) -> Result<StatusCode, Problem> {
-    services.registry().share(&user, method == Method::PUT, &name, reader, &key).await.map(no_content)
+    services.registry().share(&user, &name, reader, method == Method::PUT, &key).await.map(no_content)
 }
 
 /// Takes JSON that names a model, or a body that is itself a model file.

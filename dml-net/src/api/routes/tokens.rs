@@ -28,22 +28,15 @@ pub(super) fn declare(api: &mut Operations) {
         .request_body([new])
         .json::<WithOwner<TokenView>>("201", "The token and its secret, which is shown only once.");
     api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<WithOwner<TokenView>>();
-    api.delete("/v1/tokens/{id}", Admin, delete_token, "Deletes a token, which revokes it").response(
-        "204",
-        "The resource was deleted.",
-        [],
-    );
-    api.post(
-        "/v1/revocations",
-        Admin,
-        revoke,
-        "Permanently revokes the certificate of a node or an administrator",
-    )
-    .json_request::<NewRevocation>()
-    .json::<NewRevocation>(
-        "201",
-        "The revocation. Each node rejects the certificate once it learns of the revocation.",
-    );
+    api.delete("/v1/tokens/{id}", Admin, delete_token, "Deletes a token, which revokes it")
+        .no_content("The resource was deleted.");
+    let summary = "Permanently revokes the certificate of a node or an administrator";
+    api.post("/v1/revocations", Admin, revoke, summary)
+        .json_request::<NewRevocation>()
+        .json::<NewRevocation>(
+            "201",
+            "The revocation. Each node rejects the certificate once it learns of the revocation.",
+        );
     api.get("/v1/revocations", Admin, revocations, "Lists revoked certificates, newest first")
         .record_page::<RevocationView>();
 }

@@ -55,7 +55,7 @@ fn declare_definitions(api: &mut Operations) {
     api.delete("/v1/workflows/{name}", Write, remove, "Removes a workflow with its versions and runs")
         .description("All its runs must have ended.")
         .idempotency_key()
-        .response("204", "The workflow was removed.", []);
+        .no_content("The workflow was removed.");
     api.get("/v1/workflows/{name}/versions", Read, versions, "Lists a workflow's versions, newest first")
         .stale_option()
         .page::<WorkflowVersionView>();
@@ -99,11 +99,7 @@ fn declare_runs(api: &mut Operations) {
         .paging()
         .json::<Page<RunView>>("200", "One page of results. The steps have no outputs.");
     api.get("/v1/runs/{id}", Read, run, "Shows a run")
-        .query(
-            "wait",
-            text(),
-            "The longest time to wait for the run's end, such as `30s`; at most 5 minutes.",
-        )
+        .wait_option("the run's end")
         .stale_option()
         .json::<RunView>("200", "The run.");
     api.get("/v1/runs/{id}/logs", Read, logs, "Returns the log of each attempt in a run")

@@ -28,7 +28,7 @@ impl Credentials<'_> {
         let principal = Principal::from_name(&new.node).map_err(|_| {
             let detail = format!(
                 "'{}' is not a certificate name: expected db-, worker- or admin- followed by twelve \
-             hexadecimal digits, as shown by `dml cluster`",
+                 hexadecimal digits, as shown by `dml cluster`",
                 new.node
             );
             Problem::of(ErrorCode::BadName, detail)
@@ -38,7 +38,7 @@ impl Credentials<'_> {
             let mut others = nodes.iter().filter(|node| node.role == Role::Db && node.id != principal.name());
             if !others.any(|node| node.active) {
                 let detail = "no other db node responds, so revoking this one would take down the cluster: \
-                          start another db node first";
+                              start another db node first";
                 return Err(Problem::of(ErrorCode::LastDbNode, detail));
             }
         }

@@ -71,13 +71,10 @@ impl Backup<'_> {
     ) -> Result<NamedVersion, Problem> {
         let ledger = self.0.ledger(user, Scope::Admin)?;
         if item.key.namespace() == Namespace::Model && version_view(&item, ledger.own()).is_err() {
-            return Err(Problem::of(
-                ErrorCode::BadField,
-                "a version of a model needs content, and its lineage as details",
-            ));
+            let detail = "a version of a model needs content, and its lineage as details";
+            return Err(Problem::of(ErrorCode::BadField, detail));
         }
-        ledger
-            .write(idempotency, &item.key, Operation::Restore { version: item.version, header: item.header })
-            .await
+        let operation = Operation::Restore { version: item.version, header: item.header };
+        ledger.write(idempotency, &item.key, operation).await
     }
 }

@@ -1,13 +1,9 @@
-//! Reads for snapshots. A user gets only what the other routes would show too.
+//! Reads for snapshots. A user gets only what the other services would show too.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dml_core::{
-    Body, Digest, Job, Parent, Record, RecordKind, Scope, Work,
-    ledger::Stamp,
-    node::{Request, Response},
-};
+use dml_core::{Body, Digest, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
     backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
@@ -19,7 +15,7 @@ use dml_net_protocol::{
 use super::Backup;
 use crate::services::{
     Context, Requester,
-    lookup::{db_request, unexpected_response},
+    lookup::{fetch_family, unexpected_response},
     pagination::fetch_page,
 };
 
@@ -56,7 +52,7 @@ impl Backup<'_> {
     ) -> Result<SavedResource, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let id = parse_digest(id)?;
-        let (mut root, mut jobs) = fetch(&cx, user, id, &query).await?;
+        let (mut root, mut jobs) = fetch(&cx, id, &query).await?;
         if let (Some(Body::Job(prediction)), Some(_)) =
             (&mut root.body, root.names.metadata().prefixes().next())
         {
@@ -96,7 +92,7 @@ impl Backup<'_> {
         };
         if !user.actor.is_admin {
             // Knowing a digest grants nothing. What is under a record's own prefix belongs to it.
-            let (record, _) = fetch(&cx, user, id, &query).await?;
+            let (record, _) = fetch(&cx, id, &query).await?;
             let is_in_prefix = query.chunk && record.names.metadata().prefixes().next().is_some();
             // Everyone sees a batch prediction, but its model may be private.
             let is_model = record
@@ -122,14 +118,11 @@ fn authorize_kind(user: &Requester, kind: RecordKind) -> Result<(), Problem> {
 /// Returns a record and its jobs, if the user may read them.
 async fn fetch(
     cx: &Context,
-    user: &Requester,
     id: Digest,
     query: &RecordQuery,
 ) -> Result<(Record, BTreeMap<Digest, Record>), Problem> {
-    let Response::Family { entries, .. } = db_request(cx, Request::Watch { id, seen: 0, wait_ms: 0 }).await?
-    else {
-        return Err(unexpected_response());
-    };
+    let user = &cx.user;
+    let entries = fetch_family(cx, id).await?;
     let mut records: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.id, entry.record)).collect();
     let record = records.remove(&id).ok_or_else(unexpected_response)?;
     record.body.iter().try_for_each(|body| authorize_kind(user, body.kind()))?;

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use dml_core::{
     Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
-    node::Response,
 };
 use dml_net_protocol::{
     backup::{RecordQuery, RestoredRecord, SavedResource},
@@ -21,6 +20,7 @@ use crate::services::{
     Requester,
     access::tokens::require_authentication,
     byte_stream::{ByteStream, next_chunk},
+    datasets::dataset_record::after_write,
     idempotency::IdempotencyKey,
 };
 
@@ -88,11 +88,7 @@ impl Backup<'_> {
             return Ok(RestoredRecord { id, stamp: Some(stamp) });
         }
         let id = body.id();
-        let response = link.restore(resource, &upload, bytes, credential).await;
-        ledger.cx.cache.invalidate();
-        if let Response::Refused(refusal) = response? {
-            return Err(refusal.into());
-        }
+        after_write(&ledger.cx, link.restore(resource, &upload, bytes, credential).await)?;
         Ok(RestoredRecord { id, stamp: None })
     }
 }

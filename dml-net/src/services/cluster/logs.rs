@@ -30,10 +30,8 @@ impl Cluster<'_> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         let limit = limit.unwrap_or(200);
         if !(1..=2000).contains(&limit) {
-            return Err(Problem::of(
-                ErrorCode::BadLimit,
-                format!("limit must be from 1 to 2000, not {limit}"),
-            ));
+            let detail = format!("limit must be from 1 to 2000, not {limit}");
+            return Err(Problem::of(ErrorCode::BadLimit, detail));
         }
         let logs = cx.worker.options.logs.as_ref();
         let items = logs.map(|logs| logs.last(level.unwrap_or(Level::Info), limit)).unwrap_or_default();

@@ -20,7 +20,10 @@ use dml_net_protocol::{
 use super::Cluster;
 use crate::services::{
     Context, Requester,
-    lookup::{check_name, db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
+    lookup::{
+        check_name, db_request, fetch_family, is_disconnected, resolve_id, unexpected_response,
+        unreachable_hint,
+    },
 };
 
 impl Cluster<'_> {
@@ -95,8 +98,7 @@ fn known_db_nodes(cx: &Context) -> Vec<NodeView> {
 
 /// Returns the distinct requirements of a resource's jobs that are needed and have no lease.
 async fn waiting_classes(cx: &Context, root: Digest) -> Option<Vec<Requirements>> {
-    let watch = Request::Watch { id: root, seen: 0, wait_ms: 0 };
-    let Ok(Response::Family { entries, .. }) = db_request(cx, watch).await else { return None };
+    let entries = fetch_family(cx, root).await.ok()?;
     let record = &entries.first()?.record;
     let requirements = record.names.metadata().requirements();
     let jobs: BTreeMap<Digest, &Job> =

@@ -3,7 +3,7 @@
 use dml_compute::table::Note;
 use dml_core::{
     Body, Dataset, Digest,
-    node::{RecordEntry, Request, Response},
+    node::{RecordEntry, Response},
     record::Metadata,
 };
 use dml_net_client::link::LinkError;
@@ -14,17 +14,14 @@ use dml_net_protocol::{
 
 use crate::services::{
     Context,
-    lookup::{db_request, unexpected_response},
+    lookup::{fetch_family, unexpected_response},
 };
 
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
 pub(crate) const MAX_NOTES_BYTES: usize = 32 << 10;
 
 pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<WithNotes<DatasetView>, Problem> {
-    let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
-    let Response::Family { entries, .. } = db_request(cx, watch).await? else {
-        return Err(unexpected_response());
-    };
+    let entries = fetch_family(cx, id).await?;
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
     Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes))

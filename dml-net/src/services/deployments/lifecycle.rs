@@ -26,7 +26,7 @@ use crate::services::{
     Requester,
     idempotency::IdempotencyKey,
     ledger::{UserLedger, limit},
-    pagination::bad_cursor,
+    pagination::parse_cursor,
     registry::registration::register_unless_latest,
 };
 
@@ -63,7 +63,7 @@ impl Deployments<'_> {
         query: &NameQuery,
     ) -> Result<Page<DeploymentView>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
-        let after = query.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?;
+        let after = parse_cursor(query.cursor.as_deref())?;
         let limit = limit(query)?;
         let mut page = Page { items: Vec::new(), next_cursor: None };
         if let Some((owner, prefix)) = ledger.own_prefix(query) {

@@ -36,10 +36,8 @@ impl Deployments<'_> {
             (Some(model), None) => model,
             (None, Some(name)) => serving_version(&ledger, &name).await?,
             (Some(_), Some(_)) | (None, None) => {
-                return Err(Problem::of(
-                    ErrorCode::BadQuery,
-                    "give either model=NAME[@VERSION] or deployment=NAME",
-                ));
+                let detail = "give either model=NAME[@VERSION] or deployment=NAME";
+                return Err(Problem::of(ErrorCode::BadQuery, detail));
             }
         };
         let mut item = ledger.resolve(Namespace::Model, &reference).await?;

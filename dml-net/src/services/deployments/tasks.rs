@@ -22,7 +22,7 @@ use super::{
 use crate::services::{
     Requester,
     idempotency::IdempotencyKey,
-    pagination::{bad_cursor, check_limit},
+    pagination::{check_limit, parse_cursor},
 };
 
 /// The number of hexadecimal digits in a task's ID.
@@ -61,7 +61,7 @@ impl Deployments<'_> {
         let list = StatusQuery::Tasks {
             owner: deployment.as_ref().map_or(ledger.own(), Key::owner).into(),
             deployment: deployment.as_ref().map(|key| key.name().into()),
-            before: query.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
+            before: parse_cursor(query.cursor.as_deref())?.unwrap_or(u64::MAX),
             limit: check_limit(query.limit.unwrap_or(Paging::default().limit))?,
         };
         let response = status::read(&ledger.cx, list, false).await?;
@@ -109,10 +109,8 @@ impl Deployments<'_> {
         idempotency: &IdempotencyKey,
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
-        ledger
-            .write(idempotency, &own_key(&ledger, Namespace::Task, id)?, Operation::Task(TaskChange::Remove))
-            .await
-            .map(drop)
+        let operation = Operation::Task(TaskChange::Remove);
+        ledger.write(idempotency, &own_key(&ledger, Namespace::Task, id)?, operation).await.map(drop)
     }
 }
 

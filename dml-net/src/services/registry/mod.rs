@@ -24,18 +24,6 @@ use super::{
     ledger::{UserLedger, bad_name},
 };
 
-fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
-    Ok(literal!(RegisteredModelView {
-        latest: version_view(&item, own)?,
-        name: item.key.relative_to(own),
-        owner: item.key.owner().into(),
-        aliases: item.header.targets().map(|(alias, version)| (alias.into(), version)).collect(),
-        description: item.header.annotations.description,
-        tags: item.header.annotations.tags,
-        readers: item.header.readers.into_iter().collect(),
-    }))
-}
-
 /// Registers models, and manages their versions and aliases.
 pub(crate) struct Registry<'a>(&'a Services);
 
@@ -107,10 +95,8 @@ impl Registry<'_> {
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let AnnotationChange { description, tags, .. } = change;
-        ledger
-            .write(idempotency, &ledger.key(Model, name)?, Operation::Annotate { version, description, tags })
-            .await
-            .map(drop)
+        let operation = Operation::Annotate { version, description, tags };
+        ledger.write(idempotency, &ledger.key(Model, name)?, operation).await.map(drop)
     }
 
     /// Permanently removes one version of a model, or all.
@@ -134,11 +120,8 @@ impl Registry<'_> {
     ) -> Result<Page<AliasView>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?.stale_if(stale);
         let item = ledger.describe(&ledger.key(Model, name)?).await?;
-        let items = item
-            .header
-            .aliases
-            .into_iter()
-            .map(|(alias, state)| alias_view(&ledger, &item.key, alias, state));
+        let aliases = item.header.aliases.into_iter();
+        let items = aliases.map(|(alias, state)| alias_view(&ledger, &item.key, alias, state));
         Ok(Page { items: items.collect(), next_cursor: None })
     }
 
@@ -201,9 +184,9 @@ impl Registry<'_> {
     pub(crate) async fn share(
         &self,
         user: &Requester,
-        is_granted: bool,
         name: &str,
         reader: String,
+        is_granted: bool,
         idempotency: &IdempotencyKey,
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
@@ -215,4 +198,16 @@ impl Registry<'_> {
 fn alias_view(ledger: &UserLedger, key: &Key, alias: String, state: Alias) -> AliasView {
     let history = state.history.into_iter().rev().collect();
     literal!(AliasView { name: key.relative_to(ledger.own()), alias, version: state.version, history })
+}
+
+fn model_view(item: Item, own: &str) -> Result<RegisteredModelView, Problem> {
+    Ok(literal!(RegisteredModelView {
+        latest: version_view(&item, own)?,
+        name: item.key.relative_to(own),
+        owner: item.key.owner().into(),
+        aliases: item.header.targets().map(|(alias, version)| (alias.into(), version)).collect(),
+        description: item.header.annotations.description,
+        tags: item.header.annotations.tags,
+        readers: item.header.readers.into_iter().collect(),
+    }))
 }

@@ -20,7 +20,7 @@ use crate::services::{
     idempotency::IdempotencyKey,
     ledger::{UserLedger, limit},
     lookup::internal_error,
-    pagination::bad_cursor,
+    pagination::parse_cursor,
 };
 
 /// Runs the compiler off the async threads, because it also prepares SQL.
@@ -80,7 +80,7 @@ impl Workflows<'_> {
         let list = WorkflowQuery::Workflows {
             owner,
             prefix,
-            after: names.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?,
+            after: parse_cursor(names.cursor.as_deref())?,
             limit: limit(names)?,
         };
         let response = query::read(&ledger, list, names.stale).await?;
@@ -107,7 +107,7 @@ impl Workflows<'_> {
     ) -> Result<Page<WorkflowVersionView>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let key = own_key(&ledger, Namespace::Workflow, name)?;
-        let before = names.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?;
+        let before = parse_cursor(names.cursor.as_deref())?.unwrap_or(u64::MAX);
         let list = WorkflowQuery::Versions { workflow: key.clone(), before, limit: limit(names)? };
         let (_, response) = query::read_workflow(&ledger, &key, list, names.stale).await?;
         Ok(Page { items: response.versions, next_cursor: response.next_cursor })
@@ -126,11 +126,8 @@ impl Workflows<'_> {
         let list =
             WorkflowQuery::Versions { workflow: key.clone(), before: number.saturating_add(1), limit: 1 };
         let (_, mut response) = query::read_workflow(&ledger, &key, list, stale).await?;
-        response
-            .versions
-            .pop()
-            .filter(|found| found.version == number)
-            .ok_or_else(|| no_version(name, number))
+        let found = response.versions.pop().filter(|found| found.version == number);
+        found.ok_or_else(|| no_version(name, number))
     }
 
     /// Turns a workflow's triggers off or on.

@@ -19,7 +19,7 @@ use crate::services::{
     deployments::status::{own_key, poll},
     idempotency::IdempotencyKey,
     ledger::UserLedger,
-    pagination::{bad_cursor, check_limit},
+    pagination::{check_limit, parse_cursor},
 };
 
 /// The size of the logs in one response, above which further ones must be requested by step and item.
@@ -29,19 +29,15 @@ impl Workflows<'_> {
     /// Returns a page of runs, newest first.
     pub(crate) async fn runs(&self, user: &Requester, runs: &RunQuery) -> Result<Page<RunView>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
+        let workflow = runs.workflow.as_deref().map(|name| own_key(&ledger, Namespace::Workflow, name));
         let list = WorkflowQuery::Runs {
-            workflow: runs
-                .workflow
-                .as_deref()
-                .map(|name| own_key(&ledger, Namespace::Workflow, name))
-                .transpose()?,
+            workflow: workflow.transpose()?,
             state: runs.state,
-            before: runs.cursor.as_deref().map_or(Ok(u64::MAX), str::parse).map_err(|_| bad_cursor())?,
+            before: parse_cursor(runs.cursor.as_deref())?.unwrap_or(u64::MAX),
             limit: check_limit(runs.limit.unwrap_or(Paging::default().limit))?,
         };
         let response = query::read(&ledger, list, false).await?;
-        let page = Page { items: response.runs, next_cursor: response.next_cursor };
-        Ok(page)
+        Ok(Page { items: response.runs, next_cursor: response.next_cursor })
     }
 
     /// Returns a run once it has ended or `wait` has passed.
@@ -68,17 +64,12 @@ impl Workflows<'_> {
     ) -> Result<Page<AttemptLog>, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let prefix = own_key(&ledger, Namespace::Run, id)?;
-        let response = query::read(
-            &ledger,
-            WorkflowQuery::Logs { run: prefix.clone(), step: step.clone(), item },
-            false,
-        )
-        .await?;
+        let logs = WorkflowQuery::Logs { run: prefix.clone(), step: step.clone(), item };
+        let response = query::read(&ledger, logs, false).await?;
         let run = query::only_run(&ledger, &prefix, response.runs)?;
         if let Some(step) = step.filter(|step| !run.steps.contains_key(step)) {
-            return Err(Problem::not_found(format!(
-                "the run has no step '{step}': `dml run show` lists them"
-            )));
+            let detail = format!("the run has no step '{step}': `dml run show` lists them");
+            return Err(Problem::not_found(detail));
         }
         let mut items = Vec::new();
         let mut bytes = 0;

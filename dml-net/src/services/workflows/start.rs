@@ -111,9 +111,8 @@ impl Workflows<'_> {
         let key = own_key(&ledger, Namespace::Workflow, name)?;
         let inputs = inputs(&ledger, &key, None).await?;
         if !inputs.triggers.webhook {
-            return Err(Problem::not_found(format!(
-                "'{name}' has no webhook: add `webhook = true` to its [trigger]"
-            )));
+            let detail = format!("'{name}' has no webhook: add `webhook = true` to its [trigger]");
+            return Err(Problem::not_found(detail));
         }
         if body.to_string().len() > MAX_INPUT_BYTES || nesting(&body) > MAX_NESTING {
             let limits = format!("{} KiB and {MAX_NESTING} levels", MAX_INPUT_BYTES >> 10);
@@ -157,9 +156,9 @@ impl Workflows<'_> {
         let times = schedule.after(&CronCalendar, from.saturating_sub(1)).take_while(|time| *time <= to);
         let times: Vec<u64> = times.take(MAX_QUEUED_RUNS + 1).collect();
         if times.len() > MAX_QUEUED_RUNS {
-            return Err(bad_field(format!(
-                "this range has more than {MAX_QUEUED_RUNS} scheduled times: backfill it in parts"
-            )));
+            let detail =
+                format!("this range has more than {MAX_QUEUED_RUNS} scheduled times: backfill it in parts");
+            return Err(bad_field(detail));
         }
         let params = resolve(&inputs.params, &new.params)?;
         let keys: Vec<Key> = times.iter().map(|time| Workflow::run_key(&key, time)).collect();
