@@ -86,7 +86,8 @@ gate_tests() {
 
 gate_examples() {
     local example
-    for example in examples/*.rs dml-core/examples/building_blocks.rs tests/compat/release/examples/*.rs; do
+    for example in examples/*.rs dml-core/examples/building_blocks.rs dml-compute/examples/train.rs \
+        tests/compat/release/examples/*.rs; do
         echo "-- $example"
         case $example in tests/compat/*) example=release_$(basename "$example") ;; esac
         "$target/debug/examples/$(basename "$example" .rs)"

@@ -22,6 +22,7 @@ use crate::{
     explain::{ExplainError, Explainer},
     memory::{FitMemory, FitSize},
     onnx,
+    plan::SearchDomain,
     prepare::Moments,
 };
 
@@ -437,6 +438,12 @@ pub trait Learner: Send + Sync + 'static {
     /// Returns `true` if the fit honors [`Rows::weights`]. Otherwise a training with sample weights is rejected.
     fn supports_weights(&self) -> bool {
         false
+    }
+
+    /// Returns the hyperparameters that a study searches if its request names none. Changing them changes the IDs of
+    /// such studies.
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        Vec::new()
     }
 
     /// Returns the defaults that differ for a table of this shape, such as a limit on the model size. `params`

@@ -1,7 +1,7 @@
 //! The computation behind DML's work units: table parsing ([`table`]), preprocessing fitted from mergeable
 //! statistics ([`prepare`], [`pipeline`]), learners ([`learner`], [`learners`]), models that include their
 //! preprocessing pipeline ([`model`]), and [`metrics`]. [`Engine`] runs the work units and reduces of any
-//! [`dml_core::Job`].
+//! [`dml_core::Job`], and [`plan`] runs a whole training without a cluster.
 //!
 //! Results are reproducible: no function here depends on a clock, an entropy source or hash map iteration
 //! order.
@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod model;
 pub mod onnx;
 pub mod pipeline;
+pub mod plan;
 pub mod plot;
 pub mod prepare;
 pub mod registry;

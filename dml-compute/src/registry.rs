@@ -16,6 +16,7 @@ use crate::{
     learner::{Fit, Learner, Predict, Reduced, Shape, SizeError, TrainingSize},
     learners,
     memory::{FitMemory, FitSize},
+    plan::SearchDomain,
 };
 
 /// A type-erased [`Learner::State`].
@@ -39,6 +40,11 @@ pub trait AnyLearner: Send + Sync {
     /// See [`Learner::supports_weights`].
     fn supports_weights(&self) -> bool {
         false
+    }
+
+    /// See [`Learner::default_space`].
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        Vec::new()
     }
 
     /// See [`Learner::size_defaults`].
@@ -339,6 +345,10 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
 
     fn supports_weights(&self) -> bool {
         self.0.supports_weights()
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        self.0.default_space()
     }
 
     fn size_defaults(&self, params: &Params, shape: &Shape) -> Params {

@@ -19,6 +19,7 @@ use crate::{
     learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
     memory::{FitMemory, FitSize},
     onnx,
+    plan::SearchDomain,
 };
 
 /// The `bernoulli_nb` algorithm.
@@ -57,6 +58,10 @@ impl Learner for BernoulliNb {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Dense,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("alpha", SearchDomain::log_uniform(1e-3, 10.0))]
     }
 
     fn supports_weights(&self) -> bool {

@@ -24,6 +24,7 @@ use crate::{
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
     memory::{FitMemory, FitSize},
+    plan::SearchDomain,
 };
 
 /// The learner for the `decision_tree` algorithm.
@@ -57,6 +58,13 @@ impl Learner for DecisionTree {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Codes,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![
+            ("max_depth", SearchDomain::uniform(1.0, 20.0)),
+            ("min_samples_leaf", SearchDomain::log_uniform(1.0, 100.0)),
+        ]
     }
 
     fn supports_weights(&self) -> bool {

@@ -14,6 +14,7 @@ use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
     learner::Interrupt,
+    plan::SearchDomain,
 };
 
 /// The `elastic_net` algorithm.
@@ -30,6 +31,13 @@ impl LeastSquares for ElasticNet {
             domain: Domain::Float { default: 0.5, min: 0.0, max: 1.0 },
         };
         gram::algorithm("elastic_net", about, vec![alpha, l1_ratio, max_iter, tol])
+    }
+
+    fn search_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![
+            ("alpha", SearchDomain::log_uniform(1e-4, 10.0)),
+            ("l1_ratio", SearchDomain::uniform(0.05, 0.95)),
+        ]
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {

@@ -22,6 +22,7 @@ use crate::{
     learner::{Block, Fit, Learner, Predict, Reduced, Scores, Shape},
     memory::{FitMemory, FitSize},
     onnx,
+    plan::SearchDomain,
 };
 
 /// Cap on a normalized squared deviation, which keeps sums finite for extreme inputs.
@@ -79,6 +80,10 @@ impl Learner for GaussianNb {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Dense,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("var_smoothing", SearchDomain::log_uniform(1e-9, 1.0))]
     }
 
     fn supports_weights(&self) -> bool {

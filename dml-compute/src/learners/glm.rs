@@ -23,6 +23,7 @@ use crate::{
     explain::{self, ExplainError, Explainer, Scale},
     learner::{Fit, Predict, Rows, Scores},
     onnx,
+    plan::SearchDomain,
 };
 
 /// Bound on the magnitude of the log prediction, which keeps predictions finite and nonzero.
@@ -31,6 +32,9 @@ const MAX_LOG_PREDICTION: f64 = 700.0;
 /// The learner for the `glm` algorithm.
 pub const GLM: DescentLearner<GlmModel> = DescentLearner {
     algorithm,
+    default_space: || {
+        vec![("alpha", SearchDomain::log_uniform(1e-4, 100.0)), ("power", SearchDomain::uniform(1.0, 3.0))]
+    },
     outputs: |_| 1,
     // Without features the best prediction is the mean.
     start: |fit| {

@@ -45,6 +45,7 @@ use crate::{
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
     memory::{FitMemory, FitSize},
+    plan::SearchDomain,
 };
 pub use hyperparameters::{check_dataset, requires_regression};
 
@@ -130,6 +131,17 @@ impl Learner for GradientBoosting {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Codes,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![
+            ("learning_rate", SearchDomain::log_uniform(0.02, 0.3)),
+            ("max_leaves", SearchDomain::log_uniform(4.0, 64.0)),
+            ("min_samples_leaf", SearchDomain::log_uniform(2.0, 100.0)),
+            ("l2_regularization", SearchDomain::log_uniform(0.01, 30.0)),
+            ("subsample", SearchDomain::uniform(0.5, 1.0)),
+            ("max_features", SearchDomain::uniform(0.3, 1.0)),
+        ]
     }
 
     fn optional_params(&self) -> &'static [&'static str] {

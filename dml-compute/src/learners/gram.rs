@@ -27,6 +27,7 @@ use crate::{
     },
     memory::{FitMemory, FitSize, GROWTH},
     onnx,
+    plan::SearchDomain,
 };
 
 /// Maximum number of encoded columns. The Gram matrix grows with the square of this number.
@@ -68,6 +69,11 @@ pub trait LeastSquares: Send + Sync + 'static {
     /// Returns the algorithm's name, tasks, hyperparameters and properties.
     fn kind(&self) -> Algorithm;
 
+    /// See [`Learner::default_space`].
+    fn search_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        Vec::new()
+    }
+
     /// Solves for the model, given the statistics and validated hyperparameters.
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError>;
 
@@ -104,6 +110,10 @@ impl<L: LeastSquares> Learner for L {
 
     fn kind(&self) -> Algorithm {
         LeastSquares::kind(self)
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        self.search_space()
     }
 
     fn supports_weights(&self) -> bool {

@@ -15,6 +15,7 @@ use crate::{
     learner::{Fit, Learner, Predict, Reduced, Scores, Shape, SizeError, TrainingSize},
     memory::{FitMemory, FitSize},
     onnx,
+    plan::SearchDomain,
 };
 
 /// The `knn_classifier` algorithm.
@@ -64,6 +65,10 @@ impl Learner for KnnClassifier {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Dense,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("n_neighbors", SearchDomain::log_uniform(1.0, 50.0))]
     }
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {

@@ -13,6 +13,7 @@ use crate::{
     learner::{Fit, Learner, Predict, Reduced, Scores, Shape, SizeError, TrainingSize},
     memory::{FitMemory, FitSize},
     onnx,
+    plan::SearchDomain,
 };
 
 /// The `knn_regressor` algorithm.
@@ -36,6 +37,10 @@ impl Learner for KnnRegressor {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Dense,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("n_neighbors", SearchDomain::log_uniform(1.0, 50.0))]
     }
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {

@@ -11,6 +11,7 @@ use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
     learner::Interrupt,
+    plan::SearchDomain,
 };
 
 /// The `lasso` algorithm.
@@ -42,6 +43,10 @@ impl LeastSquares for Lasso {
     fn kind(&self) -> Algorithm {
         let about = "Linear regression with L1 regularization, which sets weak features' weights to 0.";
         gram::algorithm("lasso", about, params().into())
+    }
+
+    fn search_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("alpha", SearchDomain::log_uniform(1e-4, 100.0))]
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {

@@ -17,11 +17,18 @@ use super::{
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     learner::Fit,
+    plan::SearchDomain,
 };
 
 /// The learner for the `linear_svm` algorithm.
-pub const LINEAR_SVM: DescentLearner<Softmax> =
-    DescentLearner { algorithm, outputs, start: Softmax::zeros, objective, model: Softmax::from_fit };
+pub const LINEAR_SVM: DescentLearner<Softmax> = DescentLearner {
+    algorithm,
+    default_space: || vec![("C", SearchDomain::log_uniform(1e-3, 100.0))],
+    outputs,
+    start: Softmax::zeros,
+    objective,
+    model: Softmax::from_fit,
+};
 
 /// Squared hinge loss, weighted by class. In one-vs-rest, negative rows have weight 1, as in scikit-learn.
 struct SquaredHinge {

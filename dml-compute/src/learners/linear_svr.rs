@@ -16,11 +16,13 @@ use super::{
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     learner::Fit,
+    plan::SearchDomain,
 };
 
 /// The learner for the `linear_svr` algorithm.
 pub const LINEAR_SVR: DescentLearner<LinearModel> = DescentLearner {
     algorithm,
+    default_space: || vec![("C", SearchDomain::log_uniform(1e-3, 100.0))],
     outputs: |_| 1,
     // Start at the mean, because the targets may be far from 0.
     start: |fit| descent::start_from_mean(fit, |mean| if mean.is_finite() { mean } else { 0.0 }),

@@ -15,11 +15,18 @@ use super::{
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     learner::Fit,
+    plan::SearchDomain,
 };
 
 /// The learner for the `logistic` algorithm.
-pub const LOGISTIC: DescentLearner<Softmax> =
-    DescentLearner { algorithm, outputs, start: Softmax::zeros, objective, model: Softmax::from_fit };
+pub const LOGISTIC: DescentLearner<Softmax> = DescentLearner {
+    algorithm,
+    default_space: || vec![("C", SearchDomain::log_uniform(1e-3, 100.0))],
+    outputs,
+    start: Softmax::zeros,
+    objective,
+    model: Softmax::from_fit,
+};
 
 /// The negative log probability of a row's true class, times the class weight.
 struct LogLoss {

@@ -22,6 +22,7 @@ use crate::{
     learner::{Fit, Learner, Predict, Reduced, Rows, Scores, Shape},
     memory::{FitMemory, FitSize},
     onnx,
+    plan::SearchDomain,
 };
 
 /// The `multinomial_nb` algorithm.
@@ -50,6 +51,10 @@ impl Learner for MultinomialNb {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Counts,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("alpha", SearchDomain::log_uniform(1e-3, 10.0))]
     }
 
     fn supports_weights(&self) -> bool {

@@ -11,6 +11,7 @@ use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
     learner::Interrupt,
+    plan::SearchDomain,
 };
 
 /// The `ridge` algorithm.
@@ -30,6 +31,10 @@ impl LeastSquares for Ridge {
     fn kind(&self) -> Algorithm {
         let about = "Linear regression with L2 regularization; suits correlated features.";
         Algorithm { default: true, ..gram::algorithm("ridge", about, vec![alpha_param()]) }
+    }
+
+    fn search_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("alpha", SearchDomain::log_uniform(1e-4, 100.0))]
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {

@@ -16,6 +16,7 @@ use crate::{
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape, SizeError, TrainingSize},
     memory::{FitMemory, FitSize},
+    plan::SearchDomain,
 };
 
 /// The `ridge_classifier` algorithm.
@@ -31,6 +32,10 @@ impl Learner for RidgeClassifier {
         let about = "Classifier based on ridge regression; fast, but its probabilities are not calibrated.";
         let params = vec![ridge::alpha_param(), Param::class_weight()];
         Algorithm { tasks: vec![Task::Classification], ..gram::algorithm("ridge_classifier", about, params) }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("alpha", SearchDomain::log_uniform(1e-4, 100.0))]
     }
 
     fn supports_weights(&self) -> bool {

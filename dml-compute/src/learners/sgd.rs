@@ -22,6 +22,7 @@ use crate::{
     error::WorkError,
     learner::{Block, Fit, Learner, Predict, Reduced, Shape},
     memory::{FitMemory, FitSize, GROWTH},
+    plan::SearchDomain,
 };
 
 /// Approximate number of multiplications per work unit.
@@ -108,6 +109,10 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for SgdLearner<M> {
 
     fn kind(&self) -> Algorithm {
         (self.algorithm)()
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![("alpha", SearchDomain::log_uniform(1e-6, 0.1))]
     }
 
     fn supports_weights(&self) -> bool {

@@ -33,6 +33,7 @@ use crate::{
     error::WorkError,
     learner::{Fit, Learner, Predict, Reduced, Shape, SizeError, TrainingSize},
     memory::{FitMemory, FitSize},
+    plan::SearchDomain,
 };
 
 /// Approximate number of multiplications per work unit.
@@ -67,6 +68,8 @@ pub trait Loss: Sync {
 pub struct DescentLearner<M> {
     /// Returns the algorithm's name, tasks, hyperparameters and properties.
     pub(super) algorithm: fn() -> Algorithm,
+    /// Returns the default search space.
+    pub(super) default_space: fn() -> Vec<(&'static str, SearchDomain)>,
     /// Maps the number of classes to the number of outputs.
     pub(super) outputs: fn(usize) -> usize,
     /// Returns the initial point: each output's weights in turn, intercept last.
@@ -142,6 +145,10 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
 
     fn kind(&self) -> Algorithm {
         (self.algorithm)()
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        (self.default_space)()
     }
 
     fn supports_weights(&self) -> bool {

@@ -19,6 +19,7 @@ use crate::{
     learner::{Fit, Learner, Reduced, Shape},
     learners::weights::is_weighted,
     memory::{FitMemory, FitSize},
+    plan::SearchDomain,
 };
 
 /// The approximate number of values that one work unit processes, which takes about a second.
@@ -62,6 +63,13 @@ impl Learner for Forest {
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Codes,
         }
+    }
+
+    fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
+        vec![
+            ("max_depth", SearchDomain::uniform(3.0, 30.0)),
+            ("min_samples_leaf", SearchDomain::log_uniform(1.0, 20.0)),
+        ]
     }
 
     /// Divides the trees into work units of about one second each.

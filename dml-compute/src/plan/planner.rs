@@ -1,0 +1,240 @@
+//! The steps of planning that trainings and studies have in common.
+
+use dml_core::{
+    Dataset, Digest, ErrorCode, Params, Recipe, Summary, Task, TrainingSpec, Validation,
+    job::LearningProblem, training::MAX_FOLDS,
+};
+
+use super::{
+    FitOptions, NewValidation, PlanError,
+    leaderboard::default_metric,
+    options::{check_recipe, check_supports_weights},
+};
+use crate::{
+    Engine, Shape,
+    engine::{
+        ProblemError, check_problem, default_task, max_folds, shape, suggested_task, with_group_column,
+    },
+    learners::gradient_boosting,
+    metrics,
+};
+
+/// The options of a request, with its dataset and its resolved task.
+pub(super) struct Planner<'a> {
+    pub(super) dataset_id: Digest,
+    pub(super) dataset: &'a Dataset,
+    pub(super) task: Task,
+    pub(super) target: &'a str,
+    pub(super) options: &'a FitOptions,
+    /// The validation method that the request states or implies.
+    pub(super) validation: Option<NewValidation>,
+}
+
+impl Planner<'_> {
+    /// Validates the columns, the recipe and the validation scheme. Returns a spec without models, ensemble or metric,
+    /// and the completed recipe. `default_folds` chooses the validation of a recipe if the request does not.
+    pub(super) fn base_spec(
+        &self,
+        engine: &Engine,
+        recipe: Option<&Recipe>,
+        default_folds: impl Fn(&Recipe, &Shape) -> Option<u32>,
+    ) -> Result<(TrainingSpec, Option<Recipe>), PlanError> {
+        let dataset = self.dataset;
+        let mut problem = check_learning_problem(
+            dataset,
+            self.dataset_id,
+            self.task,
+            self.target,
+            self.options.features.as_deref(),
+            self.options.group.as_deref(),
+        )?;
+        let recipe = recipe.map(|recipe| check_recipe(recipe, dataset, &problem)).transpose()?;
+        if let Some(weight) = recipe.as_ref().and_then(|recipe| recipe.weight.as_ref()) {
+            problem.features.retain(|feature| feature != weight);
+            if problem.features.is_empty() {
+                return Err(ProblemError::NoFeatures { target: problem.target }.into());
+            }
+        }
+        let rows = max_folds(dataset, &problem);
+        let folds = match &recipe {
+            Some(recipe) if recipe.time.is_some() => None,
+            Some(_) | None if rows < MIN_HOLDOUT_ROWS => Some(rows.min(DEFAULT_FOLDS) as u32),
+            Some(_) if has_few_minority_rows(dataset, &problem) => None,
+            Some(recipe) => default_folds(recipe, &shape(dataset, &problem)),
+            None => None,
+        };
+        let validation = self.validation.or(folds.map(NewValidation::Folds)).unwrap_or(DEFAULT_HOLDOUT);
+        let spec = TrainingSpec {
+            problem,
+            models: Vec::new(),
+            validation: check_validation(validation, rows)?,
+            seed: self.options.seed.unwrap_or(0),
+            prepare: engine.plan_prepare(dataset),
+            evaluate: engine.plan_evaluate(dataset),
+            ensemble: None,
+            metric: None,
+        };
+        Ok((spec, recipe))
+    }
+
+    /// Checks that an algorithm with these validated hyperparameters can train on the table.
+    pub(super) fn check_model(
+        &self,
+        engine: &Engine,
+        problem: &LearningProblem,
+        kind: &str,
+        params: &Params,
+    ) -> Result<(), PlanError> {
+        if Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some()) {
+            check_supports_weights(engine, kind, problem.task)?;
+        }
+        if kind == BOOSTING {
+            gradient_boosting::check_dataset(params, self.dataset, problem)?;
+        }
+        Ok(())
+    }
+
+    /// Validates the ranking metric for recipe 1. Returns `None` if it is the task's default.
+    pub(super) fn first_recipe_metric(&self, classes: usize) -> Result<Option<String>, PlanError> {
+        let metric = check_metric(metrics::ranking(self.task, classes), self.options.metric.as_deref())?;
+        Ok(metric.filter(|metric| *metric != metrics::primary(self.task)).map(Into::into))
+    }
+
+    /// Validates the ranking metric of models with a recipe, or chooses the default. `is_named` is set if the request
+    /// names the models.
+    pub(super) fn metric(
+        &self,
+        classes: usize,
+        recipe: &Recipe,
+        models: &[&Params],
+        is_named: bool,
+    ) -> Result<String, PlanError> {
+        let supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
+        let metric = check_metric(&supported, self.options.metric.as_deref())?;
+        Ok(metric.unwrap_or_else(|| default_metric(self.task, recipe, models, is_named)).into())
+    }
+}
+
+/// The algorithm that has a choice of objectives.
+pub(super) const BOOSTING: &str = "gradient_boosting";
+
+/// Maximum total size of a training's records, in bytes. Db nodes keep them in memory and send them in one
+/// message.
+const MAX_RECORD_BYTES: u64 = 64 << 20;
+
+/// Rejects a training whose records would be too large. Every job lists all features, so a thousand models of
+/// ten thousand columns exceed the limit.
+pub(super) fn check_size(spec: &TrainingSpec, models: usize) -> Result<(), PlanError> {
+    if spec.bytes(models) <= MAX_RECORD_BYTES {
+        return Ok(());
+    }
+    let detail = format!(
+        "{models} models with {} features exceed the size limit of a training: use fewer models, folds or \
+         features",
+        spec.problem.features.len()
+    );
+    Err(PlanError::new(ErrorCode::TooManyModels, detail))
+}
+
+fn check_metric<'a>(supported: &[&str], requested: Option<&'a str>) -> Result<Option<&'a str>, PlanError> {
+    if let Some(unknown) = requested.filter(|requested| !supported.contains(requested)) {
+        let supported = supported.join(", ");
+        let detail = format!("the metric '{unknown}' does not apply to this target: use one of {supported}");
+        return Err(PlanError::new(ErrorCode::MetricUnknown, detail));
+    }
+    Ok(requested)
+}
+
+/// Returns the requested task, or infers it from the target. Two distinct numbers are classes, unless the rest of the
+/// request `needs_regression`.
+pub fn resolve_task(dataset: &Dataset, task: Option<Task>, target: &str, needs_regression: bool) -> Task {
+    task.unwrap_or_else(|| match dataset.column(target) {
+        Some(column) if needs_regression => suggested_task(column.r#type),
+        Some(column) => default_task(column),
+        None => Task::Regression,
+    })
+}
+
+/// Returns `true` if the metric or one of the algorithms applies only to regression.
+pub fn needs_regression<'a>(
+    engine: &Engine,
+    mut algorithms: impl Iterator<Item = (&'a str, &'a Params)>,
+    metric: Option<&str>,
+) -> bool {
+    let all = engine.registry().algorithms();
+    let only_regresses = |(name, params): (&str, &Params)| {
+        name == BOOSTING && gradient_boosting::requires_regression(params)
+            || all
+                .iter()
+                .any(|algorithm| algorithm.name == name && !algorithm.tasks.contains(&Task::Classification))
+    };
+    metric.is_some_and(|metric| metrics::ranking(Task::Regression, 0).contains(&metric))
+        || algorithms.any(only_regresses)
+}
+
+/// Validates the target, features and group against the column statistics, and returns the learning problem.
+fn check_learning_problem(
+    dataset: &Dataset,
+    id: Digest,
+    task: Task,
+    target: &str,
+    features: Option<&[String]>,
+    group: Option<&str>,
+) -> Result<LearningProblem, PlanError> {
+    if group == Some(target) {
+        let detail = format!(
+            "rows cannot be grouped by the target '{target}': no class in the test set would appear in the \
+             training set"
+        );
+        return Err(PlanError::new(ErrorCode::GroupIsTarget, detail).in_column(target));
+    }
+    let problem = check_problem(dataset, task, target, features).and_then(|problem| match group {
+        Some(group) => with_group_column(problem, dataset, group, features.is_some()),
+        None => Ok(problem),
+    });
+    Ok(LearningProblem { dataset: id, ..problem? })
+}
+
+/// Returns `true` if one fold could well hold every row outside the largest class, and leave one class to train on.
+fn has_few_minority_rows(dataset: &Dataset, problem: &LearningProblem) -> bool {
+    const MIN_ROWS: u64 = 8;
+    let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Classification);
+    target.is_some_and(|target| {
+        let (Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. }) = &target.summary
+        else {
+            return false;
+        };
+        let largest = counts.iter().map(|count| count.rows).max().unwrap_or(0);
+        dataset.rows.saturating_sub(target.nulls + largest) < MIN_ROWS
+    })
+}
+
+/// Default validation scheme.
+pub(super) const DEFAULT_HOLDOUT: NewValidation = NewValidation::Holdout(0.2);
+
+/// Row count below which cross-validation is the default, because a holdout would have few rows or none.
+const MIN_HOLDOUT_ROWS: u64 = 50;
+
+const DEFAULT_FOLDS: u64 = 5;
+
+/// Validates the holdout or folds. `rows` is the number of groups if the rows are grouped.
+fn check_validation(validation: NewValidation, rows: u64) -> Result<Validation, PlanError> {
+    match validation {
+        NewValidation::Holdout(fraction) if fraction > 0.0 && fraction <= 0.9 => {
+            Ok(Validation::Holdout(fraction))
+        }
+        NewValidation::Holdout(fraction) => {
+            let detail = format!("holdout must be a fraction greater than 0 and at most 0.9, not {fraction}");
+            Err(PlanError::new(ErrorCode::BadHoldout, detail))
+        }
+        NewValidation::Folds(folds) if (2..=MAX_FOLDS).contains(&folds) && u64::from(folds) <= rows => {
+            Ok(Validation::Folds(folds))
+        }
+        NewValidation::Folds(folds) => {
+            let detail = format!(
+                "folds must be from 2 to {MAX_FOLDS} and at most the number of rows or groups, not {folds}"
+            );
+            Err(PlanError::new(ErrorCode::BadFolds, detail))
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Plans a training.
+
+use dml_core::{
+    Dataset, Digest, Effort, EnsembleSpec, ErrorCode, Method, ModelSpec, Params, Plan, Recipe, TrainingSpec,
+    Validation, job::LearningProblem, recipe::ENSEMBLE, training::MAX_MODELS,
+};
+
+use super::{
+    NewEnsemble, NewModel, PlanError, TrainingRequest,
+    options::{RecipeRequest, RequestedRecipe},
+    planner::{DEFAULT_HOLDOUT, Planner, check_size, needs_regression, resolve_task},
+};
+use crate::{
+    Engine,
+    engine::{default_folds, shape},
+};
+
+/// Maximum number of ensemble members. Each member's predictions for the held-out rows are cached.
+pub const MAX_MEMBERS: usize = 100;
+
+/// Limits of effort `best`, whose ensemble can hold a model for each fold of each candidate.
+const MAX_BAGGED_FOLDS: u32 = 20;
+const MAX_CANDIDATES: usize = 50;
+
+impl TrainingRequest {
+    /// Validates the request against `dataset`, fills in the defaults, and partitions each job into work units.
+    pub fn plan(&self, engine: &Engine, dataset: &Dataset) -> Result<TrainingSpec, PlanError> {
+        let requested = self.requested_recipe(engine, dataset)?;
+        self.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
+    }
+
+    /// Returns the recipe that the request asks for. A cluster may have to use another.
+    #[doc(hidden)]
+    pub fn requested_recipe(&self, engine: &Engine, dataset: &Dataset) -> Result<RequestedRecipe, PlanError> {
+        let is_portfolio = self.models.is_empty() && self.ensemble.is_none();
+        let request = RecipeRequest {
+            options: &self.options,
+            params: self.models.iter().map(|model| &model.params).collect(),
+            default_effort: if is_portfolio { Effort::Default } else { Effort::Fast },
+            inherits_effort: self.ensemble.is_none(),
+            is_complete: is_complete(engine, self),
+        };
+        request.resolve(dataset.column(&self.target))
+    }
+
+    /// Plans the request with `recipe`, or with version 1 if it is `None`.
+    #[doc(hidden)]
+    pub fn plan_recipe(
+        &self,
+        engine: &Engine,
+        dataset_id: Digest,
+        dataset: &Dataset,
+        recipe: Option<&Recipe>,
+    ) -> Result<TrainingSpec, PlanError> {
+        let Self { target, options, .. } = self;
+        let algorithms = self.models.iter().map(|model| (model.kind.as_str(), &model.params));
+        let needs_regression = needs_regression(engine, algorithms, options.metric.as_deref());
+        let task = resolve_task(dataset, options.task, target, needs_regression);
+        // Ensemble members are evaluated together, on rows that none of them was trained on.
+        let validation = options.validation.or(self.ensemble.map(|_| DEFAULT_HOLDOUT));
+        build_spec(engine, &Planner { dataset_id, dataset, task, target, options, validation }, self, recipe)
+    }
+}
+
+/// Returns `true` if a request leaves nothing to a default, as one made by `TrainingView::to_request`.
+fn is_complete(engine: &Engine, new: &TrainingRequest) -> bool {
+    let Some(task) = new.options.task else { return false };
+    let has_all_params = |model: &NewModel| {
+        let completed = engine.registry().check(&model.kind, task, &model.params);
+        completed.is_ok_and(|completed| completed.0.len() == model.params.0.len())
+    };
+    let has_all_fields = new.options.features.is_some()
+        && new.options.validation.is_some()
+        && new.options.seed.is_some()
+        && new.options.priority.is_some();
+    has_all_fields && (1..=MAX_MODELS).contains(&new.models.len()) && new.models.iter().all(has_all_params)
+}
+
+/// Validates the request as far as possible before training starts, and partitions each job into work units.
+fn build_spec(
+    engine: &Engine,
+    planner: &Planner<'_>,
+    new: &TrainingRequest,
+    recipe: Option<&Recipe>,
+) -> Result<TrainingSpec, PlanError> {
+    if let Some(recipe) = recipe.filter(|_| new.ensemble.is_some()) {
+        check_ensemble_recipe(recipe)?;
+    }
+    let (base, recipe) =
+        planner.base_spec(engine, recipe, |recipe, shape| default_folds(recipe.effort, shape))?;
+    let recipe = recipe.as_ref();
+    let task = base.problem.task;
+    let shape = shape(planner.dataset, &base.problem);
+    let named = named_models(&new.models)?;
+    let is_portfolio = named.is_empty();
+    let requested =
+        if is_portfolio { portfolio(engine, recipe, planner.dataset, &base.problem) } else { named };
+    let is_bagging = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
+    let mut models: Vec<ModelSpec> = Vec::new();
+    for (kind, params) in requested {
+        let params = match recipe {
+            Some(recipe) => recipe.apply(&params),
+            None => params,
+        };
+        let params = engine.registry().complete(&kind, task, &params, &shape)?;
+        planner.check_model(engine, &base.problem, &kind, &params)?;
+        let plan = engine.plan_fit(&kind, &params, &shape)?;
+        let model = ModelSpec { kind, params, plan };
+        // Bagged members may be identical, because each trains on its own sample of the rows.
+        if is_bagging || !models.contains(&model) {
+            models.push(model);
+        } else if !is_portfolio {
+            let detail =
+                format!("{} is listed twice with the same hyperparameters: remove the duplicate", model.kind);
+            return Err(PlanError::new(ErrorCode::ModelTwice, detail));
+        }
+    }
+    let ensemble = check_ensemble(new.ensemble, base.validation, models.len())?;
+    let metric = match recipe {
+        Some(recipe) => {
+            let params: Vec<&Params> = models.iter().map(|model| &model.params).collect();
+            Some(planner.metric(shape.classes, recipe, &params, !is_portfolio)?)
+        }
+        None => planner.first_recipe_metric(shape.classes)?,
+    };
+    if let Some(recipe) = recipe.filter(|recipe| recipe.effort == Effort::Best) {
+        check_bagging(base.validation, models.len())?;
+        let params = recipe.apply(&Params::default());
+        models.push(ModelSpec { kind: ENSEMBLE.into(), params, plan: Plan::sequential(1) });
+    }
+    let mut spec = TrainingSpec { models, ensemble, metric, ..base };
+    spec.evaluate = engine.plan_evaluate_models(planner.dataset, &spec);
+    check_size(&spec, spec.models.len())?;
+    engine.check_training_size(planner.dataset, &spec)?;
+    Ok(spec)
+}
+
+/// Returns the algorithms that a request names with their own hyperparameters. A repeated request also lists the
+/// ensemble of effort `best`, which is left out.
+fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, PlanError> {
+    if models.len() > MAX_MODELS {
+        let detail = format!(
+            "a training can have at most {MAX_MODELS} models, not {}: split it into several trainings",
+            models.len()
+        );
+        return Err(PlanError::new(ErrorCode::TooManyModels, detail));
+    }
+    let is_ensemble = |model: &NewModel| {
+        model.kind == ENSEMBLE
+            && Recipe::from_params(&model.params).is_some_and(|recipe| recipe.effort == Effort::Best)
+    };
+    let named = models.iter().filter(|model| !is_ensemble(model));
+    Ok(named.map(|model| (model.kind.clone(), model.params.hyperparameters())).collect())
+}
+
+/// Returns the models of a request that names none.
+fn portfolio(
+    engine: &Engine,
+    recipe: Option<&Recipe>,
+    dataset: &Dataset,
+    problem: &LearningProblem,
+) -> Vec<(String, Params)> {
+    let Some(recipe) = recipe else {
+        let defaults = engine.registry().defaults(problem.task).into_iter();
+        return defaults.map(|algorithm| (algorithm.name.into(), Params::default())).collect();
+    };
+    engine.portfolio(recipe, dataset, problem)
+}
+
+fn check_bagging(validation: Validation, candidates: usize) -> Result<(), PlanError> {
+    if candidates > MAX_CANDIDATES {
+        let detail =
+            format!("effort best combines at most {MAX_CANDIDATES} models, not {candidates}: list fewer");
+        return Err(PlanError::new(ErrorCode::TooManyModels, detail));
+    }
+    match validation {
+        Validation::Folds(folds) if folds > MAX_BAGGED_FOLDS => {
+            let detail = format!("effort best bags at most {MAX_BAGGED_FOLDS} folds, not {folds}: use fewer");
+            Err(PlanError::new(ErrorCode::BadFolds, detail))
+        }
+        Validation::Folds(_) | Validation::Holdout(_) => Ok(()),
+    }
+}
+
+/// Rejects the options that the members of an `ensemble` cannot have.
+fn check_ensemble_recipe(recipe: &Recipe) -> Result<(), PlanError> {
+    let options = [
+        (recipe.effort != Effort::Fast, format!("effort {}", recipe.effort.name())),
+        (recipe.time.is_some(), "time".into()),
+        (recipe.weight.is_some(), "weight".into()),
+        (recipe.threshold.is_some(), "threshold".into()),
+    ];
+    let Some((_, option)) = options.into_iter().find(|(is_set, _)| *is_set) else { return Ok(()) };
+    let detail = format!(
+        "ensemble cannot be combined with {option}: remove ensemble and use effort best, which also builds an ensemble"
+    );
+    Err(PlanError::new(ErrorCode::BadEnsemble, detail))
+}
+
+/// Validates the ensemble options. An ensemble needs a holdout, because it is evaluated on rows that no
+/// member was trained on.
+fn check_ensemble(
+    requested: Option<NewEnsemble>,
+    validation: Validation,
+    members: usize,
+) -> Result<Option<EnsembleSpec>, PlanError> {
+    let Some(NewEnsemble { method, min_members }) = requested else { return Ok(None) };
+    let invalid = |detail: String| Err(PlanError::new(ErrorCode::BadEnsemble, detail));
+    let min_members = min_members.unwrap_or(1);
+    match validation {
+        Validation::Folds(_) => invalid(
+            "cross-validation leaves no held-out rows to evaluate the ensemble on: use holdout instead of \
+             folds"
+                .into(),
+        ),
+        Validation::Holdout(_) if !(2..=MAX_MEMBERS).contains(&members) => {
+            invalid(format!("an ensemble must have from 2 to {MAX_MEMBERS} models, not {members}"))
+        }
+        Validation::Holdout(_) if min_members == 0 || min_members as usize > members => invalid(format!(
+            "min_members must be from 1 to {members}, the number of members, not \
+                             {min_members}"
+        )),
+        Validation::Holdout(_) => Ok(Some(EnsembleSpec { method, min_members })),
+    }
+}

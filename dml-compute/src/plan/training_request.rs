@@ -1,0 +1,233 @@
+//! The request for a training.
+
+use dml_core::{Effort, Method, Params, Task, Validation};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{FitOptions, request_body::object_or_array};
+
+/// A request to create a training.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "NewTraining", deny_unknown_fields))]
+#[non_exhaustive]
+pub struct TrainingRequest {
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    pub dataset: String,
+    /// The target column.
+    pub target: String,
+    /// The models to train. Defaults to a portfolio that depends on the effort, the task and the size of the table.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub models: Vec<NewModel>,
+    /// The ensemble settings, to combine the models into an ensemble.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub ensemble: Option<NewEnsemble>,
+    /// The name. Derived from the dataset and the target by default.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub name: Option<String>,
+    /// The options that apply to all models.
+    #[serde(flatten)]
+    pub options: FitOptions,
+}
+
+impl TrainingRequest {
+    /// Creates a request to train the default portfolio, with all columns except `target` as features. `dataset`
+    /// is an ID or a name.
+    pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
+        NewTraining::new(dataset, target).into()
+    }
+}
+
+impl From<NewTraining> for TrainingRequest {
+    fn from(new: NewTraining) -> Self {
+        let NewTraining { dataset, target, models, ensemble, name, .. } = new;
+        let NewTraining { task, features, group, validation, metric, seed, priority, .. } = new;
+        let options =
+            FitOptions { task, features, group, validation, metric, seed, priority, ..FitOptions::default() };
+        Self { dataset, target, models, ensemble, name, options }
+    }
+}
+
+crate::with_recipe_fields! {
+    /// The JSON object of a request. Error messages list the fields in this order.
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct TrainingFields { effort: Option<Effort>, } .. {
+        requires: Option<NewRequirements>,
+        task: Option<Task>,
+        dataset: String,
+        target: String,
+        #[serde(default)]
+        models: Vec<NewModel>,
+        features: Option<Vec<String>>,
+        group: Option<String>,
+        validation: Option<NewValidation>,
+        seed: Option<u64>,
+        priority: Option<i32>,
+        name: Option<String>,
+        ensemble: Option<NewEnsemble>,
+        metric: Option<String>,
+    }
+}
+
+impl<'de> Deserialize<'de> for TrainingRequest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        object_or_array::<NewTraining, _, _, _>(deserializer, "NewTraining", |fields: TrainingFields| {
+            let options = fields.fit_options();
+            let TrainingFields { effort, features, requires, .. } = fields;
+            let TrainingFields { dataset, target, models, ensemble, name, .. } = fields;
+            let options = FitOptions { effort, features, requires: requires.unwrap_or_default(), ..options };
+            Self { dataset, target, models, ensemble, name, options }
+        })
+    }
+}
+
+/// The basic fields of a [`TrainingRequest`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewTraining {
+    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub task: Option<Task>,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    pub dataset: String,
+    /// The target column.
+    pub target: String,
+    /// The models to train. Defaults to a portfolio that depends on the effort, the task and the size of the table.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub models: Vec<NewModel>,
+    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub features: Option<Vec<String>>,
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub group: Option<String>,
+    /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
+    /// of the table.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub validation: Option<NewValidation>,
+    /// The random seed. Defaults to 0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub seed: Option<u64>,
+    /// The scheduling priority. Higher values run first. Defaults to 0.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub priority: Option<i32>,
+    /// The name. Derived from the dataset and the target by default.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub name: Option<String>,
+    /// The ensemble settings, to combine the models into an ensemble.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub ensemble: Option<NewEnsemble>,
+    /// The metric that ranks the models, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
+    /// classification, or to accuracy for named models with effort `fast`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub metric: Option<String>,
+}
+
+impl NewTraining {
+    /// Creates a request to train the default portfolio, with all columns except `target` as features. `dataset`
+    /// is an ID or a name.
+    pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
+        Self {
+            task: None,
+            dataset: dataset.into(),
+            target: target.into(),
+            models: Vec::new(),
+            features: None,
+            group: None,
+            validation: None,
+            seed: None,
+            priority: None,
+            name: None,
+            ensemble: None,
+            metric: None,
+        }
+    }
+}
+
+/// An algorithm to train, with its hyperparameters.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewModel {
+    /// The algorithm, as listed by `GET /v1/kinds`.
+    pub kind: String,
+    /// The hyperparameters that override the defaults.
+    #[serde(default)]
+    pub params: Params,
+}
+
+/// A validation method: either a holdout or cross-validation.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum NewValidation {
+    /// The fraction of rows held out for evaluation.
+    Holdout(f64),
+    /// The number of cross-validation folds.
+    Folds(u32),
+}
+
+impl<'de> Deserialize<'de> for NewValidation {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct ValidationFields {
+            holdout: Option<f64>,
+            folds: Option<u32>,
+        }
+        match ValidationFields::deserialize(deserializer)? {
+            ValidationFields { holdout: Some(fraction), folds: None } => Ok(Self::Holdout(fraction)),
+            ValidationFields { holdout: None, folds: Some(folds) } => Ok(Self::Folds(folds)),
+            ValidationFields { .. } => Err(serde::de::Error::custom(
+                "validation must be either {\"holdout\": FRACTION} or {\"folds\": N}",
+            )),
+        }
+    }
+}
+
+impl From<Validation> for NewValidation {
+    fn from(validation: Validation) -> Self {
+        match validation {
+            Validation::Holdout(fraction) => Self::Holdout(fraction),
+            Validation::Folds(folds) => Self::Folds(folds),
+        }
+    }
+}
+
+/// The settings for combining a training's models into an ensemble.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NewEnsemble {
+    /// The method that combines the members' predictions.
+    pub method: Method,
+    /// The minimum number of available members needed to predict. Defaults to 1.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub min_members: Option<u32>,
+}
+
+/// The resources that each work unit needs. They affect where and when it runs, never its result.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewRequirements {
+    /// The labels that the worker must have.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub labels: Vec<String>,
+    /// The number of slots that a work unit occupies. Defaults to 1.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub slots: Option<u32>,
+    /// The peak memory of a work unit, in bytes. Defaults to an estimate for each job.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub memory: Option<u64>,
+}
+
+impl NewRequirements {
+    /// Returns `true` if nothing is required.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
