@@ -158,7 +158,7 @@ fn too_large(what: &str, limit: u64) -> Problem {
     Problem::of(ErrorCode::BodyTooLarge, detail)
 }
 
-pub(crate) fn bad_model(why: impl std::fmt::Display) -> Problem {
+pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
         "this is not a model that the cluster can load: {why}; send an ONNX file, or one that `dml model download` wrote"
     );

@@ -32,13 +32,13 @@ pub(crate) struct UserLedger {
 impl Services {
     /// Checks that `user` has `scope`, and returns the ledger as they see it.
     pub(super) fn ledger(&self, user: &Requester, scope: Scope) -> Result<UserLedger, Problem> {
-        UserLedger::new(&self.authorize(user, scope)?, Consistency::Linearizable)
+        Ok(UserLedger::new(&self.authorize(user, scope)?, Consistency::Linearizable))
     }
 }
 
 impl UserLedger {
-    pub(crate) fn new(cx: &Context, consistency: Consistency) -> Result<Self, Problem> {
-        Ok(Self { cx: cx.clone(), actor: cx.user.actor.clone(), consistency })
+    pub(crate) fn new(cx: &Context, consistency: Consistency) -> Self {
+        Self { cx: cx.clone(), actor: cx.user.actor.clone(), consistency }
     }
 
     /// Returns the owner, if only one, and the prefix that `query` selects among names that cannot be shared. Returns
@@ -315,7 +315,7 @@ fn subject(operation: &Operation) -> String {
     }
 }
 
-pub(crate) fn bad_name(text: &str, error: InvalidInput) -> Problem {
+pub(super) fn bad_name(text: &str, error: InvalidInput) -> Problem {
     let shown: String = text.chars().take(80).collect();
     Problem::of(ErrorCode::BadName, format!("{shown:?} is not valid: {error}"))
 }
@@ -337,7 +337,7 @@ fn page(listing: Listing, cursor: impl Fn(&Item) -> String) -> Page<Item> {
     Page { items: listing.items, next_cursor }
 }
 
-pub(crate) fn parse_position(cursor: &str) -> Result<Position, Problem> {
+pub(super) fn parse_position(cursor: &str) -> Result<Position, Problem> {
     let (key, number) = cursor.rsplit_once('@').ok_or_else(bad_cursor)?;
     key.parse().ok().zip(number.parse().ok()).ok_or_else(bad_cursor)
 }

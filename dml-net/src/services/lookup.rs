@@ -17,12 +17,12 @@ use dml_net_transport::identity::admin_proof::Credential;
 use super::Context;
 
 /// Sends a request to a db node, and converts a refusal into a [`Problem`].
-pub(crate) async fn db_request(cx: &Context, request: Request) -> Result<Response, Problem> {
+pub(super) async fn db_request(cx: &Context, request: Request) -> Result<Response, Problem> {
     db_request_as(cx, request, None).await
 }
 
 /// Sends a request like [`db_request`], and forwards the credential that the user presented.
-pub(crate) async fn db_request_as(
+pub(super) async fn db_request_as(
     cx: &Context,
     request: Request,
     credential: Option<Credential>,
@@ -44,16 +44,16 @@ pub(super) async fn fetch_family(cx: &Context, id: Digest) -> Result<Vec<RecordE
 
 /// Returns the error for a response that does not match its request, which indicates a db node of another
 /// version.
-pub(crate) fn unexpected_response() -> Problem {
+pub(super) fn unexpected_response() -> Problem {
     LinkError::Garbled("a response that does not match the request").into()
 }
 
-pub(crate) fn internal_error(error: impl std::fmt::Display) -> Problem {
+pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {
     Problem::internal(error.to_string())
 }
 
 /// Resolves a name, ID or ID prefix to an ID.
-pub(crate) async fn resolve_id(cx: &Context, kind: RecordKind, id_or_name: &str) -> Result<Digest, Problem> {
+pub(super) async fn resolve_id(cx: &Context, kind: RecordKind, id_or_name: &str) -> Result<Digest, Problem> {
     let find = Request::Find { kind, text: id_or_name.into() };
     match db_request(cx, find).await {
         Ok(Response::Found(id)) => Ok(id),
@@ -68,7 +68,7 @@ pub(crate) async fn resolve_id(cx: &Context, kind: RecordKind, id_or_name: &str)
 }
 
 /// Returns `true` if no db node responds, so that further requests are pointless.
-pub(crate) fn is_disconnected(cx: &Context) -> bool {
+pub(super) fn is_disconnected(cx: &Context) -> bool {
     cx.worker.link.nodes().iter().all(|(_, _, active, _)| !active)
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn is_disconnected(cx: &Context) -> bool {
 pub const DB_NODE_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Returns a suffix for "not found" messages if some db nodes are unreachable, or else an empty string.
-pub(crate) fn unreachable_hint(cx: &Context) -> String {
+pub(super) fn unreachable_hint(cx: &Context) -> String {
     let nodes = cx.worker.link.nodes();
     let nodes = match nodes.iter().filter(|(_, _, active, age)| !active && *age < DB_NODE_EXPIRY).count() {
         0 => return String::new(),
@@ -87,10 +87,10 @@ pub(crate) fn unreachable_hint(cx: &Context) -> String {
 }
 
 /// Maximum number of concurrent fetches for one response, such as the items of a page.
-pub(crate) const FETCH_CONCURRENCY: usize = 16;
+pub(super) const FETCH_CONCURRENCY: usize = 16;
 
 /// Trims a resource name and checks that it is printable, not too long, and cannot be mistaken for an ID or a path.
-pub(crate) fn check_name(name: &str) -> Result<String, Problem> {
+pub(super) fn check_name(name: &str) -> Result<String, Problem> {
     let name = name.trim();
     match name {
         "" => Err(Problem::of(ErrorCode::BadName, "the name is empty: give one, such as ?name=penguins")),

@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Fetches one page of the records of a kind, and the cursor for the next page.
-pub(crate) async fn fetch_page(
+pub(super) async fn fetch_page(
     cx: &Context,
     kind: RecordKind,
     paging: &Paging,
@@ -27,14 +27,14 @@ pub(crate) async fn fetch_page(
     Ok((entries, next.map(|cursor| format!("{}-{}", cursor.created_ms, cursor.id))))
 }
 
-pub(crate) fn check_limit(limit: usize) -> Result<usize, Problem> {
+pub(super) fn check_limit(limit: usize) -> Result<usize, Problem> {
     if !(1..=1000).contains(&limit) {
         return Err(Problem::of(ErrorCode::BadLimit, format!("limit must be from 1 to 1000, not {limit}")));
     }
     Ok(limit)
 }
 
-pub(crate) fn bad_cursor() -> Problem {
+pub(super) fn bad_cursor() -> Problem {
     Problem::of(ErrorCode::BadCursor, "invalid cursor: use next_cursor from the previous page")
 }
 

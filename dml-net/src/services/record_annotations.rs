@@ -49,7 +49,7 @@ pub(crate) fn current(names: &Names) -> Annotations {
 }
 
 /// Returns the name that records `change` after the edits in `names`, or `None` if it would change nothing.
-pub(crate) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<Option<String>, Problem> {
+pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<Option<String>, Problem> {
     let mut annotations = current(names);
     // Store only what differs, so that a repeated request adds nothing.
     change.description.take_if(|description| *description == annotations.description);

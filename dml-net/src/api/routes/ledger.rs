@@ -46,16 +46,14 @@ pub(super) fn declare(api: &mut Operations) {
         .optional_body()
         .json::<ContentRef>("201", "The value for the entry's `version.content`.");
     let summary = "Restores a version with its number, author and time";
-    api.post("/v1/ledger/entries",
-        Admin,
-        restore_entry, summary)
-    .description(
-        "Store its content with `/v1/ledger/content` first. Requires an administrator if the cluster uses \
-         authentication.",
-    )
-    .idempotency_key()
-    .json_request::<BackupItem>()
-    .json::<NamedVersion>("200", "The version.");
+    api.post("/v1/ledger/entries", Admin, restore_entry, summary)
+        .description(
+            "Store its content with `/v1/ledger/content` first. Requires an administrator if the cluster \
+             uses authentication.",
+        )
+        .idempotency_key()
+        .json_request::<BackupItem>()
+        .json::<NamedVersion>("200", "The version.");
 }
 
 #[derive(Deserialize)]

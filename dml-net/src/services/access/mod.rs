@@ -3,7 +3,9 @@
 pub(crate) mod authentication;
 pub(crate) mod credential_cache;
 pub(crate) mod requester;
-pub(crate) mod revocations;
+mod revocations;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tokens;
 
 use super::Services;

@@ -116,7 +116,7 @@ async fn waiting_classes(cx: &Context, root: Digest) -> Option<Vec<Requirements>
 }
 
 /// Resolves a name or ID prefix of any resource kind. A full ID, including a job's, is returned unchecked.
-pub(crate) async fn resolve_any_id(cx: &Context, id_or_name: &str) -> Result<Digest, Problem> {
+pub(super) async fn resolve_any_id(cx: &Context, id_or_name: &str) -> Result<Digest, Problem> {
     if let Ok(id) = id_or_name.parse() {
         return Ok(id);
     }

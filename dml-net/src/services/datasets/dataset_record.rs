@@ -18,7 +18,7 @@ use crate::services::{
 };
 
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
-pub(crate) const MAX_NOTES_BYTES: usize = 32 << 10;
+pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
 
 pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<WithNotes<DatasetView>, Problem> {
     let entries = fetch_family(cx, id).await?;
@@ -36,11 +36,11 @@ pub(crate) fn view(entry: RecordEntry) -> Option<DatasetView> {
     Some(DatasetView { id: entry.id, name, rows, bytes, columns, created_ms, replicas: None })
 }
 
-pub(crate) fn notes_json(notes: &[Note]) -> String {
+pub(super) fn notes_json(notes: &[Note]) -> String {
     serde_json::to_string(notes).expect("notes are plain data")
 }
 
-pub(crate) async fn record_notes(cx: &Context, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
+pub(super) async fn record_notes(cx: &Context, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
     let annotation = Metadata::notes_name(notes);
     after_write(cx, cx.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
 }

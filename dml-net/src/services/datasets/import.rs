@@ -82,7 +82,7 @@ impl TableImport {
         file: &str,
         key: &IdempotencyKey,
     ) -> Result<WithNotes<DatasetView>, Problem> {
-        let item = UserLedger::new(cx, Consistency::Linearizable)?.resolve(Namespace::File, file).await?;
+        let item = UserLedger::new(cx, Consistency::Linearizable).resolve(Namespace::File, file).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
         self.name = self.name.or_else(|| check_name(upload::stem(file_name)).ok());
         let bytes = ContentReader::open(cx, &item).await?.read(0..u64::MAX);

@@ -1,7 +1,7 @@
 //! Upload, inspection and download of tables.
 
 pub(crate) mod dataset_record;
-pub(crate) mod feature_sets;
+mod feature_sets;
 pub(crate) mod import;
 pub(crate) mod rows;
 pub(crate) mod upload;

@@ -100,7 +100,7 @@ impl RowRange {
     }
 }
 
-pub(crate) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+pub(super) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
     range.validate()?;
     let id = resolve_id(cx, RecordKind::Dataset, id).await?;
     let chunks = cx.worker.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
@@ -108,7 +108,7 @@ pub(crate) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Resul
 }
 
 /// Returns results, out of those up to the first unfinished work unit.
-pub(crate) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+pub(super) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
     range.validate()?;
     let id = resolve_id(cx, RecordKind::Prediction, id).await?;
     let job = PredictionSnapshot::fetch(cx, id, 0, 0).await?.into_job()?;

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use dml_net_protocol::problem::Problem;
 use tokio::sync::mpsc;
 
-pub(crate) use crate::api::upload::{check_media_type, is_ndjson, media_type};
 use crate::services::byte_stream::{ByteStream, next_chunk};
 
 /// Number of body chunks queued for the parser: about 2 MiB, which can arrive while a table chunk is built.
@@ -80,7 +79,7 @@ impl Read for BodyReader {
 }
 
 /// Strips the format and compression extensions: `houses.csv.gz` becomes `houses`.
-pub(crate) fn stem(name: &str) -> &str {
+pub(super) fn stem(name: &str) -> &str {
     let name = strip_compression_extension(name);
     name.rsplit_once('.').map_or(name, |(stem, _)| stem)
 }

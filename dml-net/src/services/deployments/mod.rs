@@ -1,12 +1,12 @@
 //! Deployments and their tasks.
 
-pub(crate) mod drift;
-pub(crate) mod lifecycle;
-pub(crate) mod lineage;
+mod drift;
+mod lifecycle;
+mod lineage;
 pub(crate) mod metrics;
 pub(crate) mod status;
-pub(crate) mod submission;
-pub(crate) mod tasks;
+mod submission;
+mod tasks;
 
 use crate::services::Services;
 

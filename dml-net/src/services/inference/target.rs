@@ -101,7 +101,7 @@ pub(crate) struct DeployedTarget {
 impl DeployedTarget {
     pub(super) async fn choose(cx: &Context, name: &str, version: Option<u64>) -> Result<Self, Problem> {
         let started = Instant::now();
-        let ledger = UserLedger::new(cx, Consistency::Stale)?;
+        let ledger = UserLedger::new(cx, Consistency::Stale);
         let own = ledger.own();
         let key = own_key(&ledger, Namespace::Deployment, name)?;
         let route = cx.worker.serving.routes().find(&key).await?.ok_or_else(|| not_found(&key, own))?;

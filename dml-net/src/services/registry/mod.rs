@@ -1,6 +1,6 @@
 //! Registered models, their versions, aliases and annotations.
 
-pub(crate) mod baseline;
+mod baseline;
 pub(crate) mod registration;
 pub(crate) mod versions;
 

@@ -41,7 +41,7 @@ pub(crate) async fn find(
     reference: &str,
     consistency: Consistency,
 ) -> Result<(ModelVersionView, Digest), Problem> {
-    let ledger = UserLedger::new(cx, consistency)?;
+    let ledger = UserLedger::new(cx, consistency);
     let item = ledger.resolve(Namespace::Model, reference).await?;
     Ok((version_view(&item, ledger.own())?, ContentReader::open(cx, &item).await?.model_blob()?))
 }
@@ -49,7 +49,7 @@ pub(crate) async fn find(
 /// Returns `true` if the registry has the name in `NAME[@VERSION-or-ALIAS]`, whether or not it has that version.
 pub(crate) async fn has_name(cx: &Context, reference: &str, consistency: Consistency) -> bool {
     let describe = async {
-        let ledger = UserLedger::new(cx, consistency).ok()?;
+        let ledger = UserLedger::new(cx, consistency);
         let key = ledger.key(Namespace::Model, Reference::parse(reference).ok()?.name).ok()?;
         ledger.describe(&key).await.ok()
     };

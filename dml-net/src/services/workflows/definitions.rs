@@ -33,7 +33,7 @@ async fn with_compiler<T: Send + 'static>(
 }
 
 /// Returns the key and the definition of the workflow that `source` describes.
-pub(crate) async fn compile(ledger: &UserLedger, source: String) -> Result<(Key, Definition), Problem> {
+pub(super) async fn compile(ledger: &UserLedger, source: String) -> Result<(Key, Definition), Problem> {
     let compiled = with_compiler(ledger, move |options| workflows::compile(&source, &options.custom)).await?;
     let (name, definition) = compiled.map_err(|errors| {
         let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
@@ -162,6 +162,6 @@ impl Workflows<'_> {
     }
 }
 
-pub(crate) fn no_version(name: &str, number: u64) -> Problem {
+pub(super) fn no_version(name: &str, number: u64) -> Problem {
     Problem::not_found(format!("'{name}' has no version {number}: see `dml workflow show`"))
 }

@@ -23,7 +23,7 @@ pub(crate) async fn read(
 }
 
 /// Performs a query about one workflow, and fails if that does not exist.
-pub(crate) async fn read_workflow(
+pub(super) async fn read_workflow(
     ledger: &UserLedger,
     key: &Key,
     query: WorkflowQuery,
@@ -46,7 +46,7 @@ pub(crate) async fn run(ledger: &UserLedger, prefix: &Key, is_stale: bool) -> Re
     only_run(ledger, prefix, read(ledger, WorkflowQuery::Run(prefix.clone()), is_stale).await?.runs)
 }
 
-pub(crate) fn only_run(
+pub(super) fn only_run(
     ledger: &UserLedger,
     prefix: &Key,
     mut runs: Vec<RunView>,
