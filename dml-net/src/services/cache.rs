@@ -19,8 +19,6 @@ use serde::Serialize;
 
 use super::{models::resolved_model::ResolvedModel, trainings::training_status::TrainingSnapshot};
 
-pub(super) use dml_net_worker::serving::LoadedModel;
-
 /// Time to live of a cached lookup.
 const TTL: Duration = Duration::from_secs(1);
 

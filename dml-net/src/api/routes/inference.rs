@@ -49,7 +49,8 @@ fn declare_predict(api: &mut Operations) {
     let by_position = json!({ "type": "object", "required": ["rows"], "properties": { "rows": matrix } });
     let json_bodies = (JSON, json!({ "anyOf": [rows, row_array(), by_position, matrix, images] }));
     let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
-    api.post("/v1/deployments/{name}/predict", Online, predict::with_deployment, "Predicts rows or images with a deployment")
+    let summary = "Predicts rows or images with a deployment";
+    api.post("/v1/deployments/{name}/predict", Online, predict::with_deployment, summary)
         .description(
             "Takes the bodies and options of `POST /v1/models/{id}/predict`. An imported model also takes rows as \
              arrays. An image model takes one JPEG or PNG file, or base64 strings in `images`.",

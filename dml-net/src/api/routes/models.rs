@@ -103,7 +103,8 @@ fn declare_model_files(api: &mut Operations) {
         "properties": { "model": binary(), "rows": binary() },
     });
     let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
-    api.post("/v1/model-files/predict", Write, model_file::predict, "Predicts rows with a model file").body_limit(model_file::MAX_FORM_BYTES)
+    api.post("/v1/model-files/predict", Write, model_file::predict, "Predicts rows with a model file")
+        .body_limit(model_file::MAX_FORM_BYTES)
         .description(
             "The form has a native model file in `model`, and a body of `POST /v1/models/{id}/predict` with its \
              media type in `rows`. It may be up to 192 MiB. Nothing is stored.",

@@ -21,6 +21,7 @@ use dml_net_protocol::{
     view::{DatasetView, WithNotes},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
+use dml_net_worker::serving::LoadedModel;
 use futures_util::future::join_all;
 use tokio::{runtime::Handle, task::JoinHandle};
 
@@ -32,7 +33,6 @@ use super::{
 use crate::services::{
     Context,
     byte_stream::ByteStream,
-    cache::LoadedModel,
     content::ContentReader,
     idempotency::IdempotencyKey,
     ledger::UserLedger,

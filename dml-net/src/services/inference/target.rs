@@ -47,8 +47,8 @@ impl Target {
         self.label.as_deref()
     }
 
-    /// Answers a request of any protocol. `decode` returns the queries, and the state that `encode` needs. With a model that
-    /// computes in this process, all three steps run on one thread.
+    /// Answers a request of any protocol. `decode` returns the queries, and the state that `encode` needs.
+    /// With a model that computes in this process, all three steps run on one thread.
     pub(crate) async fn predict<S: Send + 'static, T: Send + 'static>(
         &self,
         offload: Offload,

@@ -9,8 +9,9 @@ use std::{
 use dml_compute::model::drift::{Baseline, sample_rows};
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::LoadedModel;
 
-use crate::services::{Context, cache::LoadedModel, models::scan};
+use crate::services::{Context, models::scan};
 
 /// The number of sampled rows. Within this range, it is as many as the model predicts in [`SAMPLE_TIME`].
 const SAMPLE_ROWS: RangeInclusive<usize> = 1_000..=5_000;
