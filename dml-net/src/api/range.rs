@@ -237,7 +237,8 @@ fn range_not_satisfiable(total: u64) -> Response {
 }
 
 fn precondition_failed() -> Problem {
-    let detail = "If-Match does not match the current ETag: the resource was changed, or replaced by another with the same name";
+    let detail = "If-Match does not match the current ETag: the resource was changed, or replaced by \
+                  another with the same name";
     Problem::of(ErrorCode::Changed, detail)
 }
 

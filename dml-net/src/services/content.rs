@@ -160,7 +160,8 @@ fn too_large(what: &str, limit: u64) -> Problem {
 
 pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
-        "this is not a model that the cluster can load: {why}; send an ONNX file, or one that `dml model download` wrote"
+        "this is not a model that the cluster can load: {why}; send an ONNX file, or one that `dml model \
+         download` wrote"
     );
     Problem::of(ErrorCode::BadModel, detail)
 }
@@ -207,7 +208,8 @@ impl ContentReader {
         let chunks = cx.worker.link.content_chunks(content.id).await?;
         let missing = || {
             let detail = format!(
-                "the content of version {} is on no reachable db node, or has just been purged: see `dml cluster`, and retry",
+                "the content of version {} is on no reachable db node, or has just been purged: see `dml \
+                 cluster`, and retry",
                 item.version.number
             );
             Problem::unavailable(detail)

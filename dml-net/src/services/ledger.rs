@@ -238,15 +238,16 @@ impl UserLedger {
             Rejection::TooMany => bad_field(InvalidInput::TooMany),
             Rejection::QuotaExceeded(quota) => {
                 let detail = format!(
-                    "the names and versions in this cluster have reached the ledger's quota of {}: purge some, or start \
-                     the db nodes with a larger --ledger-quota",
+                    "the names and versions in this cluster have reached the ledger's quota of {}: purge \
+                     some, or start the db nodes with a larger --ledger-quota",
                     size(quota)
                 );
                 Problem::of(ErrorCode::QuotaExceeded, detail)
             }
             Rejection::ContentExpired => Problem::of(
                 ErrorCode::ContentExpired,
-                "the content was stored too long ago to be named: send it again, and change any Idempotency-Key",
+                "the content was stored too long ago to be named: send it again, and change any \
+                 Idempotency-Key",
             ),
             Rejection::Deployed(version) => Problem::of(
                 ErrorCode::InUse,

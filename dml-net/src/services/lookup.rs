@@ -98,7 +98,8 @@ pub(super) fn check_name(name: &str) -> Result<String, Problem> {
             Err(Problem::of(ErrorCode::BadName, "the name is longer than 200 bytes: shorten it"))
         }
         _ if !name.chars().all(is_name_char) || name.starts_with('.') => {
-            let detail = "a name may contain only letters, digits, spaces and - _ . , + ( ) = # @, and must not start with a dot";
+            let detail = "a name may contain only letters, digits, spaces and - _ . , + ( ) = # @, and \
+                          must not start with a dot";
             Err(Problem::of(ErrorCode::BadName, detail))
         }
         _ if name.parse::<Digest>().is_ok() => {

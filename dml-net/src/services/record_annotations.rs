@@ -65,8 +65,8 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
     let stored_bytes: usize = names.metadata().edits().map(str::len).sum();
     if names.metadata().edits().count() >= MAX_EDITS || stored_bytes + edit.len() > MAX_EDIT_BYTES {
         let detail = format!(
-            "all changes to a resource's description and tags are limited to {MAX_EDITS} requests and {}, and this one \
-             was not saved: shorten it, or keep the text in a file",
+            "all changes to a resource's description and tags are limited to {MAX_EDITS} requests and {}, \
+             and this one was not saved: shorten it, or keep the text in a file",
             size(MAX_EDIT_BYTES as u64)
         );
         return Err(Problem::of(ErrorCode::BadField, detail));

@@ -63,7 +63,8 @@ impl UploadPermits {
             tokio::select! {
                 permit = &mut free => {
                     let permit = permit.map_err(|closed| Problem::internal(closed.to_string()))?;
-                    let meter = Arc::<UploadMeter>::default(); let active = self.active.clone();
+                    let meter = Arc::<UploadMeter>::default();
+                    let active = self.active.clone();
                     lock(&active).push(meter.clone());
                     return Ok(UploadPermit { meter, active, _permit: permit });
                 }

@@ -85,15 +85,19 @@ impl Operation<'_> {
         self.query(
             "explain",
             json!({ "type": "boolean" }),
-            "Adds each feature's contribution to each row. A request is then limited to 10,000 rows and a million \
-             contributions, and to fewer rows for a large model.",
+            "Adds each feature's contribution to each row. A request is then limited to 10,000 rows and a \
+             million contributions, and to fewer rows for a large model.",
         )
         .query(
             "threshold",
             json!({ "type": "number", "minimum": 0, "maximum": 1 }),
             "Predicts the positive class of a binary classifier if its probability is at least this.",
         )
-        .query("positive", text(), "The class that `threshold` applies to; the model's positive class by default.")
+        .query(
+            "positive",
+            text(),
+            "The class that `threshold` applies to; the model's positive class by default.",
+        )
     }
 
     pub(crate) fn header(self, name: &str, description: &str) -> Self {
@@ -140,9 +144,10 @@ impl Operation<'_> {
     /// Replaces the description of all errors.
     pub(crate) fn default_response(self, description: &str, body: Content) -> Self {
         self.edit(|operation| {
-operation["responses"]["default"] =
-            json!({ "description": description, "headers": common_headers(), "content": content([body]) });
-})
+            let content = content([body]);
+            operation["responses"]["default"] =
+                json!({ "description": description, "headers": common_headers(), "content": content });
+        })
     }
 
     /// Marks the request body as optional.
@@ -166,8 +171,8 @@ operation["responses"]["default"] =
 
     /// Adds the `DML-Model` header to a response.
     pub(crate) fn model_header(self, status: &str) -> Self {
-        let description = "The registered version that predicts, as `[OWNER:]NAME@NUMBER` with the owner and the name \
-                           percent-encoded. Set only if the request named a registered model.";
+        let description = "The registered version that predicts, as `[OWNER:]NAME@NUMBER` with the owner \
+                           and the name percent-encoded. Set only if the request named a registered model.";
         self.status_header(status, "DML-Model", description)
     }
 
@@ -273,8 +278,8 @@ operation["responses"]["default"] =
     /// Ends the declaration of an operation that deletes a record.
     pub(crate) fn deletion(self) {
         self.description(
-            "If the resource has several names, deleting by name removes only that name, because the others may \
-             belong to other users.",
+            "If the resource has several names, deleting by name removes only that name, because the \
+             others may belong to other users.",
         )
         .query("name", text(), "The name to delete, if the path contains the ID.")
         .other_response("204", "The resource was deleted.")

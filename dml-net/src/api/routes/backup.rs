@@ -30,14 +30,15 @@ use crate::api::{
     upload::byte_stream,
 };
 
-const READS: &str = "For `dml snapshot`. The response has DML's stored formats. Tokens, revocations and the names of other \
-                     owners require an administrator.";
+const READS: &str = "For `dml snapshot`. The response has DML's stored formats. Tokens, revocations and \
+                     the names of other owners require an administrator.";
 const WRITES: &str = "For `dml restore`. Requires an administrator if the cluster uses authentication.";
 const KEY: &str = "For the content of the ledger: the item that refers to it, as `NAMESPACE:OWNER:NAME`.";
 
 pub(super) fn declare(api: &mut Operations) {
     let stored = || [("application/json", json!({ "type": "object" }))];
-    let kinds = json!({ "type": "string", "enum": ["dataset", "training", "study", "prediction", "token", "revocation"] });
+    let kinds = ["dataset", "training", "study", "prediction", "token", "revocation"];
+    let kinds = json!({ "type": "string", "enum": kinds });
     api.path_parameter("kind", kinds, "The type of resource.");
     api.get(LIST, Read, list, "Lists resources with all their names").description(READS).paging().response(
         "200",
@@ -64,11 +65,11 @@ pub(super) fn declare(api: &mut Operations) {
         .query("key", text(), KEY)
         .request_body([(FILE, binary())])
         .response("200", "The ID of the root record.", stored());
-    api.get(LEDGER, Read, ledger, "Exports the ledger")
-        .body_limit(MAX_ITEM_BYTES)
-        .description(READS)
-        .stale_option()
-        .response("200", "The files, registered models, deployments, tasks, workflows and runs.", stored());
+    api.get(LEDGER, Read, ledger, "Exports the ledger").description(READS).stale_option().response(
+        "200",
+        "The files, registered models, deployments, tasks, workflows and runs.",
+        stored(),
+    );
     api.post(LEDGER, Admin, restore_item, "Restores an item of the ledger")
         .body_limit(MAX_ITEM_BYTES)
         .description(WRITES)

@@ -23,15 +23,16 @@ pub(super) fn declare(api: &mut Operations) {
     api.post(REMOVE_NODE, Admin, remove_node, "Drains and removes an active db node, or forgets a dead one")
         .body_limit(MAX_REQUEST_BYTES)
         .description(
-            "Repeat the request with the `node` of the response until `state` is `done`. A removal cannot be undone. \
-             Requires an administrator if the cluster uses authentication.",
+            "Repeat the request with the `node` of the response until `state` is `done`. A removal cannot \
+             be undone. Requires an administrator if the cluster uses authentication.",
         )
         .json_request::<NewRemoval>()
         .json::<ChangeView>("200", "The progress.");
     api.post(REBALANCE, Admin, rebalance, "Evens out the data on the db nodes, and trims surplus replicas")
         .body_limit(MAX_REQUEST_BYTES)
         .description(
-            "Repeat the request until `state` is `done`. Requires an administrator if the cluster uses authentication.",
+            "Repeat the request until `state` is `done`. Requires an administrator if the cluster uses \
+             authentication.",
         )
         .json_request::<NewRebalance>()
         .json::<ChangeView>("200", "The progress.");

@@ -36,10 +36,10 @@ use crate::{
 pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/datasets", Write, create, "Uploads a table")
         .body_limit(usize::MAX)
-.description(
-            "The body is streamed. Its format is detected from the content, and column types are inferred from \
-             the whole table. `Content-Encoding` may be gzip or zstd. In a form, reading options are fields \
-             named `read.OPTION` that precede the file.",
+        .description(
+            "The body is streamed. Its format is detected from the content, and column types are inferred \
+             from the whole table. `Content-Encoding` may be gzip or zstd. In a form, reading options are \
+             fields named `read.OPTION` that precede the file.",
         )
         .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
         .query("model", text(), "A model that will predict the rows. Its features are read as in training.")
@@ -51,7 +51,8 @@ pub(super) fn declare(api: &mut Operations) {
         .json::<WithNotes<DatasetView>>("201", "The dataset.");
     api.get("/v1/datasets", Read, list, "Lists datasets, newest first")
         .record_page::<Annotated<DatasetView>>();
-    let summary = "Shows a dataset: its columns with types, missing-value counts and statistics, and notes on how it was read";
+    let summary = "Shows a dataset: its columns with types, missing-value counts and statistics, and notes \
+                   on how it was read";
     api.get("/v1/datasets/{id}", Read, show, summary).view::<WithNotes<DatasetView>>();
     let summary = "Deletes a dataset, unless an unfinished training, study or prediction uses it";
     declare_deletion(api, "/v1/datasets/{id}", RecordKind::Dataset, summary);

@@ -55,7 +55,8 @@ fn declare_deployments(api: &mut Operations) {
         .no_content("The deployment was removed.");
     api.post("/v1/deployments/{name}/rollback", Write, roll_back, "Undoes the latest step of a deployment")
         .description(
-            "Stops the rollout in progress, or else removes the canary, or else starts a rollout of the previous version.",
+            "Stops the rollout in progress, or else removes the canary, or else starts a rollout of the \
+             previous version.",
         )
         .idempotency_key()
         .json::<DeploymentView>("200", "The deployment.");

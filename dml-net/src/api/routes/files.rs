@@ -42,15 +42,17 @@ pub(super) fn declare(api: &mut Operations) {
         .query(
             "node",
             text(),
-            "A db node, to list every version that it stores. A page may then be empty and still have a next one.",
+            "A db node, to list every version that it stores. A page may then be empty and still have a \
+             next one.",
         )
         .stale_option()
         .page::<FileView>();
     api.path_parameter("name", text(), NAME);
     api.put("/v1/files/{*name}", Write, put, "Stores the next version of a file")
         .description(
-            "The body is streamed and stored exactly as it is sent, whatever its media type. It may be up to 1 TiB. \
-             Without a majority of the db nodes, this and every other change to a file fails with 503 `no-quorum`.",
+            "The body is streamed and stored exactly as it is sent, whatever its media type. It may be up \
+             to 1 TiB. Without a majority of the db nodes, this and every other change to a file fails \
+             with 503 `no-quorum`.",
         )
         .query(
             "expect",

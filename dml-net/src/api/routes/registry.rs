@@ -76,13 +76,18 @@ fn declare_versions(api: &mut Operations) {
     api.post(path, Write, register, "Registers a model as the next version of a name")
         .idempotency_key()
         .description(
-            "The model is copied, so the version outlives its training. The body either names a model in JSON, or is \
-             a model file in the native format or in ONNX. Only a file takes the query parameters. Without a majority \
-             of the db nodes, this and every other change to the registry fails with 503 `no-quorum`.",
+            "The model is copied, so the version outlives its training. The body either names a model in \
+             JSON, or is a model file in the native format or in ONNX. Only a file takes the query \
+             parameters. Without a majority of the db nodes, this and every other change to the registry \
+             fails with 503 `no-quorum`.",
         )
         .query("description", text(), "The version's description.")
         .query("tag", strings(), "A tag, as `KEY=VALUE`. Repeatable.")
-        .query("expect", expected_version(), "Fail with 409 unless this is the newest version. 0 requires a new name.")
+        .query(
+            "expect",
+            expected_version(),
+            "Fail with 409 unless this is the newest version. 0 requires a new name.",
+        )
         .request_body([new, (FILE, binary())])
         .json::<NamedVersion>("201", "The new version.");
     api.get(path, Read, versions, "Lists the versions of a registered model, newest first")

@@ -92,7 +92,8 @@ fn declare_starts(api: &mut Operations) {
 }
 
 fn declare_runs(api: &mut Operations) {
-    let states = json!({"type": "string", "enum": ["queued", "running", "succeeded", "failed", "cancelled", "skipped"]});
+    let states = ["queued", "running", "succeeded", "failed", "cancelled", "skipped"];
+    let states = json!({ "type": "string", "enum": states });
     api.get("/v1/runs", Read, runs, "Lists the user's own runs, newest first")
         .query("workflow", text(), "The only workflow whose runs to list.")
         .query("state", states, "The only state to list.")

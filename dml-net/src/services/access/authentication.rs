@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use dml_core::{Body, Digest, ErrorCode, Record, Revocation, Scope, Token, node};
+use dml_core::{Body, Digest, ErrorCode, Record, Revocation, Scope, Token};
 use dml_net_protocol::{clock::now, problem::Problem, secret::Secret};
 use dml_net_transport::identity::Principal;
 
 use crate::services::{
     Requester, Services,
-    lookup::{db_request, is_disconnected, unexpected_response},
+    lookup::{fetch_family, is_disconnected},
 };
 
 /// The age that the record of a credential may have.
@@ -70,11 +70,8 @@ impl Services {
     ) -> Result<Option<Arc<Record>>, Problem> {
         let cx = &self.authorize(&Requester::anonymous(Scope::Read), Scope::Read)?;
         let fetch = async {
-            match db_request(cx, node::Request::Watch { id, seen: 0, wait_ms: 0 }).await {
-                Ok(node::Response::Family { entries, .. }) => {
-                    Ok(entries.into_iter().next().map(|entry| Arc::new(entry.record)))
-                }
-                Ok(_) => Err(unexpected_response()),
+            match fetch_family(cx, id).await {
+                Ok(entries) => Ok(entries.into_iter().next().map(|entry| Arc::new(entry.record))),
                 Err(problem) if problem.status == 404 => Ok(None),
                 Err(problem) => Err(problem),
             }

@@ -32,8 +32,8 @@ impl Requester {
         let granted = self.scope.name();
         let needed = needed.name();
         let detail = format!(
-            "this token has scope {granted}, but the request requires {needed}: ask an administrator for another \
-             token (`dml token add --scope {needed}`)"
+            "this token has scope {granted}, but the request requires {needed}: ask an administrator for \
+             another token (`dml token add --scope {needed}`)"
         );
         Err(Problem::of(ErrorCode::OutOfScope, detail))
     }

@@ -68,8 +68,8 @@ impl Cluster<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         if pool.labels.len() > MAX_LABELS || !pool.labels.iter().all(|label| is_valid_label(label)) {
             let detail = format!(
-                "labels must be a comma-separated list of at most {MAX_LABELS} labels, each of 1 to {MAX_LABEL_BYTES} \
-                 ASCII letters, digits or the characters - _ . / ="
+                "labels must be a comma-separated list of at most {MAX_LABELS} labels, each of 1 to \
+                 {MAX_LABEL_BYTES} ASCII letters, digits or the characters - _ . / ="
             );
             return Err(Problem::of(ErrorCode::BadQuery, detail));
         }

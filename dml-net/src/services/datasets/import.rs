@@ -146,7 +146,8 @@ impl TableImport {
         if stored.notes != notes && (new || self.model.is_none()) {
             match record_notes(cx, dataset, &notes).await {
                 Err(problem) if problem.is(ErrorCode::TooManyNames) => {
-                    let message = "these notes were not stored, because this dataset has been uploaded with too many others";
+                    let message = "these notes were not stored, because this dataset has been uploaded \
+                                   with too many others";
                     notes.push(Note::info("notes-not-stored", message));
                 }
                 recorded => recorded?,

@@ -108,7 +108,7 @@ pub(super) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Resul
 }
 
 /// Returns results, out of those up to the first unfinished work unit.
-pub(super) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+pub(crate) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
     range.validate()?;
     let id = resolve_id(cx, RecordKind::Prediction, id).await?;
     let job = PredictionSnapshot::fetch(cx, id, 0, 0).await?.into_job()?;

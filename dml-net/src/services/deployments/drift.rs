@@ -56,8 +56,8 @@ pub(crate) async fn measure(
     });
     match &version.slot.details().await?.baseline {
         None => {
-            let note = "the training data is unknown: drift needs a version that was registered from a training while \
-                        its dataset existed";
+            let note = "the training data is unknown: drift needs a version that was registered from a \
+                        training while its dataset existed";
             view.note = Some(note.into());
         }
         Some(_) if view.queries < MIN_QUERIES => {

@@ -26,7 +26,8 @@ pub(crate) fn not_found(key: &Key, own: &str) -> Problem {
 
 pub(crate) fn undeployed(key: &Key, own: &str) -> Problem {
     let detail = format!(
-        "the deployment '{}' takes no queries until its workers have loaded a model: see `dml deployment show`",
+        "the deployment '{}' takes no queries until its workers have loaded a model: see `dml deployment \
+         show`",
         key.relative_to(own)
     );
     Problem::of(ErrorCode::Undeployed, detail)

@@ -78,7 +78,7 @@ impl Registry<'_> {
         let request = Digest::of_value(&(source, &annotations, new.expect));
         let (content, _) = writer.replicate(uploaded).await?;
         let append = Operation::Append { content, details, annotations, expect: new.expect };
-        Ok(ledger.write_for(idempotency, request, &key, append).await?)
+        ledger.write_for(idempotency, request, &key, append).await
     }
 }
 
