@@ -141,10 +141,11 @@ async fn predict(
     let name = query.get("name")?;
     if let Some(dataset) = query.get("dataset")? {
         let options = query.download_options()?;
-        let format = negotiate_format(request.headers(), OutputFormat::Csv)?;
+        let format = negotiate_format(request.headers(), OutputFormat::Csv);
         let (view, table) =
-            services.ensembles().predict_dataset(&user, name, dataset, options, format).await?;
-        return Ok(respond(([(header::CONTENT_TYPE, format.media_type())], Body::from_stream(table)), &view));
+            services.ensembles().predict_dataset(&user, name, dataset, options, format.clone()).await?;
+        let headers = [(header::CONTENT_TYPE, format?.media_type())];
+        return Ok(respond((headers, Body::from_stream(table)), &view));
     }
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), OutputFormat::Json)?;

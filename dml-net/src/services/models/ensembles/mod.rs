@@ -104,17 +104,18 @@ impl Ensembles<'_> {
         Ok(ResolvedEnsemble::find(&cx, name).await?.load_and_evaluate(&cx).await?.view)
     }
 
-    /// Streams the predictions for a dataset, with the view of the members that make them.
+    /// Streams the predictions for a dataset, with the view of the members that make them. An unknown
+    /// ensemble takes precedence over an error in `format`.
     pub(crate) async fn predict_dataset(
         &self,
         user: &Requester,
         name: Option<&str>,
         dataset: &str,
         options: DownloadOptions,
-        format: OutputFormat,
+        format: Result<OutputFormat, Problem>,
     ) -> Result<(EnsembleView, ByteStream), Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, format).await
+        ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, format?).await
     }
 
     /// Loads the available members, to predict the rows of one request.
