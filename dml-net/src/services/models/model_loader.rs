@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::{LoadedModel, ModelOrigin};
@@ -17,13 +16,4 @@ pub(crate) async fn load(cx: &Context, digest: Digest) -> Result<Arc<LoadedModel
     }
     let worker = cx.worker.clone();
     cache.load(digest, ModelOrigin::Fetch, Box::pin(async move { Ok(worker.blob(digest).await?) })).await
-}
-
-/// Decodes an uploaded model and adds it to the cache.
-pub(crate) async fn decode_and_cache(
-    cx: &Context,
-    digest: Digest,
-    file: Bytes,
-) -> Result<Arc<LoadedModel>, String> {
-    cx.worker.serving.model_cache().insert(digest, file).await.map_err(|problem| problem.detail)
 }

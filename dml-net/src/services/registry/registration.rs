@@ -31,12 +31,7 @@ use crate::services::{
     idempotency::IdempotencyKey,
     ledger::{UserLedger, bad_field},
     lookup::resolve_id,
-    models::{
-        ensembles,
-        model_loader::{decode_and_cache, load},
-        model_resolution,
-        resolved_model::ModelSource,
-    },
+    models::{ensembles, model_loader::load, model_resolution, resolved_model::ModelSource},
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
 
@@ -209,7 +204,8 @@ async fn lineage(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Res
     if onnx::has_magic(&bytes) {
         return imported_lineage(cx, bytes, origin.source).await;
     }
-    let loaded = decode_and_cache(cx, blob, bytes).await.map_err(bad_model)?;
+    let cache = cx.worker.serving.model_cache();
+    let loaded = cache.insert(blob, bytes).await.map_err(|problem| bad_model(problem.detail))?;
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
