@@ -7,7 +7,7 @@
 use dml::{
     Client, ClientError, Cluster,
     cluster::Options,
-    view::{NewModel, NewModelVersion, NewTraining, RowsToPredict},
+    view::{NewModel, NewModelVersion, NewTraining, PredictOptions, RowsToPredict},
 };
 
 #[tokio::main]
@@ -46,7 +46,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 /// Predicts as an application would: through the alias, without knowing the version.
 async fn predict(client: &Client, house: &RowsToPredict) -> Result<(), ClientError> {
-    let answer = client.predict_rows_with_version("price@champion", house).await?;
+    let answer = client.predict_online("price@champion", house, &PredictOptions::default()).await?;
     let price = answer.predictions[0]["prediction"].as_f64().unwrap_or(f64::NAN);
     println!("{} predicts {price:.0}", answer.model_version.unwrap_or_default());
     Ok(())

@@ -9,7 +9,7 @@
 //! `data: Some("some/directory".into())` in [`cluster::Options`].
 //!
 //! ```
-//! use dml::{Client, Cluster, cluster::Options, view::{NewModel, NewTraining}};
+//! use dml::{Client, Cluster, cluster::Options, view::{NewModel, TrainingRequest}};
 //!
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let cluster = Cluster::start(Options::default())?;
@@ -19,9 +19,10 @@
 //! let body = futures_util::stream::iter([Ok(table.into())]);
 //! client.upload("line", "text/csv", body).await?;
 //!
-//! let models = vec![NewModel { kind: "linear".into(), ..NewModel::default() }];
-//! let training = client.train(&NewTraining { models, ..NewTraining::new("line", "y") }).await?;
-//! let training = client.watch(&training.id.to_string(), |_| ()).await?;
+//! let mut request = TrainingRequest::new("line", "y");
+//! request.models.push(NewModel { kind: "linear".into(), ..NewModel::default() });
+//! let training = client.create_training(&request).await?;
+//! let training = client.watch_training(&training.id.to_string(), |_| ()).await?;
 //! let best = training.best.expect("the model has finished training").to_string();
 //!
 //! let csv = client.predict_csv(&best, "x\n1000\n".into()).await?;
@@ -31,14 +32,16 @@
 //! # Ok(()) }
 //! ```
 //!
+//! [`compute::plan::train`] trains the same model without a cluster or an async runtime.
+//!
 //! # Progress, metrics and export
 //!
-//! An upload reads from a stream that you supply, so you can track its progress there. [`Client::watch`] and
+//! An upload reads from a stream that you supply, so you can track its progress there. [`Client::watch_training`] and
 //! [`Client::watch_prediction`] call a closure with each new state of a training or a batch prediction. Hyperparameters
 //! follow scikit-learn, metrics come with confidence intervals, and models can be downloaded as files.
 //!
 //! ```
-//! # use dml::{Cluster, Model, Registry, cluster::Options, view::{NewModel, NewPrediction, NewTraining}};
+//! # use dml::{Cluster, Model, Registry, cluster::Options, view::{NewModel, PredictionRequest, TrainingRequest}};
 //! # use futures_util::{StreamExt, stream};
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let client = Cluster::start(Options::default())?.client();
@@ -56,16 +59,19 @@
 //!     kind: "random_forest".into(),
 //!     params: serde_json::from_str(r#"{"n_estimators": 20, "max_depth": 6}"#)?,
 //! };
-//! let training = NewTraining { models: vec![forest], seed: Some(7), ..NewTraining::new("items", "size") };
-//! let training = client.train(&training).await?;
+//! let mut request = TrainingRequest::new("items", "size");
+//! request.models.push(forest);
+//! request.options.seed = Some(7);
+//! let training = client.create_training(&request).await?;
 //! let mut progress = Vec::new();
-//! let training = client.watch(&training.id.to_string(), |state| progress.push(state.progress)).await?;
+//! let training = client.watch_training(&training.id.to_string(), |state| progress.push(state.progress)).await?;
 //! assert!(progress.is_sorted() && progress.last() == Some(&1.0));
 //! assert!(training.models[0].metrics.as_ref().expect("the model was evaluated")["accuracy"].as_f64() > Some(0.95));
 //!
 //! // A training is named DATASET-TARGET by default, and its name selects its best model.
-//! let request = NewPrediction { model: "items-size".into(), dataset: "items".into(), name: Some("all".into()) };
-//! client.predict(&request).await?;
+//! let mut request = PredictionRequest::new("items-size", "items");
+//! request.name = Some("all".into());
+//! client.create_prediction(&request).await?;
 //! let prediction = client.watch_prediction("all", |state| assert!(state.units_done <= state.units)).await?;
 //! assert_eq!(prediction.units_done, prediction.units);
 //!

@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
-    let nodes = session.client.node_details().await?;
+    let nodes = session.client.list_nodes().await?;
     // Nodes of an embedded cluster may have no address.
     let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
     let has_db = nodes.iter().any(|node| node.role == Role::Db && node.active);

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_net::{
-    protocol::format::is_name_char,
-    view::{DatasetView, WithNotes},
-};
+use dml_net::{protocol::format::is_name_char, view::DatasetDetails};
 use serde_json::{Value, json};
 
 use crate::{
@@ -20,7 +17,7 @@ use crate::{
 pub(crate) async fn import(
     session: &Session<'_>,
     args: DatasetImportArgs,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     let options = args.read.options(&[])?;
     let mut read = BTreeMap::<_, Vec<_>>::new();
     for (name, value) in options.pairs() {
@@ -39,7 +36,7 @@ pub(crate) async fn import(
     let params = args.params.into_iter().collect();
     let outputs = one_step::run(session, "dataset-import", "import", arguments, params).await?;
     let id = outputs.get("dataset").and_then(Value::as_str).unwrap_or_default();
-    Ok(session.client.dataset_with_notes(id).await?)
+    Ok(session.client.get_dataset(id).await?)
 }
 
 /// Returns the first of the table's, the file's and the connection's names that can name a dataset.

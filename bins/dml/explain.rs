@@ -18,7 +18,7 @@ use crate::{
 
 pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), CliError> {
     let hint = explanation_hint(session, name_or_id).await;
-    let routing = match (session.client.routing_details(name_or_id).await, &hint) {
+    let routing = match (session.client.get_routing(name_or_id).await, &hint) {
         (Err(ClientError::Problem(problem)), Some(hint)) if problem.status < 500 => {
             let status = "It is a registered model, which has no work to schedule.";
             let document = json!({ "routing": null, "standing": status });
@@ -26,7 +26,7 @@ pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), C
         }
         (routing, _) => routing?,
     };
-    let nodes = session.client.node_details().await?;
+    let nodes = session.client.list_nodes().await?;
     let status = status(session, &routing, &nodes).await;
     session.console.show(&json!({ "routing": routing, "standing": status }), || {
         let mut lines = vec![format!("{name_or_id} is {}", routing.id)];

@@ -3,7 +3,7 @@
 use comfy_table::Cell;
 use dml_net::{
     sql::{FEATURE_SET_PREFIX, FeatureSet, FeatureSetVersion},
-    view::{DatasetView, NameQuery, WithNotes},
+    view::{DatasetDetails, DatasetView, NameQuery},
 };
 use serde_json::json;
 
@@ -56,10 +56,12 @@ pub(crate) fn file_name(name: &str) -> String {
 pub(crate) async fn training_dataset(
     session: &Session<'_>,
     fit: &FitArgs,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     let raw = input::dataset(session, &fit.table, fit.read_options()?).await?;
     match &fit.feature_set {
-        Some(feature_set) => Ok(WithNotes::new(apply(session, feature_set, &raw, None).await?, raw.notes)),
+        Some(feature_set) => {
+            Ok(DatasetDetails::new(apply(session, feature_set, &raw, None).await?, raw.notes))
+        }
         None => Ok(raw),
     }
 }

@@ -18,7 +18,7 @@ use dml_net::{
     client::FILE_PREFIX,
     protocol::format::{MAX_NAME_LEN, is_name_char},
     transport::source::TableUrl,
-    view::{DatasetView, ReadOptions, UploadOptions, WithNotes},
+    view::{DatasetDetails, DatasetView, ReadOptions, UploadOptions},
 };
 use futures_util::stream;
 
@@ -48,11 +48,11 @@ pub(crate) async fn dataset(
     session: &Session<'_>,
     table: &str,
     read: ReadOptions,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     if is_file(table) {
         return upload(session, table, None, read).await;
     }
-    let found = session.client.dataset_with_notes(table).await.map_err(CliError::from);
+    let found = session.client.get_dataset(table).await.map_err(CliError::from);
     let dataset = found.map_err(|error| match error.is_not_found() {
         true => CliError::not_found(format!("no file or dataset named '{table}'"))
             .hint(format!("`{} dataset ls` lists datasets", session.connection.command_prefix())),
@@ -74,7 +74,7 @@ pub(crate) async fn prediction_dataset(
     table: &str,
     model: String,
     read: ReadOptions,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     if !is_file(table) {
         return dataset(session, table, read).await;
     }
@@ -93,7 +93,7 @@ pub(crate) async fn upload(
     file: &str,
     name: Option<&str>,
     read: ReadOptions,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     let mut options = UploadOptions::default();
     options.name =
         Some(name.map_or_else(|| dataset_name(Path::new(file)), Into::into)).filter(|name| !name.is_empty());
@@ -106,7 +106,7 @@ async fn send(
     session: &Session<'_>,
     file: &str,
     options: &UploadOptions,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     let media_type =
         if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
     if TableUrl::is_url(file) {
@@ -118,7 +118,7 @@ async fn send(
         session.client.import_file(name, options).await.map_err(CliError::from)
     } else {
         let (input, size) = open(session.console, file, &options.read)?;
-        let send = async |chunks| session.client.upload_with(options, media_type, chunks).await;
+        let send = async |chunks| session.client.create_dataset(options, media_type, chunks).await;
         transfer::upload(session.console, display_name(file), input, size, send).await
     };
     let dataset = uploaded.map_err(|error| error.with_input_name(display_name(file)))?;
@@ -207,18 +207,18 @@ pub(crate) async fn upload_example(
     example: Example,
     name: Option<&str>,
     read: ReadOptions,
-) -> Result<WithNotes<DatasetView>, CliError> {
+) -> Result<DatasetDetails, CliError> {
     let mut options = UploadOptions::default();
     options.name = Some(name.unwrap_or(example.name()).into());
     options.read = read;
     let body = stream::iter([Ok(Bytes::from_static(example.csv()))]);
-    let dataset = session.client.upload_with(&options, "text/csv", body).await?;
+    let dataset = session.client.create_dataset(&options, "text/csv", body).await?;
     announce(session, &dataset);
     Ok(dataset)
 }
 
 /// Prints the name, the size and the notes of an uploaded dataset.
-fn announce(session: &Session<'_>, dataset: &WithNotes<DatasetView>) {
+fn announce(session: &Session<'_>, dataset: &DatasetDetails) {
     let DatasetView { rows, columns, .. } = &dataset.view;
     let columns = count(columns.len() as u64);
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);

@@ -55,7 +55,7 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
             )
         }
         ModelCommand::Show { model, plot } => {
-            let model = session.client.model_details(&model).await?;
+            let model = session.client.get_model(&model).await?;
             // Without a majority of the db nodes, the model is still known but its lineage is not.
             let version =
                 if model.is_registered() { registry::version(session, &model.name).await.ok() } else { None };

@@ -12,7 +12,8 @@ use dml_net::{
     ClientError, Problem,
     sql::FeatureSetVersion,
     view::{
-        DatasetView, DownloadOptions, Lineage, ModelView, NewPrediction, Note, PredictionView, ReadOptions,
+        DatasetView, DownloadOptions, Lineage, ModelView, Note, PredictionRequest, PredictionView,
+        ReadOptions,
     },
 };
 use http_body_util::BodyExt;
@@ -61,12 +62,10 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
         (ResultSource::Ensemble { ensemble: &options.model, dataset: &dataset }, json!(ensemble), predictor)
     } else {
-        let request = NewPrediction {
-            model: model.reference(),
-            dataset: dataset.id.to_string(),
-            name: options.name.clone(),
-        };
-        let prediction = session.client.predict_with(&request, options.requires.requirements()).await?;
+        let mut request = PredictionRequest::new(model.reference(), dataset.id.to_string());
+        request.name.clone_from(&options.name);
+        request.requires = options.requires.requirements();
+        let prediction = session.client.create_prediction(&request).await?.prediction;
         let prediction = wait_until_finished(session, prediction).await?;
         predicted = prediction.dataset;
         (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
@@ -212,7 +211,7 @@ async fn forgotten_options(
         return None;
     }
     // The training dataset may have been deleted.
-    let training = session.client.dataset_with_notes(&training_dataset.to_string()).await.ok()?;
+    let training = session.client.get_dataset(&training_dataset.to_string()).await.ok()?;
     let options = &training.notes.iter().find(is_options)?.message;
     let message = format!(
         "the training file was {options}; pass the same options if this table is written the same way"
@@ -343,11 +342,13 @@ async fn write_results(
         ResultSource::Local { predictor, mut rows } => {
             return predictor.write(session.console, &mut rows, out).await;
         }
-        ResultSource::Stored(id) => session.client.results_with(&id.to_string(), media_type, options).await?,
+        ResultSource::Stored(id) => {
+            session.client.download_results(&id.to_string(), media_type, options).await?
+        }
         ResultSource::Ensemble { ensemble, dataset } => {
             let dataset = dataset.id.to_string();
             let (body, share) =
-                session.client.ensemble_results_with(ensemble, &dataset, media_type, options).await?;
+                session.client.download_ensemble_results(ensemble, &dataset, media_type, options).await?;
             if let Some(share) = share {
                 session.console.eprint(&format!(
                     "note: only {share} of the ensemble's models were available for this prediction"

@@ -7,7 +7,7 @@ use dml_compute::{plot, search::Trial};
 use dml_core::{record::RecordKind, training::State};
 use dml_net::{
     protocol::leaderboard::{SELECTION_SCORES, hyperparameters, study_result, study_score},
-    view::{DatasetView, NewSpace, NewStudy, StudyDetails, StudyView, TrainingDetails},
+    view::{DatasetView, NewSpace, StudyDetails, StudyRequest, StudyView, TrainingDetails},
 };
 
 use crate::{
@@ -28,8 +28,7 @@ const MAX_SHOWN_TRIALS: usize = 10;
 pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(), CliError> {
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = study_request(&options, &dataset)?;
-    let requires = options.fit.requires.requirements();
-    let study = session.client.tune_with_options(&request, &options.fit.recipe_options(), requires).await?;
+    let study = session.client.create_study(&request).await?;
     let console = session.console;
     let mut notes = NotePrinter::new(console, options.fit.columns.lists_features());
     notes.print(&study.notes);
@@ -72,26 +71,18 @@ pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(),
     outcome(&study)
 }
 
-fn study_request(options: &TuneArgs, dataset: &DatasetView) -> Result<NewStudy, CliError> {
-    Ok(NewStudy {
-        task: options.fit.task.map(Into::into),
-        dataset: dataset.id.to_string(),
-        target: options.fit.target.clone(),
-        models: search_spaces(&options.models, &options.kinds, &options.params)?,
-        features: options.fit.columns.features(dataset, &options.fit.target)?,
-        group: options.fit.columns.group.clone(),
-        strategy: Some(options.strategy.into()),
-        trials: options.trials,
-        metric: options.fit.metric.clone(),
-        validation: options.fit.validation(),
-        batch: options.batch,
-        reduction: options.reduction,
-        // `--keep all` parses as `u32::MAX`, which exceeds the limit of a training.
-        keep: Some(options.keep.min(MAX_KEPT_MODELS)),
-        seed: options.fit.seed,
-        priority: options.fit.priority,
-        name: options.name.clone(),
-    })
+fn study_request(options: &TuneArgs, dataset: &DatasetView) -> Result<StudyRequest, CliError> {
+    let mut request = StudyRequest::new(dataset.id.to_string(), &options.fit.target);
+    request.models = search_spaces(&options.models, &options.kinds, &options.params)?;
+    request.strategy = Some(options.strategy.into());
+    request.trials = options.trials;
+    request.batch = options.batch;
+    request.reduction = options.reduction;
+    // `--keep all` parses as `u32::MAX`, which exceeds the limit of a training.
+    request.keep = Some(options.keep.min(MAX_KEPT_MODELS));
+    request.name.clone_from(&options.name);
+    request.options = options.fit.fit_options(dataset)?;
+    Ok(request)
 }
 
 /// Maximum number of models in a training.
@@ -128,7 +119,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
     let console = session.console;
     match command {
         StudyCommand::Ls(list_args) => {
-            let page = session.client.studies_with_details(&list_args.paging()).await?;
+            let page = session.client.list_studies(&list_args.paging()).await?;
             let headings = ["name", "id", "state", "trials", "result", "created"];
             let hint = format!(
                 "no studies yet: `{} tune FILE --target COLUMN` creates one",
@@ -146,7 +137,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
             })
         }
         StudyCommand::Show { study, plot } => {
-            let study = session.client.study_details(&study, Duration::ZERO).await?;
+            let study = session.client.get_study(&study, Duration::ZERO).await?;
             match plot {
                 Some(path) if path.as_os_str() == "-" => {
                     return console.bytes(plot_svg(session, &study).await?.as_bytes());
@@ -222,7 +213,7 @@ async fn watch(
         None => None,
     };
     // The study's result comes from the final training, so it is known only now.
-    let study = session.client.study_details(&study.id.to_string(), Duration::ZERO).await?;
+    let study = session.client.get_study(&study.id.to_string(), Duration::ZERO).await?;
     Ok((study, final_training))
 }
 

@@ -2,10 +2,7 @@
 
 use comfy_table::Cell;
 use dml_core::{RecordKind, Scope, ledger::DEFAULT_OWNER};
-use dml_net::{
-    client::ClientError,
-    view::{NewToken, WithOwner},
-};
+use dml_net::{client::ClientError, view::TokenRequest};
 
 use crate::{
     args::{ScopeArg, TokenCommand},
@@ -23,12 +20,12 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
                 ScopeArg::Write => Scope::Write,
                 ScopeArg::Admin => Scope::Admin,
             };
-            let new = NewToken { label, scope, expires_in: expires };
+            let mut request = TokenRequest::new(label, scope);
+            request.expires_in = expires;
             // A worker of an earlier version rejects the field, so it is sent only if it matters.
-            let token = match owner.as_str() {
-                DEFAULT_OWNER => WithOwner::new(session.client.create_token(&new).await?, Some(owner)),
-                other => session.client.create_token_for(&new, other).await?,
-            };
+            request.owner = (owner != DEFAULT_OWNER).then(|| owner.clone());
+            let mut token = session.client.issue_token(&request).await?;
+            token.owner = Some(owner);
             session.console.show(&token, || {
                 let secret = token.secret.as_ref().map(|secret| secret.reveal()).unwrap_or_default();
                 session.console.eprint(
@@ -38,7 +35,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             })
         }
         TokenCommand::Ls(list_args) => {
-            let page = session.client.tokens_with_owners(&list_args.paging()).await?;
+            let page = session.client.list_tokens(&list_args.paging()).await?;
             let headings = ["label", "scope", "owner", "created", "expires", "id"];
             listing::show(session.console, &list_args, &page, &headings, "no tokens yet", |token| {
                 let expires = token.expires_ms.map_or_else(|| "never".into(), until);

@@ -1,7 +1,7 @@
 //! `dml train`: trains models on a table and prints their leaderboard.
 
 use dml_core::{Summary, Task, training::State};
-use dml_net::view::{DatasetView, NewEnsemble, NewTraining, TrainingView, WithNotes};
+use dml_net::view::{DatasetDetails, DatasetView, NewEnsemble, TrainingRequest, TrainingView};
 
 use crate::{
     args::TrainArgs,
@@ -17,8 +17,7 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
-    let requires = options.fit.requires.requirements();
-    let training = session.client.train_with_options(&request, &options.recipe_options(), requires).await?;
+    let training = session.client.create_training(&request).await?;
     let mut notes = NotePrinter::new(session.console, options.fit.columns.lists_features());
     notes.print(&training.notes);
     if let Some(note) = task_note(&dataset, &request, training.task) {
@@ -64,8 +63,9 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
 }
 
 /// Returns notes about columns that will be treated in a way the user may not expect.
-fn data_notes(dataset: &WithNotes<DatasetView>, request: &NewTraining) -> Vec<String> {
-    let is_feature = |name: &String| request.features.as_ref().is_none_or(|features| features.contains(name));
+fn data_notes(dataset: &DatasetDetails, request: &TrainingRequest) -> Vec<String> {
+    let is_feature =
+        |name: &String| request.options.features.as_ref().is_none_or(|features| features.contains(name));
     let has_warning =
         |name: &String| dataset.notes.iter().any(|note| note.warning && note.columns.contains(name));
     let mut notes = Vec::new();
@@ -90,9 +90,10 @@ fn data_notes(dataset: &WithNotes<DatasetView>, request: &NewTraining) -> Vec<St
 }
 
 /// Returns a note if `task` was inferred for a numeric target with so few values that the other task is plausible.
-fn task_note(dataset: &DatasetView, request: &NewTraining, task: Task) -> Option<String> {
+fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Option<String> {
     let name = &request.target;
-    let column = dataset.columns.iter().find(|column| column.name == *name && request.task.is_none())?;
+    let column =
+        dataset.columns.iter().find(|column| column.name == *name && request.options.task.is_none())?;
     let Summary::Numeric { counts, .. } = &column.summary else { return None };
     let values = counts.len() as u64;
     match task {
@@ -109,21 +110,15 @@ fn task_note(dataset: &DatasetView, request: &NewTraining, task: Task) -> Option
 /// Maximum number of distinct values at which a numeric target may really be class labels.
 const MAX_LIKELY_CLASSES: u64 = 10;
 
-fn training_request(options: &TrainArgs, dataset: &DatasetView) -> Result<NewTraining, CliError> {
-    Ok(NewTraining {
-        task: options.fit.task.map(Into::into),
-        dataset: dataset.id.to_string(),
-        target: options.fit.target.clone(),
-        models: options.models.clone(),
-        features: options.fit.columns.features(dataset, &options.fit.target)?,
-        group: options.fit.columns.group.clone(),
-        validation: options.fit.validation(),
-        seed: options.fit.seed,
-        priority: options.fit.priority,
-        name: options.name.clone(),
-        metric: options.fit.metric.clone(),
-        ensemble: options.ensemble.map(|method| NewEnsemble { method: method.into(), min_members: None }),
-    })
+fn training_request(options: &TrainArgs, dataset: &DatasetView) -> Result<TrainingRequest, CliError> {
+    let mut request = TrainingRequest::new(dataset.id.to_string(), &options.fit.target);
+    request.models.clone_from(&options.models);
+    request.ensemble =
+        options.ensemble.map(|method| NewEnsemble { method: method.into(), min_members: None });
+    request.name.clone_from(&options.name);
+    request.options = options.fit.fit_options(dataset)?;
+    request.options.effort = options.effort.map(Into::into);
+    Ok(request)
 }
 
 /// Returns suggested commands for the best model, ready to copy.
@@ -155,11 +150,14 @@ mod tests {
             created_ms: 0,
             replicas: None,
         };
-        let dataset = WithNotes::new(view, table.notes);
+        let dataset = DatasetDetails::new(view, table.notes);
         let args = ["dml", "train", "t.csv", "--target", "y"].iter().chain(args);
         let Some(Command::Train(options)) = Args::parse_from(args).command else { panic!() };
         let request = training_request(&options, &dataset).unwrap();
-        let task = request.task.unwrap_or(dml_compute::engine::default_task(dataset.columns.last().unwrap()));
+        let task = request
+            .options
+            .task
+            .unwrap_or(dml_compute::engine::default_task(dataset.columns.last().unwrap()));
         data_notes(&dataset, &request).into_iter().chain(task_note(&dataset, &request, task)).collect()
     }
 

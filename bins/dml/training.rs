@@ -18,7 +18,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
     let console = session.console;
     match command {
         TrainingCommand::Ls(list_args) => {
-            let page = session.client.trainings_with_details(&list_args.paging()).await?;
+            let page = session.client.list_trainings(&list_args.paging()).await?;
             let headings = ["name", "id", "state", "models", "best", "created"];
             let hint = format!(
                 "no trainings yet: `{} train FILE --target COLUMN` creates one",
@@ -42,7 +42,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
             })
         }
         TrainingCommand::Show { training } => {
-            show(session, &session.client.training_details(&training).await?).await
+            show(session, &session.client.get_training(&training).await?).await
         }
         TrainingCommand::Watch { training } => {
             let training = watch(session, &training).await?;
@@ -77,7 +77,7 @@ async fn show(session: &Session<'_>, training: &TrainingDetails) -> Result<(), C
 /// leaderboard is still worth showing.
 pub(crate) async fn best_model(session: &Session<'_>, training: &TrainingDetails) -> Option<ModelDetails> {
     let best = training.best.filter(|_| training.threshold.is_some() && !session.console.json)?;
-    session.client.model_details(&best.to_string()).await.ok()
+    session.client.get_model(&best.to_string()).await.ok()
 }
 
 fn state(training: &TrainingView) -> String {
@@ -94,7 +94,7 @@ fn state(training: &TrainingView) -> String {
 pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingDetails, CliError> {
     let mut progress = TrainingProgress::new(session.console);
     let ended = tokio::select! {
-        ended = session.client.watch_details(name, |training| progress.show(training)) => Some(ended),
+        ended = session.client.watch_training(name, |training| progress.show(training)) => Some(ended),
         () = program::signal::interrupted() => None,
     };
     progress.clear();

@@ -13,7 +13,7 @@ use std::{
 
 use dml_core::serving::TOLERANCE;
 use dml_net::view::{
-    DeploymentView, FileView, LedgerView, Page, PredictedRows, TaskState, TaskView, WithModelVersion,
+    DeploymentView, FileView, LedgerView, OnlinePredictions, Page, PredictedRows, TaskState, TaskView,
 };
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -81,7 +81,7 @@ fn submit(api: SocketAddr, deployment: &str) -> TaskView {
     call(api, "POST", &format!("/v1/deployments/{deployment}/tasks"), json!({"dataset": "queries"}))
 }
 
-fn predict(api: SocketAddr) -> Result<WithModelVersion<PredictedRows>, String> {
+fn predict(api: SocketAddr) -> Result<OnlinePredictions, String> {
     send(api, "POST", "/v1/deployments/d/predict", "application/json", ROW)
         .map(|body| serde_json::from_slice(&body).unwrap())
 }

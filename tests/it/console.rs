@@ -169,8 +169,7 @@ async fn full_workflow_in_the_browser() {
     let new = dml::view::NewStudy { trials: Some(4), ..dml::view::NewStudy::new("penguins", "species") };
     let study = parts.client.tune(&new).await.unwrap().id;
     let page = browser.wait_for(&format!("/studies/{study}"), "which no trial saw").await;
-    let score =
-        parts.client.study_details(&study.to_string(), Duration::ZERO).await.unwrap().test_score.unwrap();
+    let score = parts.client.get_study(&study.to_string(), Duration::ZERO).await.unwrap().test_score.unwrap();
     let result = format!("</strong>log_loss {} on a reserved", dml::net::protocol::format::number(score));
     assert!(page.text.contains(&result) && page.text.contains("Selection log_loss"), "{}", page.text);
     assert!(!page.text.contains("dml.recipe"), "{}", page.text);

@@ -84,7 +84,7 @@ async fn the_model_page_starts_with_metrics_actions_and_an_explained_prediction(
     parts.client.delete(RecordKind::Dataset, "penguins").await.unwrap();
     assert_shows(&browser.get(&path).await, &["<option value=\"Dream\">"]);
     assert_eq!(
-        parts.client.model_details("penguins-species").await.unwrap().categories["sex"],
+        parts.client.get_model("penguins-species").await.unwrap().categories["sex"],
         ["female", "male"]
     );
 }
@@ -291,5 +291,5 @@ async fn the_form_shows_why_it_fell_back_to_recipe_1() {
         &["already submitted with recipe 1", "train again with recipe 2"],
     );
     let current = create(&browser, "/train", &format!("{fields}&recipe=2")).await;
-    assert_eq!(parts.client.training_details(&current).await.unwrap().recipe, 2);
+    assert_eq!(parts.client.get_training(&current).await.unwrap().recipe, 2);
 }

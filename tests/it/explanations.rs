@@ -7,14 +7,12 @@ use dml::{
     compute::{Model, explain::Scale, table::ReadOptions},
     core::{Method, Params, Value, recipe::Effort},
     net::ClientError,
-    view::{
-        NewDeployment, NewModel, NewRequirements, NewTraining, PredictOptions, RecipeOptions, RowsToPredict,
-    },
+    view::{FitOptions, NewDeployment, NewModel, PredictOptions, RowsToPredict, TrainingRequest},
 };
 use serde_json::{Map, Value as Json, json};
 
 use crate::{
-    common::{TestCluster, cluster, penguins, training, upload},
+    common::{TestCluster, cluster, penguins, upload},
     console::Browser,
 };
 
@@ -33,22 +31,30 @@ fn model(kind: &str) -> NewModel {
 }
 
 /// Trains models of `target`, in a training that is named `name`.
-async fn train(
-    cluster: &TestCluster,
-    name: &str,
-    target: &str,
-    models: Vec<NewModel>,
-    options: RecipeOptions,
-) {
-    let new = NewTraining { name: Some(name.into()), models, ..training("penguins", target) };
-    let created =
-        cluster.client.train_with_options(&new, &options, NewRequirements::default()).await.unwrap();
+async fn train(cluster: &TestCluster, name: &str, target: &str, models: Vec<NewModel>, options: FitOptions) {
+    let mut request = TrainingRequest::new("penguins", target);
+    request.name = Some(name.into());
+    request.models = models;
+    request.options = options;
+    let created = cluster.client.create_training(&request).await.unwrap();
     let finished = cluster.client.watch(&created.id.to_string(), |_| {}).await.unwrap();
     assert!(finished.models.iter().all(|model| model.error.is_none()), "{:?}", finished.models);
 }
 
-fn fast() -> RecipeOptions {
-    RecipeOptions::with_effort(Effort::Fast)
+fn effort(effort: Effort) -> FitOptions {
+    let mut options = FitOptions::default();
+    options.effort = Some(effort);
+    options
+}
+
+fn first_recipe() -> FitOptions {
+    let mut options = FitOptions::default();
+    options.recipe = Some(1);
+    options
+}
+
+fn fast() -> FitOptions {
+    effort(Effort::Fast)
 }
 
 fn only_a_year() -> Row {
@@ -131,7 +137,7 @@ async fn contributions_add_up_for_single_models_and_their_ensembles() {
         for (new, scale) in &models {
             let name = format!("{target}/{}", new.kind);
             let plain = cluster.client.predict_rows(&name, &rows).await.unwrap().predictions;
-            let explained = cluster.client.predict_rows_with(&name, &rows, &options(true, None, None)).await;
+            let explained = cluster.client.predict_online(&name, &rows, &options(true, None, None)).await;
             for (plain, explained) in plain.iter().zip(&explained.unwrap().predictions) {
                 assert!(plain.iter().all(|(column, value)| explained[column] == *value), "{name}");
                 // One column for each of the seven inputs, however they are encoded.
@@ -177,7 +183,7 @@ async fn the_column_that_determines_the_target_gets_the_credit() {
         RowsToPredict { rows: vec![json!({"group": "c", "noise": 6, "x": 1}).as_object().unwrap().clone()] };
     for kind in ["linear", "decision_tree"] {
         train(&cluster, kind, "y", vec![model(kind)], options.clone()).await;
-        let explained = cluster.client.predict_rows_with(kind, &rows, &self::options(true, None, None)).await;
+        let explained = cluster.client.predict_online(kind, &rows, &self::options(true, None, None)).await;
         let row = &explained.unwrap().predictions[0];
         let expected = [
             ("base_value", 25.0),
@@ -195,11 +201,10 @@ async fn the_column_that_determines_the_target_gets_the_credit() {
 async fn the_result_of_the_best_effort_is_explained() {
     let cluster = penguin_cluster().await;
     let models = vec![model("gradient_boosting"), model("logistic")];
-    train(&cluster, "best", "sex", models, RecipeOptions::with_effort(Effort::Best)).await;
+    train(&cluster, "best", "sex", models, effort(Effort::Best)).await;
     assert_eq!(cluster.client.model("best").await.unwrap().kind, "ensemble");
     let rows = rows(&cluster, "sex").await;
-    let explained =
-        cluster.client.predict_rows_with("best", &rows, &options(true, None, None)).await.unwrap();
+    let explained = cluster.client.predict_online("best", &rows, &options(true, None, None)).await.unwrap();
     explained.predictions.iter().for_each(|row| assert_adds_up(row, Scale::Probability));
 }
 
@@ -212,8 +217,8 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
     let plain = client.predict_rows("sex", &rows).await.unwrap().predictions;
     // The rarer class is the positive one by default.
     for (positive, class) in [(None, "female"), (Some("male"), "male")] {
-        let moved = client.predict_rows_with("sex", &rows, &options(true, Some(0.05), positive)).await;
-        let moved = moved.unwrap().predictions;
+        let moved = client.predict_online("sex", &rows, &options(true, Some(0.05), positive)).await;
+        let moved = moved.unwrap().view.predictions;
         let column = format!("probability_{class}");
         for (plain, moved) in plain.iter().zip(&moved) {
             assert_eq!(moved[&column], plain[&column]);
@@ -244,10 +249,10 @@ async fn a_threshold_changes_only_the_label_and_the_explained_class() {
 async fn unsupported_requests_say_what_to_do() {
     let cluster = penguin_cluster().await;
     train(&cluster, "new", "species", vec![model("logistic"), model("gaussian_nb")], fast()).await;
-    train(&cluster, "old", "sex", vec![model("decision_tree")], RecipeOptions::version(1)).await;
+    train(&cluster, "old", "sex", vec![model("decision_tree")], first_recipe()).await;
     let empty = |count| RowsToPredict { rows: vec![only_a_year(); count] };
     let predict = async |model: &str, count: usize, options: PredictOptions| {
-        let predicted = cluster.client.predict_rows_with(model, &empty(count), &options).await;
+        let predicted = cluster.client.predict_online(model, &empty(count), &options).await;
         predicted.map(|predicted| predicted.predictions.len())
     };
     let explain = || options(true, None, None);

@@ -114,7 +114,7 @@ async fn predict_dataset(
     client.watch_prediction(&id, |_| ()).await?;
     let mut options = DownloadOptions::default();
     options.keep = keep.iter().map(|name| (*name).into()).collect();
-    Ok(client.results_with(&id, "text/csv", &options).await?.collect().await.unwrap().to_bytes().into())
+    Ok(client.download_results(&id, "text/csv", &options).await?.collect().await.unwrap().to_bytes().into())
 }
 
 #[tokio::test]

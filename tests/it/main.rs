@@ -28,6 +28,7 @@ mod inference;
 mod log_search;
 mod openapi;
 mod outages;
+mod plan;
 mod proxies;
 mod reading;
 mod recipes;

@@ -65,7 +65,7 @@ async fn train(cluster: &TestCluster, fields: Value) -> TrainingDetails {
 }
 
 async fn wait(client: &Client, id: &str) -> TrainingDetails {
-    let training = client.watch_details(id, |_| ()).await.unwrap();
+    let training = client.watch_training(id, |_| ()).await.unwrap();
     assert!(training.models.iter().all(|model| model.state == State::Succeeded), "{training:#?}");
     training
 }

@@ -5,8 +5,8 @@ use dml::{
     Client, Digest,
     core::{Method, RecordKind, training::State},
     view::{
-        AnnotationChange, NameQuery, NewEnsemble, NewModel, NewModelVersion, NewPrediction, NewRequirements,
-        NewTraining, Paging, TrainingView,
+        AnnotationChange, NameQuery, NewEnsemble, NewModel, NewModelVersion, NewPrediction, NewTraining,
+        Paging, TrainingRequest, TrainingView,
     },
 };
 use futures_util::stream;
@@ -226,10 +226,10 @@ async fn a_reused_training_name_keeps_its_last_finished_model() {
     let cluster = with_houses().await;
     let client = &cluster.client;
     // No worker has this label, so these trainings stay queued.
-    let mut requires = NewRequirements::default();
-    requires.labels.push("absent".into());
     let queue = async |name, algorithm| {
-        client.train_with(&request(name, &[algorithm]), requires.clone()).await.unwrap()
+        let mut request = TrainingRequest::from(request(name, &[algorithm]));
+        request.options.requires.labels.push("absent".into());
+        client.create_training(&request).await.unwrap()
     };
     queue("new", "elastic_net").await;
     assert_eq!(refusal(client.model("new").await), (409, "no-model-yet".into()));

@@ -25,7 +25,7 @@ use dml::{
     store::MemoryStore,
     view::{
         DownloadOptions, NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails,
-        TrainingView,
+        StudyRequest, TrainingRequest, TrainingView,
     },
 };
 use serde_json::json;
@@ -77,7 +77,7 @@ impl Fixture {
     }
 
     async fn worker(&self, name: &str) -> Option<NodeDetails> {
-        self.client.node_details().await.unwrap().into_iter().find(|node| node.id == name)
+        self.client.list_nodes().await.unwrap().into_iter().find(|node| node.id == name)
     }
 
     async fn resources(&self, name: &str) -> WorkerResources {
@@ -138,6 +138,12 @@ fn requiring(labels: &[&str], slots: Option<u32>, memory: Option<u64>) -> NewReq
     requirements.slots = slots;
     requirements.memory = memory;
     requirements
+}
+
+fn constrained(training: &NewTraining, requires: NewRequirements) -> TrainingRequest {
+    let mut request = TrainingRequest::from(training.clone());
+    request.options.requires = requires;
+    request
 }
 
 fn refusal<T: std::fmt::Debug>(response: Result<T, ClientError>) -> (String, String) {
@@ -235,10 +241,11 @@ async fn a_study_and_its_training_wait_for_a_worker_with_their_label() {
     fixture.add_worker("plain", 1, &[], None).await;
     let request =
         NewStudy { priority: Some(7), name: Some("tuned".into()), ..grid("ridge", "alpha", &[1, 2]) };
-    let id =
-        fixture.client.tune_with(&request, requiring(&["gpu"], None, None)).await.unwrap().id.to_string();
+    let mut request = StudyRequest::from(request);
+    request.options.requires = requiring(&["gpu"], None, None);
+    let id = fixture.client.create_study(&request).await.unwrap().id.to_string();
     fixture.finish(&fixture.start(&on_penguins([model("lasso", &[])])).await).await;
-    let routing = fixture.client.routing_details(&id).await.unwrap();
+    let routing = fixture.client.get_routing(&id).await.unwrap();
     assert!(routing.leases.is_empty() && routing.waiting[0].labels.contains("gpu"), "{routing:?}");
 
     fixture.add_worker("gpu", 1, &["gpu"], None).await;
@@ -255,8 +262,11 @@ async fn repeating_a_request_replaces_its_requirements() {
     let fixture = Fixture::new().await;
     fixture.add_worker("w", 1, &[], None).await;
     let request = on_penguins([model("ridge", &[])]);
-    let waiting =
-        fixture.client.train_with(&request, requiring(&["misspelled"], Some(4), None)).await.unwrap();
+    let waiting = fixture
+        .client
+        .create_training(&constrained(&request, requiring(&["misspelled"], Some(4), None)))
+        .await
+        .unwrap();
     assert_eq!(fixture.finish(&fixture.start(&request).await).await.id, waiting.id);
 }
 
@@ -266,8 +276,13 @@ async fn a_worker_runs_only_as_many_units_as_fit() {
         let fixture = Fixture::new().await;
         fixture.add_worker("w", 5, &[], Some(1024 * MIB)).await;
         let request = on_penguins([model("gated", &[("units", 9), ("peak_mib", peak_mib)])]);
-        let id =
-            fixture.client.train_with(&request, requiring(&[], slots, None)).await.unwrap().id.to_string();
+        let id = fixture
+            .client
+            .create_training(&constrained(&request, requiring(&[], slots, None)))
+            .await
+            .unwrap()
+            .id
+            .to_string();
         fixture.until_running(2).await;
         // The remaining slot is still available to a job that fits.
         fixture.finish(&fixture.start(&on_penguins([model("ridge", &[])])).await).await;
@@ -293,8 +308,11 @@ async fn a_model_that_no_worker_can_hold_is_refused_at_once() {
     assert!(fixture.client.trainings(&Default::default()).await.unwrap().items.is_empty());
     assert_eq!(refusal(fixture.client.tune(&grid("gated", "peak_mib", &[1, 1000])).await).0, code);
 
-    let overridden =
-        fixture.client.train_with(&request, requiring(&[], None, Some(100 * MIB))).await.unwrap();
+    let overridden = fixture
+        .client
+        .create_training(&constrained(&request, requiring(&[], None, Some(100 * MIB))))
+        .await
+        .unwrap();
     fixture.finish(&overridden.id.to_string()).await;
     fixture.add_worker("large", 1, &[], Some(2048 * MIB)).await;
     fixture.finish(&fixture.start(&NewTraining { seed: Some(1), ..request }).await).await;
@@ -312,7 +330,10 @@ async fn invalid_requirements_are_rejected() {
         requiring(&[], Some(0), None),
         requiring(&[], None, Some(0)),
     ] {
-        assert_eq!(refusal(fixture.client.train_with(&on_penguins([]), invalid).await).0, "bad-requirements");
+        assert_eq!(
+            refusal(fixture.client.create_training(&constrained(&on_penguins([]), invalid)).await).0,
+            "bad-requirements"
+        );
     }
 }
 
@@ -372,7 +393,7 @@ async fn a_prediction_in_slices_of_a_chunk_keeps_its_rows_aligned() {
     until(async || fixture.client.prediction(&id, 1).await.unwrap().state == State::Succeeded).await;
     let mut options = DownloadOptions::default();
     options.keep.push("id".into());
-    let body = fixture.client.results_with(&id, "text/csv", &options).await.unwrap();
+    let body = fixture.client.download_results(&id, "text/csv", &options).await.unwrap();
     let results = axum::body::to_bytes(body, usize::MAX).await.unwrap();
     let ids = str::from_utf8(&results).unwrap().lines().skip(1).map(|line| line.split(',').next().unwrap());
     assert!(ids.eq((0..6000).map(|row| row.to_string())));

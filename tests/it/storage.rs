@@ -90,7 +90,7 @@ impl DiskCluster {
     async fn predictions(&self) -> Bytes {
         let mut options = DownloadOptions::default();
         options.keep = vec!["price".into()];
-        whole(self.client.results_with("prices", "text/csv", &options).await.unwrap()).await
+        whole(self.client.download_results("prices", "text/csv", &options).await.unwrap()).await
     }
 
     async fn file(&self, name: &str) -> Bytes {

@@ -6,7 +6,7 @@ use dml::{
     Client, ClientError,
     core::{Params, Strategy, Value, lease::MAX_LOST_LEASES, training::State},
     view::{
-        NewSpace, NewStudy, NewValidation, Paging, Range, RecipeOptions, SearchDomain, StudyView, TrialsView,
+        NewSpace, NewStudy, NewValidation, Paging, Range, SearchDomain, StudyRequest, StudyView, TrialsView,
     },
 };
 
@@ -220,10 +220,10 @@ async fn with_recipe_1_the_final_model_reproduces_the_score_of_its_trial() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
     upload(client, "houses", houses()).await;
-    let options = RecipeOptions::version(1);
-    let created =
-        client.tune_with_options(&study(Strategy::Random, 4), &options, Default::default()).await.unwrap();
-    let study = client.study_details(&created.id.to_string(), LONG).await.unwrap();
+    let mut request = StudyRequest::from(study(Strategy::Random, 4));
+    request.options.recipe = Some(1);
+    let created = client.create_study(&request).await.unwrap();
+    let study = client.get_study(&created.id.to_string(), LONG).await.unwrap();
     let training = client.watch(&study.training.unwrap().to_string(), |_| ()).await.unwrap();
     let rmse = dml::view::report(training.models[0].metrics.as_ref()).unwrap().get("rmse");
     assert_eq!((rmse, study.nested), (study.leaders[0].score, false));

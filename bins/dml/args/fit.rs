@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use dml_core::{Task, Threshold};
 use dml_net::{
     protocol::format::parse_threshold,
-    view::{NewValidation, ReadOptions, RecipeOptions},
+    view::{DatasetView, FitOptions, NewValidation, ReadOptions},
 };
 
 use super::{ColumnArgs, ReadArgs, RequirementArgs};
@@ -94,20 +94,24 @@ pub(crate) struct FitArgs {
 }
 
 impl FitArgs {
-    /// Returns the requested validation scheme, or `None` for the cluster's default.
-    pub(crate) fn validation(&self) -> Option<NewValidation> {
-        self.folds.map(NewValidation::Folds).or(self.holdout.map(NewValidation::Holdout))
-    }
-
     /// Returns the options that apply to all models, except the effort.
-    pub(crate) fn recipe_options(&self) -> RecipeOptions {
-        let mut options = RecipeOptions::default();
+    pub(crate) fn fit_options(&self, dataset: &DatasetView) -> Result<FitOptions, CliError> {
+        let mut options = FitOptions::default();
+        options.task = self.task.map(Into::into);
+        options.features = self.columns.features(dataset, &self.target)?;
+        options.group.clone_from(&self.columns.group);
+        options.validation =
+            self.folds.map(NewValidation::Folds).or(self.holdout.map(NewValidation::Holdout));
+        options.metric.clone_from(&self.metric);
+        options.seed = self.seed;
+        options.priority = self.priority;
+        options.requires = self.requires.requirements();
         options.weight.clone_from(&self.columns.weight);
         options.time.clone_from(&self.time);
         options.threshold.clone_from(&self.threshold);
         options.positive.clone_from(&self.positive);
         options.recipe = self.recipe;
-        options
+        Ok(options)
     }
 
     /// Returns the options for reading the table, if it is a file.

@@ -2,10 +2,7 @@
 
 use clap::ValueEnum;
 use dml_core::{Effort, Method};
-use dml_net::{
-    protocol::model_spec,
-    view::{NewModel, RecipeOptions},
-};
+use dml_net::{protocol::model_spec, view::NewModel};
 
 use super::FitArgs;
 
@@ -15,7 +12,7 @@ const MODEL: &str = "Model options";
 pub(crate) struct TrainArgs {
     /// How much work to spend on finding a good model [default: default, or fast with --model or --ensemble]
     #[arg(long, value_enum, value_name = "LEVEL", help_heading = MODEL)]
-    effort: Option<EffortArg>,
+    pub(crate) effort: Option<EffortArg>,
     /// Train this algorithm, with optional hyperparameters (repeatable)
     ///
     /// For example, `--model ridge`, `--model ridge:alpha=2.5` or `--model gradient_boosting:monotone.age=1`.
@@ -41,18 +38,9 @@ pub(crate) struct TrainArgs {
     pub(crate) name: Option<String>,
 }
 
-impl TrainArgs {
-    /// Returns the options that apply to all models, including the effort.
-    pub(crate) fn recipe_options(&self) -> RecipeOptions {
-        let mut options = self.fit.recipe_options();
-        options.effort = self.effort.map(Into::into);
-        options
-    }
-}
-
 /// A value of `--effort`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum EffortArg {
+pub(crate) enum EffortArg {
     /// Fit and evaluate each model once
     Fast,
     /// Validate a small portfolio of models, and refit the best on all rows

@@ -6,7 +6,7 @@ use dml_compute::table::{OutputFormat, from_json_rows};
 use dml_core::ColumnType;
 use dml_net::{
     Problem,
-    view::{PredictedRows, ReadOptions, WithModelVersion},
+    view::{OnlinePredictions, ReadOptions},
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -25,7 +25,7 @@ const MAX_REQUEST_BYTES: u64 = 32 << 20;
 struct FileResult<'a> {
     file: &'a str,
     #[serde(flatten)]
-    response: WithModelVersion<PredictedRows>,
+    response: OnlinePredictions,
 }
 
 pub(super) async fn run(session: &Session<'_>, name: &str, files: &[String]) -> Result<(), CliError> {

@@ -2,6 +2,7 @@
 
 pub mod autoscale;
 pub mod client;
+mod compat;
 pub mod link;
 pub mod source;
 

@@ -18,7 +18,7 @@ use crate::{
 const PAGE_SIZE: usize = 50;
 
 pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
-    let details = client.node_details().await.map_err(layout.error_page())?;
+    let details = client.list_nodes().await.map_err(layout.error_page())?;
     let nodes: Vec<NodeView> = details.iter().map(|details| details.node.clone()).collect();
     let pager = Pager::new(&query, PAGE_SIZE, nodes.len());
     let shown = &details[pager.range()];

@@ -67,9 +67,9 @@ async fn read(client: &Client, selection: &[(String, String)]) -> Result<Vec<Tra
         let training = if parameter == "model" {
             let model = client.model(id).await?;
             selected_models.insert(model.id);
-            client.training_details(&model.training.to_string()).await?
+            client.get_training(&model.training.to_string()).await?
         } else {
-            let training = client.training_details(id).await?;
+            let training = client.get_training(id).await?;
             selected_models.extend(training.models.iter().map(|model| model.id));
             training
         };

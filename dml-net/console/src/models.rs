@@ -110,7 +110,7 @@ async fn render(
     row: u64,
     submitted: Option<Values>,
 ) -> Result<(String, Markup), ClientError> {
-    let model = client.model_details(id).await?;
+    let model = client.get_model(id).await?;
     let reference = reference(&model);
     let (try_it, datasets) = tokio::try_join!(
         TryIt::new(client, &model, &reference, row, submitted),
@@ -284,7 +284,7 @@ pub(super) async fn plot(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let model = client.model_details(&id).await.map_err(layout.error_page())?;
+    let model = client.get_model(&id).await.map_err(layout.error_page())?;
     let report = report(model.metrics.as_ref()).unwrap_or_default();
     let svg = model.plot(&model.name, &report);
     let missing = || ClientError::Problem(Problem::not_found("no plots are available for this model"));

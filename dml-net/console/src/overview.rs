@@ -18,7 +18,7 @@ const RECENT_ITEMS: usize = 8;
 pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> PageResult {
     let nodes = client.nodes().await.map_err(layout.error_page())?;
     let recent = Paging::newest(RECENT_ITEMS);
-    let trainings = client.trainings_with_details(&recent).await.map_err(layout.error_page())?.items;
+    let trainings = client.list_trainings(&recent).await.map_err(layout.error_page())?.items;
     let datasets = client.datasets(&recent).await.map_err(layout.error_page())?.items;
     Ok(layout.page("Overview", render(&nodes, &trainings, &datasets)))
 }

@@ -57,7 +57,7 @@ pub(super) async fn create(
     layout: Layout,
     Form(request): Form<NewPrediction>,
 ) -> PageResult {
-    let prediction = client.predict(&request).await.map_err(layout.error_page())?;
+    let prediction = client.create_prediction(&request.into()).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &format!("predictions/{}", prediction.id)))
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn page(
     Path(id): Path<String>,
     query: ListQuery,
 ) -> PageResult {
-    let prediction = client.prediction_details(&id).await.map_err(layout.error_page())?;
+    let prediction = client.get_prediction(&id).await.map_err(layout.error_page())?;
     let name = format::name(prediction.name.as_deref(), &prediction.id);
     let id = prediction.id.to_string();
     // The dataset may have been deleted since.

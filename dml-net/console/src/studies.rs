@@ -65,14 +65,14 @@ pub(super) async fn page(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let mut study = client.study_details(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+    let mut study = client.get_study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
     let mut awaits_result = false;
     if let Some(training) = study.training.filter(|_| study.nested && study.test_score.is_none()) {
         awaits_result =
             client.training(&training.to_string()).await.is_ok_and(|training| !training.state.is_final());
         if !awaits_result {
             // The training may have finished after the study was read, and this page will not be updated again.
-            study = client.study_details(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+            study = client.get_study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
         }
     }
     let name = format::name(study.name.as_deref(), &study.id);

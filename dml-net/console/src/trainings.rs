@@ -72,7 +72,7 @@ pub(super) async fn page(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let training = client.training_details(&id).await.map_err(layout.error_page())?;
+    let training = client.get_training(&id).await.map_err(layout.error_page())?;
     let routing = match training.state.is_final() {
         true => None,
         false => client.routing(&training.id.to_string()).await.ok(),
@@ -84,7 +84,7 @@ pub(super) async fn page(
         Some(_) | None => None,
     };
     let best = match training.best {
-        Some(best) => client.model_details(&best.to_string()).await.ok(),
+        Some(best) => client.get_model(&best.to_string()).await.ok(),
         None => None,
     };
     let name = format::name(training.name.as_deref(), &training.id);

@@ -88,11 +88,11 @@ impl<'a> TryIt<'a> {
     async fn predict(&self, client: &Client) -> Result<RowPrediction, ClientError> {
         let rows = RowsToPredict { rows: vec![parse_row(&self.features, &self.values)?] };
         let options = literal!(PredictOptions { explain: true, ..PredictOptions::default() });
-        let (result, unexplained) = match client.predict_rows_with(self.reference, &rows, &options).await {
+        let (result, unexplained) = match client.predict_online(self.reference, &rows, &options).await {
             Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => {
                 (client.predict_rows(self.reference, &rows).await?, Some(problem.detail))
             }
-            explained => (explained?, None),
+            explained => (explained?.view, None),
         };
         Ok(RowPrediction { output: result.predictions.into_iter().next().unwrap_or_default(), unexplained })
     }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dml_compute::{model::PredictError, onnx::OnnxError, table::TableError};
+use dml_compute::{model::PredictError, onnx::OnnxError, plan::PlanError, table::TableError};
 use dml_core::ErrorCode;
 
 use crate::problem::Problem;
@@ -27,6 +27,12 @@ impl From<PredictError> for Problem {
             return Self::of(ErrorCode::NotExplainable, error.to_string());
         }
         if let PredictError::Table(error) = error { error.into() } else { Self::internal(error.to_string()) }
+    }
+}
+
+impl From<PlanError> for Problem {
+    fn from(error: PlanError) -> Self {
+        Self::of(error.code, error.message).at(None, error.column.as_deref())
     }
 }
 

@@ -201,15 +201,7 @@ pub fn parse_threshold(text: &str) -> Result<Threshold, String> {
     }
 }
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `MAX_NAME_LEN`")]
-pub const LONGEST_NAME: usize = MAX_NAME_LEN;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `is_name_char`")]
-pub fn is_nameable(c: char) -> bool {
-    is_name_char(c)
-}
+pub use crate::compat::format::*;
 
 #[cfg(test)]
 mod tests {

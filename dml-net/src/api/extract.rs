@@ -36,6 +36,18 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonObject<T> {
     }
 }
 
+/// Like [`JsonBody`], but reports a syntax error anywhere in the body before an invalid field.
+pub(crate) struct WellFormed<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WellFormed<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
+        parse(body.get()).map(Self)
+    }
+}
+
 /// An extractor for path parameters that rejects with a [`Problem`].
 pub(crate) struct PathParams<T>(pub(crate) T);
 

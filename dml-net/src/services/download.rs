@@ -22,7 +22,6 @@ use futures_util::{
 use serde::Serialize;
 
 use super::{Context, lookup::internal_error};
-pub(crate) use crate::api::negotiation::negotiate_format;
 
 /// Number of chunks that one download encodes concurrently.
 const ENCODE_CONCURRENCY: usize = 2;

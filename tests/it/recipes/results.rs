@@ -106,10 +106,7 @@ async fn a_tuned_score_on_noise_is_not_optimistic() {
         let study = client.watch_study(id, |_| ()).await.unwrap();
         let training = wait(client, &study.training.unwrap().to_string()).await;
         assert!(training.selection.as_ref().unwrap().refitted);
-        assert_eq!(
-            client.study_details(id, NOW).await.unwrap().test_score,
-            Some(score(&training, "accuracy"))
-        );
+        assert_eq!(client.get_study(id, NOW).await.unwrap().test_score, Some(score(&training, "accuracy")));
         assert_eq!(client.train(&training.to_request("noise")).await.unwrap().id, training.id);
         selection_score += study.leaders[0].score.unwrap() / TABLES as f64;
         test_score += score(&training, "accuracy") / TABLES as f64;
@@ -159,7 +156,7 @@ async fn leakage_and_unused_columns_are_noted() {
         request["dataset"] = "leaky".into();
         request["models"] = named.clone();
         let id = train(&cluster, request).await.id;
-        let training = cluster.client.training_details(&id.to_string()).await.unwrap();
+        let training = cluster.client.get_training(&id.to_string()).await.unwrap();
         assert_eq!(
             (training.notes[0].code.as_str(), &training.notes[0].columns),
             ("target-leakage", &vec!["fee".into()])
@@ -172,7 +169,7 @@ async fn leakage_and_unused_columns_are_noted() {
         assert!(!has_note(&training, "no-better-than-baseline"));
     }
     cluster.client.delete(RecordKind::Dataset, "leaky").await.unwrap();
-    assert!(has_note(&cluster.client.training_details("leaky-bad").await.unwrap(), "target-leakage"));
+    assert!(has_note(&cluster.client.get_training("leaky-bad").await.unwrap(), "target-leakage"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -182,8 +179,8 @@ async fn a_model_states_its_threshold_and_positive_class() {
     let plain = train(&cluster, json!({"models": named, "name": "plain"})).await;
     let low = train(&cluster, json!({"models": named, "name": "low", "threshold": 0.1})).await;
     assert!(score(&low, "recall") > score(&plain, "recall"));
-    assert_eq!(cluster.client.model_details("plain").await.unwrap().threshold, None);
-    let model = cluster.client.model_details("low").await.unwrap();
+    assert_eq!(cluster.client.get_model("plain").await.unwrap().threshold, None);
+    let model = cluster.client.get_model("low").await.unwrap();
     assert_eq!((model.threshold, model.positive.as_deref()), (Some(0.1), Some("default")));
     assert!(model.calibration.is_some() && !model.precision_recall.is_empty() && model.curves.is_some());
 
@@ -192,7 +189,7 @@ async fn a_model_states_its_threshold_and_positive_class() {
         let request =
             json!({"models": named, "name": "float", "target": "rate", "positive": label, "threshold": "f1"});
         let training = train(&cluster, request).await;
-        let model = cluster.client.model_details(&training.id.to_string()).await.unwrap();
+        let model = cluster.client.get_model(&training.id.to_string()).await.unwrap();
         assert!(model.threshold.is_some() && model.positive == training.positive, "{model:#?}");
         assert_eq!(model.positive.unwrap().parse::<f64>(), label.parse());
     }
@@ -220,13 +217,13 @@ async fn the_ensemble_of_effort_best_is_an_ordinary_model() {
         register = { name = "scorer", model = "${fit.model}" }
     "#;
     let run = workflow_support::succeed(client, workflow).await;
-    let training = client.training_details("bagged").await.unwrap();
+    let training = client.get_training("bagged").await.unwrap();
     let ensemble = &training.models[0];
     assert_eq!((ensemble.name.as_str(), Some(ensemble.id)), ("ensemble", training.best));
     let outputs = &run.steps["fit"].status.outputs;
     assert_eq!((&outputs["model"], &outputs["params"]), (&json!(ensemble.id), &json!({})));
     assert_eq!(outputs["metrics"]["log_loss"], score(&training, "log_loss"));
-    assert_eq!(client.study_details("tuned", NOW).await.unwrap().time.as_deref(), Some("day"));
+    assert_eq!(client.get_study("tuned", NOW).await.unwrap().time.as_deref(), Some("day"));
     let weights = &training.selection.as_ref().unwrap().weights;
     assert!((weights.values().sum::<f64>() - 1.0).abs() < 1e-9 && weights["logistic"] > 0.0, "{weights:?}");
     assert!(score(&training, "log_loss") < training.baseline.as_ref().unwrap().values["log_loss"]);
@@ -234,7 +231,7 @@ async fn the_ensemble_of_effort_best_is_an_ordinary_model() {
     let file = client.download("bagged/ensemble", "native").await.unwrap();
     assert_eq!(client.download("scorer@1", "native").await.unwrap(), file);
     let threshold = Model::from_bytes(&file).unwrap().threshold().unwrap().probability;
-    assert_eq!(client.model_details("scorer@1").await.unwrap().threshold, Some(threshold));
+    assert_eq!(client.get_model("scorer@1").await.unwrap().threshold, Some(threshold));
     assert!(client.download("bagged", "onnx").await.unwrap().len() > 1000);
     serde_json::from_slice::<Value>(&client.download("bagged", "json").await.unwrap()).unwrap();
     assert!(client.evaluate("bagged", "loans").await.unwrap().values["roc_auc"] > 0.7);

@@ -3,7 +3,7 @@
 use dml::{
     Registry,
     core::{Task, Validation},
-    view::{NewTraining, RecipeOptions, StudyView, TrainingView},
+    view::{StudyView, TrainingRequest, TrainingView},
 };
 use serde_json::{Value, json};
 
@@ -51,9 +51,9 @@ async fn to_request_recreates_a_study_on_another_cluster() {
 #[tokio::test]
 async fn recipe_1_has_the_old_defaults() {
     let cluster = with_loans(0).await;
-    let request = NewTraining::new("loans", "bad");
-    let options = RecipeOptions::version(1);
-    let created = cluster.client.train_with_options(&request, &options, Default::default()).await.unwrap();
+    let mut request = TrainingRequest::new("loans", "bad");
+    request.options.recipe = Some(1);
+    let created = cluster.client.create_training(&request).await.unwrap();
     let spec = stored_spec(&cluster.store, created.id);
     let defaults = Registry::default().defaults(Task::Classification);
     assert_eq!(spec.model_names(), Vec::from_iter(defaults.iter().map(|algorithm| algorithm.name)));

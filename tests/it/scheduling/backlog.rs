@@ -9,7 +9,7 @@ use dml::{
 };
 use futures_util::future::poll_immediate;
 
-use super::{Fixture, MIB, TIMEOUT, model, on_penguins, requiring, until};
+use super::{Fixture, MIB, TIMEOUT, constrained, model, on_penguins, requiring, until};
 use crate::{
     common::{self, counter},
     deployments::{deploy, with_models},
@@ -68,7 +68,7 @@ async fn a_pool_counts_only_the_classes_that_its_workers_can_run() {
     fixture.add_worker("cpu", 1, &[], None).await;
     let submit = async |units, labels, slots| {
         let training = on_penguins([model("gated", &[("units", units)])]);
-        client.train_with(&training, requiring(labels, slots, None)).await.unwrap();
+        client.create_training(&constrained(&training, requiring(labels, slots, None))).await.unwrap();
     };
 
     // More workers of one slot would not help a job that needs two.
@@ -92,7 +92,7 @@ async fn memory_limits_the_units_per_worker() {
     fixture.add_worker("w", 8, &[], Some(1024 * MIB)).await;
     let training = on_penguins([model("gated", &[("units", 6)])]);
     let half = fixture.resources("w").await.memory / 2;
-    fixture.client.train_with(&training, requiring(&[], None, Some(half))).await.unwrap();
+    fixture.client.create_training(&constrained(&training, requiring(&[], None, Some(half)))).await.unwrap();
     reaches(&fixture.client, &BacklogQuery::default(), [4, 2, 3]).await;
 }
 

@@ -6,8 +6,8 @@ use axum::body::Bytes;
 use dml_net_protocol::{
     routes::escape,
     view::{
-        DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, Page, PredictedRows, RowsToPredict,
-        TaskQuery, TaskView, WithModelVersion,
+        DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page, RowsToPredict,
+        TaskQuery, TaskView,
     },
 };
 use hyper::Method;
@@ -57,11 +57,7 @@ impl Client {
 
     /// Predicts rows with a deployment. The columns are sent in name order, so use [`Self::query_file`] for an ONNX
     /// model that takes its features by position.
-    pub async fn query(
-        &self,
-        name: &str,
-        rows: &RowsToPredict,
-    ) -> Result<WithModelVersion<PredictedRows>, ClientError> {
+    pub async fn query(&self, name: &str, rows: &RowsToPredict) -> Result<OnlinePredictions, ClientError> {
         self.post(&format!("{}/predict", deployment_path(name)), rows).await
     }
 
@@ -71,7 +67,7 @@ impl Client {
         name: &str,
         media_type: &'static str,
         content: impl Into<Bytes>,
-    ) -> Result<WithModelVersion<PredictedRows>, ClientError> {
+    ) -> Result<OnlinePredictions, ClientError> {
         let path = format!("{}/predict", deployment_path(name));
         let response =
             self.send(Method::POST, &path, content.into(), Some(media_type), "application/json").await?;

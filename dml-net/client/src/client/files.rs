@@ -6,8 +6,8 @@ use dml_net_protocol::{
     literal,
     routes::{VERSION_HEADER, escape},
     view::{
-        DatasetView, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,
-        UploadOptions, WithNotes,
+        DatasetDetails, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,
+        UploadOptions,
     },
 };
 use dml_net_transport::rpc::OCTET_STREAM;
@@ -128,7 +128,7 @@ impl Client {
         &self,
         file: &str,
         options: &UploadOptions,
-    ) -> Result<WithNotes<DatasetView>, ClientError> {
+    ) -> Result<DatasetDetails, ClientError> {
         let options = literal!(UploadOptions { file: Some(file.into()), ..options.clone() });
         self.send_stream(
             Method::POST,

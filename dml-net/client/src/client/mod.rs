@@ -15,12 +15,12 @@ mod log_search;
 #[doc(hidden)]
 pub mod outage;
 mod predictions;
-mod recipes;
 mod registry;
 mod request;
 mod scheduling;
 mod sources;
 mod tables;
+mod trainings;
 mod workflows;
 
 use std::time::Duration;
@@ -36,7 +36,7 @@ use dml_net_protocol::{
         DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit,
         NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging, PredictedRows,
         PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView, StudyView,
-        TokenView, TrainingView, TrialsView, UploadOptions, WithOwner,
+        TokenDetails, TokenRequest, TokenView, TrainingView, TrialsView, UploadOptions,
     },
 };
 use dml_net_transport::{
@@ -58,6 +58,7 @@ use self::{
 #[doc(hidden)]
 pub use self::batches::{BatchSink, upload_batches};
 pub use self::{files::FileDownload, log_search::LogFollower, sources::UrlUploadError};
+pub use crate::compat::client::*;
 pub use axum::body::Body;
 pub use dml_net_protocol::routes::{FILE_PREFIX, escape};
 
@@ -147,7 +148,7 @@ impl Client {
             name: (!name.is_empty()).then(|| name.into()),
             ..UploadOptions::default()
         });
-        Ok(self.upload_with(&options, content_type, chunks).await?.view)
+        Ok(self.create_dataset(&options, content_type, chunks).await?.view)
     }
 
     /// Uploads a table from a `multipart/form-data` body. The dataset is named after the file.
@@ -182,7 +183,7 @@ impl Client {
         self.get(&format!("/v1/datasets/{}/rows?offset={offset}&limit={limit}", escape(id))).await
     }
 
-    /// Creates a training, or resumes an identical existing one.
+    /// Creates a training, or resumes an identical existing one. [`Self::create_training`] takes all options.
     pub async fn train(&self, training: &NewTraining) -> Result<TrainingView, ClientError> {
         self.post("/v1/trainings", training).await
     }
@@ -212,7 +213,7 @@ impl Client {
         self.post(&format!("/v1/trainings/{}/cancel", escape(id)), &serde_json::json!({})).await
     }
 
-    /// Creates a study, or resumes an identical existing one.
+    /// Creates a study, or resumes an identical existing one. [`Self::create_study`] takes all options.
     pub async fn tune(&self, study: &NewStudy) -> Result<StudyView, ClientError> {
         self.post("/v1/studies", study).await
     }
@@ -353,7 +354,7 @@ impl Client {
         dataset: &str,
         media_type: &str,
     ) -> Result<(Body, Option<String>), ClientError> {
-        self.ensemble_results_with(name, dataset, media_type, &DownloadOptions::default()).await
+        self.download_ensemble_results(name, dataset, media_type, &DownloadOptions::default()).await
     }
 
     /// Creates a batch prediction.
@@ -384,7 +385,7 @@ impl Client {
     /// Streams the rows predicted so far. `media_type` is any table format that the API supports, such as
     /// `text/csv`.
     pub async fn results(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
-        self.results_with(id, media_type, &DownloadOptions::default()).await
+        self.download_results(id, media_type, &DownloadOptions::default()).await
     }
 
     /// Creates a token. Its secret appears only in this response.
@@ -397,20 +398,13 @@ impl Client {
         self.list("tokens", paging).await
     }
 
-    /// Like [`Self::create_token`], for the given owner.
-    pub async fn create_token_for(
-        &self,
-        token: &NewToken,
-        owner: &str,
-    ) -> Result<WithOwner<TokenView>, ClientError> {
-        self.post("/v1/tokens", &WithOwner::new(token, Some(owner.into()))).await
+    /// Creates a token, which may have an owner. Its secret appears only in this response.
+    pub async fn issue_token(&self, request: &TokenRequest) -> Result<TokenDetails, ClientError> {
+        self.post("/v1/tokens", request).await
     }
 
-    /// Like [`Self::tokens`], with their owners.
-    pub async fn tokens_with_owners(
-        &self,
-        paging: &Paging,
-    ) -> Result<Page<WithOwner<TokenView>>, ClientError> {
+    /// Returns a page of tokens with their owners, newest first.
+    pub async fn list_tokens(&self, paging: &Paging) -> Result<Page<TokenDetails>, ClientError> {
         self.list("tokens", paging).await
     }
 
@@ -445,19 +439,4 @@ impl Client {
     pub async fn routing(&self, name: &str) -> Result<RoutingView, ClientError> {
         self.get(&format!("/v1/routing/{}", escape(name))).await
     }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `predict_dataset_with_ensemble`")]
-    pub async fn predict_dataset_together(
-        &self,
-        name: &str,
-        dataset: &str,
-        media_type: &str,
-    ) -> Result<(Body, Option<String>), ClientError> {
-        self.predict_dataset_with_ensemble(name, dataset, media_type).await
-    }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `UploadChunk`")]
-pub type Piece = UploadChunk;

@@ -4,25 +4,36 @@ use dml_compute::table::{ChunkSink, ChunkSpool};
 use dml_net_protocol::{
     problem::Problem,
     routes::escape,
-    view::{DatasetView, PredictOptions, PredictedRows, PredictionDetails, RowsToPredict, RowsView},
+    view::{
+        DatasetView, OnlinePredictions, PredictOptions, PredictionDetails, PredictionRequest, RowsToPredict,
+        RowsView,
+    },
 };
 use tokio::runtime::Handle;
 
 use crate::{Client, ClientError};
 
 impl Client {
-    /// Like [`Self::predict_rows`], with options.
-    pub async fn predict_rows_with(
+    /// Predicts JSON rows synchronously, optionally with explanations or another decision threshold.
+    pub async fn predict_online(
         &self,
         id: &str,
         rows: &RowsToPredict,
         options: &PredictOptions,
-    ) -> Result<PredictedRows, ClientError> {
+    ) -> Result<OnlinePredictions, ClientError> {
         self.post(&format!("/v1/models/{}/predict{}", escape(id), options.query()), rows).await
     }
 
-    /// Like [`Self::prediction`], with the names of the model and the dataset.
-    pub async fn prediction_details(&self, id: &str) -> Result<PredictionDetails, ClientError> {
+    /// Creates a batch prediction.
+    pub async fn create_prediction(
+        &self,
+        request: &PredictionRequest,
+    ) -> Result<PredictionDetails, ClientError> {
+        self.post("/v1/predictions", request).await
+    }
+
+    /// Returns a batch prediction by ID or name, with the names of its model and its dataset.
+    pub async fn get_prediction(&self, id: &str) -> Result<PredictionDetails, ClientError> {
         self.get(&format!("/v1/predictions/{}", escape(id))).await
     }
 

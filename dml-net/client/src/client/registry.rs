@@ -6,7 +6,7 @@ use dml_net_protocol::{
     routes::{escape, query},
     view::{
         AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion,
-        Page, PredictedRows, RegisteredModelView, RowsToPredict, WithModelVersion,
+        Page, RegisteredModelView,
     },
 };
 use dml_net_transport::rpc::OCTET_STREAM;
@@ -147,14 +147,5 @@ impl Client {
     pub async fn share_model(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
         let path = format!("{}/readers/{}", path(name, None), escape(reader));
         self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await.map(drop)
-    }
-
-    /// Like [`Self::predict_rows`], and also returns the registered version that made the predictions.
-    pub async fn predict_rows_with_version(
-        &self,
-        model: &str,
-        rows: &RowsToPredict,
-    ) -> Result<WithModelVersion<PredictedRows>, ClientError> {
-        self.post(&format!("/v1/models/{}/predict", escape(model)), rows).await
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_net_protocol::view::{DatasetView, UploadOptions, WithNotes};
+use dml_net_protocol::view::{DatasetDetails, UploadOptions};
 use dml_net_transport::rpc::OCTET_STREAM;
 use futures_util::{Stream, TryStreamExt};
 
@@ -37,7 +37,7 @@ impl Client {
         &self,
         url: &str,
         options: &UploadOptions,
-    ) -> Result<WithNotes<DatasetView>, UrlUploadError> {
+    ) -> Result<DatasetDetails, UrlUploadError> {
         let url = TableUrl::parse(url)?;
         self.upload_source(options, OCTET_STREAM, || TableSource::open(&url, &options.read)).await
     }
@@ -49,7 +49,7 @@ impl Client {
         options: &UploadOptions,
         content_type: &str,
         mut open: impl FnMut() -> F,
-    ) -> Result<WithNotes<DatasetView>, UrlUploadError>
+    ) -> Result<DatasetDetails, UrlUploadError>
     where
         F: Future<Output = Result<S, SourceError>>,
         S: Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
@@ -70,12 +70,12 @@ impl Client {
         options: &UploadOptions,
         content_type: &str,
         source: impl Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
-    ) -> Result<WithNotes<DatasetView>, UrlUploadError> {
+    ) -> Result<DatasetDetails, UrlUploadError> {
         let failure = Arc::new(OnceLock::new());
         let recorder = Arc::clone(&failure);
         let chunks =
             source.map_err(move |error| io::Error::other(recorder.get_or_init(|| error).to_string()));
-        let uploaded = self.upload_with(options, content_type, chunks).await;
+        let uploaded = self.create_dataset(options, content_type, chunks).await;
         // The cluster sees a failed download only as a truncated upload.
         match failure.get() {
             Some(error) => Err(SourceError::clone(error).into()),

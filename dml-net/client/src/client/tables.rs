@@ -4,7 +4,7 @@ use axum::body::{Body, Bytes};
 use dml_net_protocol::{
     literal,
     routes::{escape, query},
-    view::{DatasetView, DownloadOptions, Note, NoteList, UploadOptions, WithNotes},
+    view::{DatasetDetails, DownloadOptions, Note, NoteList, UploadOptions},
 };
 use futures_util::Stream;
 use hyper::Method;
@@ -14,12 +14,12 @@ use crate::{Client, ClientError};
 
 impl Client {
     /// Like [`Self::upload`], with options. Also returns notes on how the table was read.
-    pub async fn upload_with(
+    pub async fn create_dataset(
         &self,
         options: &UploadOptions,
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
-    ) -> Result<WithNotes<DatasetView>, ClientError> {
+    ) -> Result<DatasetDetails, ClientError> {
         self.send_stream(
             Method::POST,
             &format!("/v1/datasets{}", options.query()),
@@ -30,7 +30,7 @@ impl Client {
     }
 
     /// Returns a dataset by ID or name, with the notes of its latest upload.
-    pub async fn dataset_with_notes(&self, id: &str) -> Result<WithNotes<DatasetView>, ClientError> {
+    pub async fn get_dataset(&self, id: &str) -> Result<DatasetDetails, ClientError> {
         self.get(&format!("/v1/datasets/{}", escape(id))).await
     }
 
@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// Like [`Self::results`], with options.
-    pub async fn results_with(
+    pub async fn download_results(
         &self,
         id: &str,
         media_type: &str,
@@ -67,7 +67,7 @@ impl Client {
     }
 
     /// Like [`Self::predict_dataset_with_ensemble`], with options.
-    pub async fn ensemble_results_with(
+    pub async fn download_ensemble_results(
         &self,
         name: &str,
         dataset: &str,

@@ -183,17 +183,13 @@ async fn create(
     fields: FormFields<'_>,
 ) -> Result<(String, Vec<Note>), ClientError> {
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
-    let options = fields.recipe_options()?;
-    let requires = fields.requirements()?;
     Ok(match mode {
         FormMode::Train => {
-            let training =
-                client.train_with_options(&training_request(fields.0, &columns)?, &options, requires).await?;
+            let training = client.create_training(&training_request(fields.0, &columns)?).await?;
             (format!("trainings/{}", training.id), training.notes)
         }
         FormMode::Tune => {
-            let study =
-                client.tune_with_options(&study_request(fields.0, &columns)?, &options, requires).await?;
+            let study = client.create_study(&study_request(fields.0, &columns)?).await?;
             (format!("studies/{}", study.id), study.notes)
         }
     })

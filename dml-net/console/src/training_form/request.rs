@@ -6,10 +6,11 @@ use bytesize::ByteSize;
 use dml_core::{Effort, ErrorCode, Params, Task, Value};
 use dml_net_protocol::{
     format::parse_threshold,
-    literal, model_spec,
+    model_spec,
     problem::Problem,
     view::{
-        NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation, RecipeOptions,
+        FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation, StudyRequest,
+        TrainingRequest,
     },
 };
 use serde::de::DeserializeOwned;
@@ -92,30 +93,38 @@ impl<'a> FormFields<'a> {
     }
 
     /// Returns the options that apply to all models.
-    pub(super) fn recipe_options(&self) -> Result<RecipeOptions, Problem> {
+    fn fit_options(&self, columns: &[&str]) -> Result<FitOptions, Problem> {
         let effort =
             |name| Effort::from_name(name).ok_or_else(|| Self::invalid("effort", "fast, default or best"));
         let threshold =
             |text| parse_threshold(text).map_err(|_| Self::invalid("threshold", "a probability or a metric"));
-        Ok(literal!(RecipeOptions {
-            effort: self.get("effort").map(effort).transpose()?,
-            weight: self.column("weight"),
-            time: self.column("time"),
-            threshold: self.get("threshold").map(threshold).transpose()?,
-            positive: self.column("positive"),
-            recipe: self.read("recipe", "a version number")?,
-        }))
+        let mut options = FitOptions::default();
+        options.effort = self.get("effort").map(effort).transpose()?;
+        options.weight = self.column("weight");
+        options.time = self.column("time");
+        options.threshold = self.get("threshold").map(threshold).transpose()?;
+        options.positive = self.column("positive");
+        options.recipe = self.read("recipe", "a version number")?;
+        options.requires = self.requirements()?;
+        options.task = self.task()?;
+        options.features = self.features(columns)?;
+        options.group = self.column("group");
+        options.metric = self.get("metric").map(Into::into);
+        options.validation = self.validation()?;
+        options.seed = self.read("seed", "a non-negative integer")?;
+        options.priority = self.read("priority", "an integer")?;
+        Ok(options)
     }
 
-    pub(super) fn requirements(&self) -> Result<NewRequirements, Problem> {
+    fn requirements(&self) -> Result<NewRequirements, Problem> {
         let labels =
             self.get("labels").unwrap_or_default().split([',', ' ']).filter(|label| !label.is_empty());
         let memory: Option<ByteSize> = self.read("memory", "a size, such as 400MB or 4GiB")?;
-        Ok(literal!(NewRequirements {
-            labels: labels.map(Into::into).collect(),
-            slots: self.read("slots", "a positive integer")?,
-            memory: memory.map(|size| size.as_u64()),
-        }))
+        let mut requires = NewRequirements::default();
+        requires.labels = labels.map(Into::into).collect();
+        requires.slots = self.read("slots", "a positive integer")?;
+        requires.memory = memory.map(|size| size.as_u64());
+        Ok(requires)
     }
 
     /// Parses the lines of the field for further models.
@@ -167,17 +176,13 @@ impl<'a> FormFields<'a> {
         };
         self.get("judge").map(read).transpose()
     }
-
-    fn seed(&self) -> Result<Option<u64>, Problem> {
-        self.read("seed", "a non-negative integer")
-    }
 }
 
 /// Builds a training request for a dataset with these columns. Without algorithms, the API chooses the models.
 pub(super) fn training_request(
     fields: &[(String, String)],
     columns: &[&str],
-) -> Result<NewTraining, Problem> {
+) -> Result<TrainingRequest, Problem> {
     let fields = FormFields(fields);
     // A non-finite number is passed on as a string, which the algorithm's validation rejects.
     let parse = |value: &str| Value::parse(value).unwrap_or_else(|| Value::Text(value.into()));
@@ -186,29 +191,17 @@ pub(super) fn training_request(
         NewModel { kind: algorithm.into(), params: Params(params.collect()) }
     };
     let method = fields.variant("ensemble", "one of the listed methods")?;
-    Ok(NewTraining {
-        task: fields.task()?,
-        features: fields.features(columns)?,
-        group: fields.column("group"),
-        metric: fields.get("metric").map(Into::into),
-        models: fields
-            .algorithms()
-            .into_iter()
-            .map(model)
-            .chain(fields.further_models(model_spec::parse)?)
-            .collect(),
-        ensemble: method.map(|method| NewEnsemble { method, min_members: None }),
-        validation: fields.validation()?,
-        seed: fields.seed()?,
-        priority: fields.read("priority", "an integer")?,
-        name: fields.get("name").map(Into::into),
-        dataset: fields.dataset().into(),
-        target: fields.target(),
-    })
+    let mut request = TrainingRequest::new(fields.dataset(), fields.target());
+    request.options = fields.fit_options(columns)?;
+    request.models = fields.algorithms().into_iter().map(model).collect();
+    request.models.extend(fields.further_models(model_spec::parse)?);
+    request.ensemble = method.map(|method| NewEnsemble { method, min_members: None });
+    request.name = fields.get("name").map(Into::into);
+    Ok(request)
 }
 
 /// Builds a study request for a dataset with these columns.
-pub(super) fn study_request(fields: &[(String, String)], columns: &[&str]) -> Result<NewStudy, Problem> {
+pub(super) fn study_request(fields: &[(String, String)], columns: &[&str]) -> Result<StudyRequest, Problem> {
     let fields = FormFields(fields);
     let mut models = Vec::new();
     for (algorithm, params) in fields.algorithms() {
@@ -226,24 +219,16 @@ pub(super) fn study_request(fields: &[(String, String)], columns: &[&str]) -> Re
     if models.is_empty() {
         return Err(Problem::of(ErrorCode::NoModels, "no algorithm is selected: select at least one"));
     }
-    Ok(NewStudy {
-        task: fields.task()?,
-        features: fields.features(columns)?,
-        group: fields.column("group"),
-        metric: fields.get("metric").map(Into::into),
-        models,
-        strategy: fields.variant("strategy", "one of the listed strategies")?,
-        batch: fields.read("batch", "an integer")?,
-        reduction: fields.read("reduction", "an integer")?,
-        trials: fields.read("trials", "an integer")?,
-        keep: fields.read("keep", "an integer")?,
-        validation: fields.validation()?,
-        seed: fields.seed()?,
-        priority: fields.read("priority", "an integer")?,
-        name: fields.get("name").map(Into::into),
-        dataset: fields.dataset().into(),
-        target: fields.target(),
-    })
+    let mut request = StudyRequest::new(fields.dataset(), fields.target());
+    request.options = fields.fit_options(columns)?;
+    request.models = models;
+    request.strategy = fields.variant("strategy", "one of the listed strategies")?;
+    request.batch = fields.read("batch", "an integer")?;
+    request.reduction = fields.read("reduction", "an integer")?;
+    request.trials = fields.read("trials", "an integer")?;
+    request.keep = fields.read("keep", "an integer")?;
+    request.name = fields.get("name").map(Into::into);
+    Ok(request)
 }
 
 #[cfg(test)]
@@ -282,16 +267,23 @@ mod tests {
         ]);
         let request = training_request(&form, &COLUMNS).unwrap();
         assert_eq!(
-            (request.dataset.as_str(), request.target.as_str(), request.task),
+            (request.dataset.as_str(), request.target.as_str(), request.options.task),
             ("d", "y", Some(Task::Regression))
         );
-        assert_eq!(request.features, Some(vec![" a".to_string()]), "the group column is not a feature");
-        assert_eq!((request.group.as_deref(), request.metric.as_deref()), (Some("b"), Some("mae")));
+        assert_eq!(
+            request.options.features,
+            Some(vec![" a".to_string()]),
+            "the group column is not a feature"
+        );
+        assert_eq!(
+            (request.options.group.as_deref(), request.options.metric.as_deref()),
+            (Some("b"), Some("mae"))
+        );
         assert_eq!(request.models.len(), 2);
         assert_eq!(request.models[0].params.0["alpha"], Value::Float(0.5));
         assert_eq!(request.models[1].params.0.len(), 1, "an empty field uses the default");
         assert_eq!(
-            (request.validation, request.seed, request.name),
+            (request.options.validation, request.options.seed, request.name),
             (Some(NewValidation::Folds(4)), Some(7), None)
         );
     }
@@ -309,19 +301,19 @@ mod tests {
             ("positive", ""),
         ]);
         let request = training_request(&form, &COLUMNS).unwrap();
-        assert_eq!((request.models, request.features), (Vec::new(), Some(vec!["day".to_string()])));
-        let expected = literal!(RecipeOptions {
-            weight: Some("w".into()),
-            time: Some("day".into()),
-            threshold: Some(Threshold::Fixed(0.3)),
-            ..RecipeOptions::with_effort(Effort::Best)
-        });
-        assert_eq!(FormFields(&form).recipe_options().unwrap(), expected);
+        let mut expected = FitOptions::default();
+        expected.features = Some(vec!["day".into()]);
+        expected.effort = Some(Effort::Best);
+        expected.weight = Some("w".into());
+        expected.time = Some("day".into());
+        expected.threshold = Some(Threshold::Fixed(0.3));
+        assert_eq!((request.models, request.options), (Vec::new(), expected));
     }
 
     #[test]
     fn empty_feature_selection_differs_from_the_default() {
-        let features = |form: &[(&str, &str)]| training_request(&fields(form), &COLUMNS).unwrap().features;
+        let features =
+            |form: &[(&str, &str)]| training_request(&fields(form), &COLUMNS).unwrap().options.features;
         assert_eq!(features(&[("kind", "ridge"), ("listed", "yes")]), Some(Vec::new()));
         assert_eq!(features(&[("kind", "ridge")]), None, "the form omits the list for wide datasets");
     }
@@ -357,7 +349,7 @@ mod tests {
     fn missing_and_invalid_fields_are_reported() {
         assert_eq!(study_request(&fields(&[("dataset", "d")]), &COLUMNS).unwrap_err().code, "no-models");
         for field in [("effort", "most"), ("threshold", "NaN")] {
-            let error = FormFields(&fields(&[field])).recipe_options().unwrap_err();
+            let error = FormFields(&fields(&[field])).fit_options(&COLUMNS).unwrap_err();
             assert!(error.detail.contains(field.0), "{error}");
         }
         let seed = training_request(&fields(&[("kind", "ridge"), ("seed", "-1")]), &COLUMNS).unwrap_err();

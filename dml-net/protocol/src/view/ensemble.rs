@@ -8,17 +8,6 @@ use serde_json::{Map, Value as Json};
 
 use super::NewModel;
 
-/// The settings for combining a training's models into an ensemble.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewEnsemble {
-    /// The method that combines the members' predictions.
-    pub method: Method,
-    /// The minimum number of available members needed to predict. Defaults to 1.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub min_members: Option<u32>,
-}
-
 /// A request to fit an ensemble. All fields are optional: an empty request trains on the bundled house price
 /// dataset.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]

@@ -15,12 +15,11 @@ mod level;
 mod lineage;
 #[cfg(feature = "compute")]
 mod model;
+#[cfg(feature = "compute")]
 mod owner;
 mod page;
 #[cfg(feature = "compute")]
 mod prediction;
-#[cfg(feature = "compute")]
-mod recipe;
 #[cfg(feature = "compute")]
 mod registry;
 mod run;
@@ -33,8 +32,6 @@ mod task;
 #[cfg(feature = "compute")]
 mod training;
 mod workflow;
-#[cfg(feature = "compute")]
-mod wrapper_bodies;
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -51,6 +48,7 @@ use serde_json::Value as Json;
 
 use crate::secret::Secret;
 
+pub use crate::compat::view::*;
 pub use activity::{DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample};
 #[cfg(feature = "compute")]
 pub use annotations::{Annotated, Annotations, Collection};
@@ -63,9 +61,12 @@ pub use deployment::{
     NewDeployment, Percentiles, RolloutFailure, VersionStats,
 };
 #[cfg(feature = "compute")]
-pub use ensemble::{
-    EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewEnsemble, NewFit,
+pub use dml_compute::plan::{
+    FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
+    ParamSetting, Range, SearchDomain, StudyRequest, TrainingRequest,
 };
+#[cfg(feature = "compute")]
+pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
 pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
@@ -75,15 +76,14 @@ pub use level::{LevelView, NodeLevel};
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};
-pub use owner::WithOwner;
+#[cfg(feature = "compute")]
+pub use owner::{TokenDetails, TokenRequest, WithOwner};
 pub use page::{Page, Paging};
 #[cfg(feature = "compute")]
 pub use prediction::{
-    NewEvaluation, NewPrediction, PredictOptions, PredictedRows, PredictionDetails, PredictionInputs,
-    PredictionView, RowsToPredict,
+    NewEvaluation, NewPrediction, OnlinePredictions, PredictOptions, PredictedRows, PredictionDetails,
+    PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
 };
-#[cfg(feature = "compute")]
-pub use recipe::{RecipeOptions, WithRecipe};
 #[cfg(feature = "compute")]
 pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
@@ -92,16 +92,14 @@ pub use registry::{
 pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
 };
-pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequirements};
+pub use scheduling::{NodeDetails, RoutingDetails};
 #[cfg(feature = "compute")]
-pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyDetails, StudyView, TrialsView};
+pub use study::{StudyDetails, StudyView, TrialsView};
 #[cfg(feature = "compute")]
-pub use table::{DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
+pub use table::{DatasetDetails, DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[cfg(feature = "compute")]
-pub use training::{
-    NewModel, NewTraining, NewValidation, SelectionView, TrainedView, TrainingDetails, TrainingView, report,
-};
+pub use training::{SelectionView, TrainedView, TrainingDetails, TrainingView, report};
 pub use workflow::{
     BackfillRun, BackfillView, DefinitionError, DefinitionView, NewBackfill, NewWorkflow, StepNode,
     WorkflowCheck, WorkflowVersionView, WorkflowView,
@@ -158,7 +156,7 @@ pub struct RowsView {
     pub total: u64,
 }
 
-/// A request to create a token.
+/// The basic fields of a `TokenRequest`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
@@ -394,22 +392,3 @@ impl LeaseView {
         Self { job: slot.job, round: slot.round, unit, worker, left_ms }
     }
 }
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `RetainedResource`")]
-pub type Kept = RetainedResource;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `SearchDomain`")]
-#[cfg(feature = "compute")]
-pub use SearchDomain as Sought;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `ParamSetting`")]
-#[cfg(feature = "compute")]
-pub use ParamSetting as Tried;
-
-#[doc(hidden)]
-#[deprecated(note = "renamed to `EnsembleStep`")]
-#[cfg(feature = "compute")]
-pub use EnsembleStep as Step;

@@ -1,9 +1,63 @@
-//! The owner of a token.
+//! Tokens with their owners.
 
 use std::ops::Deref;
 
+use dml_compute::plan::internal::object_or_array;
+use dml_core::Scope;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use super::{NewToken, TokenView};
+
+/// A request to create a token.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[schemars(rename = "NewToken", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct TokenRequest {
+    /// A human-readable label for the token's owner or purpose.
+    pub label: String,
+    /// The permissions that the token grants.
+    pub scope: Scope,
+    /// The lifetime, such as `30d`, `12h`, `90m` or `60s`. By default, the token never expires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_in: Option<String>,
+    /// The owner of the files and registered models that the token creates. Defaults to `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+}
+
+impl TokenRequest {
+    /// Creates a request for a token that has the default owner and never expires.
+    pub fn new(label: impl Into<String>, scope: Scope) -> Self {
+        Self { label: label.into(), scope, expires_in: None, owner: None }
+    }
+}
+
+impl From<NewToken> for TokenRequest {
+    fn from(new: NewToken) -> Self {
+        Self { expires_in: new.expires_in, ..Self::new(new.label, new.scope) }
+    }
+}
+
+impl<'de> Deserialize<'de> for TokenRequest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Fields {
+            owner: Option<String>,
+            label: String,
+            scope: Scope,
+            expires_in: Option<String>,
+        }
+        object_or_array::<NewToken, _, _, _>(deserializer, "NewToken", |fields| {
+            let Fields { owner, label, scope, expires_in } = fields;
+            Self { label, scope, expires_in, owner }
+        })
+    }
+}
+
+/// A token with its owner.
+pub type TokenDetails = WithOwner<TokenView>;
 
 /// A token, or a request to create one, with its owner.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

@@ -2,11 +2,13 @@
 
 use std::ops::Deref;
 
+use dml_compute::plan::internal::object_or_array;
 use dml_core::{Digest, training::State};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 
+use super::{NewRequirements, WithModelVersion};
 use crate::{Literal, routes::query};
 
 /// A request to evaluate a model on a dataset.
@@ -18,6 +20,59 @@ pub struct NewEvaluation {
 }
 
 /// A request to create a batch prediction.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[schemars(rename = "NewPrediction", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PredictionRequest {
+    /// The model ID or name, or a registered model as `NAME@VERSION` or `NAME@ALIAS`. A training's ID or name selects
+    /// its best model.
+    pub model: String,
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    pub dataset: String,
+    /// The name. Defaults to `prediction`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub name: Option<String>,
+    /// The resources that each work unit needs.
+    #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
+    pub requires: NewRequirements,
+}
+
+impl PredictionRequest {
+    /// Creates a request to apply a model to a dataset. Each is an ID or a name.
+    pub fn new(model: impl Into<String>, dataset: impl Into<String>) -> Self {
+        Self {
+            model: model.into(),
+            dataset: dataset.into(),
+            name: None,
+            requires: NewRequirements::default(),
+        }
+    }
+}
+
+impl From<NewPrediction> for PredictionRequest {
+    fn from(new: NewPrediction) -> Self {
+        Self { name: new.name, ..Self::new(new.model, new.dataset) }
+    }
+}
+
+impl<'de> Deserialize<'de> for PredictionRequest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Fields {
+            requires: Option<NewRequirements>,
+            model: String,
+            dataset: String,
+            name: Option<String>,
+        }
+        object_or_array::<NewPrediction, _, _, _>(deserializer, "NewPrediction", |fields| {
+            let Fields { requires, model, dataset, name } = fields;
+            Self { model, dataset, name, requires: requires.unwrap_or_default() }
+        })
+    }
+}
+
+/// The basic fields of a [`PredictionRequest`].
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewPrediction {
@@ -125,6 +180,9 @@ impl PredictOptions {
         query(values.into_iter().filter_map(|(name, value)| Some((name, value?))))
     }
 }
+
+/// The predictions for some rows, with the registered version that made them.
+pub type OnlinePredictions = WithModelVersion<PredictedRows>;
 
 /// The response to a synchronous prediction request.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

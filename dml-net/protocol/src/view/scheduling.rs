@@ -12,48 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::{NodeView, RoutingView};
 use crate::Literal;
 
-/// The resources that each work unit needs. They affect where and when it runs, never its result.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct NewRequirements {
-    /// The labels that the worker must have.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub labels: Vec<String>,
-    /// The number of slots that a work unit occupies. Defaults to 1.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub slots: Option<u32>,
-    /// The peak memory of a work unit, in bytes. Defaults to an estimate for each job.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub memory: Option<u64>,
-}
-
-impl NewRequirements {
-    fn is_empty(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-/// A request to create a training, a study or a batch prediction, with its requirements.
-#[derive(Debug, Clone, Serialize, JsonSchema)]
-#[schemars(rename = "{T}", deny_unknown_fields)]
-#[non_exhaustive]
-pub struct WithRequirements<T> {
-    /// The request.
-    #[serde(flatten)]
-    pub request: T,
-    /// The resources that each work unit needs.
-    #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
-    pub requires: NewRequirements,
-}
-
-impl<T> WithRequirements<T> {
-    /// Adds requirements to a request.
-    pub fn new(request: T, requires: NewRequirements) -> Self {
-        Self { request, requires }
-    }
-}
-
 /// A node of the cluster, with its resources if it is a worker.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "NodeView")]

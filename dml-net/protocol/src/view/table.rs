@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::routes::query;
 
+/// A dataset, with notes on how it was read.
+pub type DatasetDetails = WithNotes<super::DatasetView>;
+
 /// A response with notes on how its input was interpreted.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

@@ -3,124 +3,17 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use dml_compute::metrics::Report;
-use dml_core::{Digest, Effort, Params, Task, Threshold, Validation, training::State};
+use dml_core::{Digest, Effort, Params, Task, Threshold, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{NewEnsemble, Note, recipe::first_version};
+use super::{NewEnsemble, NewModel, NewTraining, NewValidation, Note};
 use crate::Literal;
 
-/// A request to create a training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewTraining {
-    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub task: Option<Task>,
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    pub dataset: String,
-    /// The target column.
-    pub target: String,
-    /// The models to train. Defaults to a portfolio that depends on the effort, the task and the size of the table.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub models: Vec<NewModel>,
-    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub features: Option<Vec<String>>,
-    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
-    /// split.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout or to cross-validation, depending on the effort and the size
-    /// of the table.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub validation: Option<NewValidation>,
-    /// The random seed. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub seed: Option<u64>,
-    /// The scheduling priority. Higher values run first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub priority: Option<i32>,
-    /// The name. Derived from the dataset and the target by default.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub name: Option<String>,
-    /// The ensemble settings, to combine the models into an ensemble.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub ensemble: Option<NewEnsemble>,
-    /// The metric that ranks the models, such as `macro_f1`. Defaults to RMSE for regression, and to log loss for
-    /// classification, or to accuracy for named models with effort `fast`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub metric: Option<String>,
-}
-
-impl NewTraining {
-    /// Creates a request to train the default portfolio, with all columns except `target` as features. `dataset`
-    /// is an ID or a name.
-    pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
-        Self {
-            task: None,
-            dataset: dataset.into(),
-            target: target.into(),
-            models: Vec::new(),
-            features: None,
-            group: None,
-            validation: None,
-            seed: None,
-            priority: None,
-            name: None,
-            ensemble: None,
-            metric: None,
-        }
-    }
-}
-
-/// An algorithm to train, with its hyperparameters.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewModel {
-    /// The algorithm, as listed by `GET /v1/kinds`.
-    pub kind: String,
-    /// The hyperparameters that override the defaults.
-    #[serde(default)]
-    pub params: Params,
-}
-
-/// A validation method: either a holdout or cross-validation.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum NewValidation {
-    /// The fraction of rows held out for evaluation.
-    Holdout(f64),
-    /// The number of cross-validation folds.
-    Folds(u32),
-}
-
-impl<'de> Deserialize<'de> for NewValidation {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct ValidationFields {
-            holdout: Option<f64>,
-            folds: Option<u32>,
-        }
-        match ValidationFields::deserialize(deserializer)? {
-            ValidationFields { holdout: Some(fraction), folds: None } => Ok(Self::Holdout(fraction)),
-            ValidationFields { holdout: None, folds: Some(folds) } => Ok(Self::Folds(folds)),
-            ValidationFields { .. } => Err(serde::de::Error::custom(
-                "validation must be either {\"holdout\": FRACTION} or {\"folds\": N}",
-            )),
-        }
-    }
-}
-
-impl From<Validation> for NewValidation {
-    fn from(validation: Validation) -> Self {
-        match validation {
-            Validation::Holdout(fraction) => Self::Holdout(fraction),
-            Validation::Folds(folds) => Self::Folds(folds),
-        }
-    }
+/// Returns the recipe version of a response that states none, as those of release 0.1.0.
+pub(super) fn first_version() -> u32 {
+    1
 }
 
 /// A training.

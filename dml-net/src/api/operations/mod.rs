@@ -88,13 +88,6 @@ impl Operations {
         (JSON, self.schemas.as_mut().map_or(Value::Null, |schemas| schemas.subschema_for::<T>().to_value()))
     }
 
-    /// States that a named schema allows no other properties.
-    pub(super) fn close_schema(&mut self, name: &str) {
-        if let Some(schemas) = &mut self.schemas {
-            schemas.definitions_mut()[name]["additionalProperties"] = false.into();
-        }
-    }
-
     fn add(
         &mut self,
         method: &'static str,

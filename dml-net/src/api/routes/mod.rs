@@ -10,6 +10,7 @@ mod ensembles;
 mod files;
 mod inference;
 mod ledger;
+mod long_running;
 mod models;
 mod predictions;
 mod registry;

@@ -1,31 +1,57 @@
 //! The operations on batch predictions.
 
-use dml_net_protocol::view::{Created, NewPrediction, NoteList, PredictionDetails, WithRequirements};
+use axum::{
+    extract::Path,
+    http::{HeaderMap, HeaderName},
+    response::Response,
+};
+use dml_compute::table::OutputFormat;
+use dml_core::RecordKind;
+use dml_net_protocol::{
+    json::{CachedJson, Json},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    routes::{MODEL_HEADER, model_header},
+    view::{Annotated, Created, NoteList, Paging, PredictionDetails, PredictionRequest, RowsView},
+};
 
-use super::datasets::describe_rows;
-use crate::api::operations::{
-    Operations,
-    content::{download_formats, strings, wait},
+use super::{
+    datasets::{declare_deletion, describe_rows},
+    long_running::{WAIT, WaitQuery, accepted, event_stream, last_event_id},
+};
+use crate::{
+    api::{
+        call::Call,
+        extract::{Idempotent, QueryParams, WellFormed},
+        negotiation::negotiate_format,
+        operations::{
+            Operations,
+            content::{download_formats, strings, wait},
+        },
+        range::Download,
+        responses::{JsonResult, PageResponse},
+        table_query::TableQuery,
+    },
+    services::datasets::rows::RowRange,
 };
 
 const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";
 
 pub(super) fn declare(api: &mut Operations) {
-    let new = api.json_body::<WithRequirements<NewPrediction>>();
-    let created = api.json_body::<Created<PredictionDetails>>();
-    let view = api.json_body::<PredictionDetails>();
-    api.operation("post", "/v1/predictions", "Predicts a whole dataset")
+    api.post("/v1/predictions", Write, create, "Predicts a whole dataset")
         .idempotency_key()
-        .request_body([new])
+        .json_request::<PredictionRequest>()
         .model_header("202")
-        .response("202", "The prediction, which runs in the background.", [created]);
-    api.annotated_list::<PredictionDetails>("/v1/predictions", "predictions");
-    api.operation("get", "/v1/predictions/{id}", "Shows a prediction")
-        .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
-        .response("200", "The prediction.", [view]);
-    api.events("/v1/predictions/{id}/events", "prediction");
-    api.legacy_delete("/v1/predictions/{id}", "a prediction");
-    api.operation("get", "/v1/predictions/{id}/results", "Downloads the results of a prediction")
+        .json::<Created<PredictionDetails>>("202", "The prediction, which runs in the background.");
+    api.get("/v1/predictions", Read, list, "Lists predictions, newest first")
+        .record_page::<Annotated<PredictionDetails>>();
+    api.get("/v1/predictions/{id}", Read, show, "Shows a prediction")
+        .query("wait", wait(), WAIT)
+        .json::<PredictionDetails>("200", "The prediction.");
+    api.get("/v1/predictions/{id}/events", Read, events, "Streams the events of a prediction")
+        .events("prediction");
+    declare_deletion(api, "/v1/predictions/{id}", RecordKind::Prediction, "Deletes a prediction");
+    api.get("/v1/predictions/{id}/results", Read, results, "Downloads the results of a prediction")
         .description(
             "Results are readable from the first batch on. The `dml-complete` header reports \
                       whether they are complete.",
@@ -34,12 +60,74 @@ pub(super) fn declare(api: &mut Operations) {
         .escape_option()
         .supports_ranges()
         .response("200", "The rows predicted so far.", download_formats());
-    describe_rows(api.operation("get", "/v1/predictions/{id}/rows", "Shows a range of the results so far"));
-    let notes = api.json_body::<NoteList>();
-    api.operation(
-        "get",
+    describe_rows(api.get("/v1/predictions/{id}/rows", Read, rows, "Shows a range of the results so far"));
+    api.get(
         "/v1/predictions/{id}/notes",
+        Read,
+        notes,
         "Counts the categories that a prediction's model has not seen",
     )
-    .response("200", "One note for each affected column.", [notes]);
+    .json::<NoteList>("200", "One note for each affected column.");
+}
+
+async fn create(
+    Call(services, user): Call,
+    Idempotent(key): Idempotent,
+    WellFormed(request): WellFormed<PredictionRequest>,
+) -> Result<Response, Problem> {
+    let (created, version) = services.predictions().create(&user, &key, request).await?;
+    let mut response = accepted(RecordKind::Prediction, created.view.id, created);
+    if let Some(version) = version {
+        response.headers_mut().insert(MODEL_HEADER, model_header(&version));
+    }
+    Ok(response)
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<Annotated<PredictionDetails>>, Problem> {
+    Ok(PageResponse::new(services.predictions().list(&user, &paging).await?, paging))
+}
+
+async fn show(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(wait): QueryParams<WaitQuery>,
+) -> Result<CachedJson, Problem> {
+    services.predictions().show(&user, &id, wait.duration()?).await
+}
+
+async fn events(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let updates = services.predictions().watch(&user, &id, last_event_id(&headers)?).await?;
+    Ok(event_stream(RecordKind::Prediction, updates))
+}
+
+async fn results(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    query: TableQuery,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let (table, is_complete) =
+        services.predictions().results(&user, &id, format, query.download_options()?).await?;
+    let complete = (HeaderName::from_static("dml-complete"), is_complete.to_string());
+    Download::table(&headers, table, Some(complete)).await
+}
+
+async fn rows(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(range): QueryParams<RowRange>,
+) -> JsonResult<RowsView> {
+    services.predictions().rows(&user, &id, range).await.map(Json)
+}
+
+async fn notes(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<NoteList> {
+    services.predictions().notes(&user, &id).await.map(Json)
 }

@@ -8,26 +8,23 @@ use dml_net_protocol::{
     json::JsonBody,
     permission::Permission::Admin,
     problem::Problem,
-    view::{NewRevocation, NewToken, Paging, RevocationView, TokenView, WithOwner},
+    view::{NewRevocation, Paging, RevocationView, TokenDetails, TokenRequest},
 };
 use dml_net_transport::identity::admin_proof::credential;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams},
+    extract::{Idempotent, QueryParams, WellFormed},
     operations::Operations,
     responses::{Created, PageResponse, no_content},
 };
 
 pub(super) fn declare(api: &mut Operations) {
-    let new = api.json_body::<WithOwner<NewToken>>();
-    // `WithOwner` also wraps the response, which may gain fields, so it cannot declare this itself.
-    api.close_schema("NewToken");
     api.post("/v1/tokens", Admin, create_token, "Creates an access token")
         .idempotency_key()
-        .request_body([new])
-        .json::<WithOwner<TokenView>>("201", "The token and its secret, which is shown only once.");
-    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<WithOwner<TokenView>>();
+        .json_request::<TokenRequest>()
+        .json::<TokenDetails>("201", "The token and its secret, which is shown only once.");
+    api.get("/v1/tokens", Admin, tokens, "Lists tokens, newest first").record_page::<TokenDetails>();
     api.delete("/v1/tokens/{id}", Admin, delete_token, "Deletes a token, which revokes it")
         .no_content("The resource was deleted.");
     let summary = "Permanently revokes the certificate of a node or an administrator";
@@ -45,15 +42,15 @@ async fn create_token(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
     headers: HeaderMap,
-    new: WithOwner<NewToken>,
-) -> Result<Created<WithOwner<TokenView>>, Problem> {
+    WellFormed(new): WellFormed<TokenRequest>,
+) -> Result<Created<TokenDetails>, Problem> {
     services.credentials().create_token(&user, &key, credential(&headers), new).await.map(Created)
 }
 
 async fn tokens(
     Call(services, user): Call,
     QueryParams(query): QueryParams<Paging>,
-) -> Result<PageResponse<WithOwner<TokenView>>, Problem> {
+) -> Result<PageResponse<TokenDetails>, Problem> {
     Ok(PageResponse::new(services.credentials().tokens(&user, &query).await?, query))
 }
 

@@ -1,28 +1,79 @@
 //! The operations on trainings.
 
-use dml_net_protocol::view::{Created, NewTraining, TrainingDetails, WithRecipe, WithRequirements};
+use axum::{extract::Path, http::HeaderMap, response::Response};
+use dml_core::RecordKind;
+use dml_net_protocol::{
+    json::{CachedJson, Json},
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{Annotated, Created, Paging, TrainingDetails, TrainingRequest},
+};
 
-use crate::api::operations::{Operations, content::wait};
+use super::{
+    datasets::declare_deletion,
+    long_running::{WAIT, WaitQuery, accepted, event_stream, last_event_id},
+};
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams, WellFormed},
+    operations::{Operations, content::wait},
+    responses::{JsonResult, PageResponse},
+};
 
 pub(super) fn declare(api: &mut Operations) {
-    let new = api.json_body::<WithRequirements<WithRecipe<NewTraining>>>();
-    let created = api.json_body::<Created<TrainingDetails>>();
-    let view = api.json_body::<TrainingDetails>();
-    api.operation("post", "/v1/trainings", "Trains models")
+    api.post("/v1/trainings", Write, create, "Trains models")
         .description(
             "Identical requests create one training. Without `models`, a portfolio that depends on `effort` is \
              validated, and the winner is refitted on all rows.",
         )
         .idempotency_key()
-        .request_body([new])
-        .response("202", "The training, which runs in the background.", [created]);
-    api.annotated_list::<TrainingDetails>("/v1/trainings", "trainings");
-    api.operation("get", "/v1/trainings/{id}", "Shows a training")
-        .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
-        .response("200", "The training, with its models ordered best first.", [view.clone()]);
-    api.legacy_delete("/v1/trainings/{id}", "a training and its models");
-    api.events("/v1/trainings/{id}/events", "training");
-    api.operation("post", "/v1/trainings/{id}/cancel", "Cancels a training's remaining work")
+        .json_request::<TrainingRequest>()
+        .json::<Created<TrainingDetails>>("202", "The training, which runs in the background.");
+    api.get("/v1/trainings", Read, list, "Lists trainings, newest first")
+        .record_page::<Annotated<TrainingDetails>>();
+    api.get("/v1/trainings/{id}", Read, show, "Shows a training")
+        .query("wait", wait(), WAIT)
+        .json::<TrainingDetails>("200", "The training, with its models ordered best first.");
+    declare_deletion(api, "/v1/trainings/{id}", RecordKind::Training, "Deletes a training and its models");
+    api.get("/v1/trainings/{id}/events", Read, events, "Streams the events of a training").events("training");
+    api.post("/v1/trainings/{id}/cancel", Write, cancel, "Cancels a training's remaining work")
         .description("Creating it again resumes it.")
-        .response("200", "The training.", [view]);
+        .json::<TrainingDetails>("200", "The training.");
+}
+
+async fn create(
+    Call(services, user): Call,
+    Idempotent(key): Idempotent,
+    WellFormed(request): WellFormed<TrainingRequest>,
+) -> Result<Response, Problem> {
+    let created = services.trainings().create(&user, &key, request).await?;
+    Ok(accepted(RecordKind::Training, created.view.id, created))
+}
+
+async fn list(
+    Call(services, user): Call,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<Annotated<TrainingDetails>>, Problem> {
+    Ok(PageResponse::new(services.trainings().list(&user, &paging).await?, paging))
+}
+
+async fn show(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(wait): QueryParams<WaitQuery>,
+) -> Result<CachedJson, Problem> {
+    services.trainings().show(&user, &id, wait.duration()?).await
+}
+
+async fn events(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let updates = services.trainings().watch(&user, &id, last_event_id(&headers)?).await?;
+    Ok(event_stream(RecordKind::Training, updates))
+}
+
+async fn cancel(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<TrainingDetails> {
+    services.trainings().cancel(&user, &id).await.map(Json)
 }

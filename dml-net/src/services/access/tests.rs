@@ -3,7 +3,7 @@
 use dml_compute::{Engine, Registry};
 use dml_core::{RecordKind, Scope};
 use dml_net_client::link::Link;
-use dml_net_protocol::view::Paging;
+use dml_net_protocol::view::{Paging, PredictionRequest, StudyRequest, TrainingRequest};
 use dml_net_worker::{Options, Resources, WorkerState};
 
 use crate::services::{Requester, Services, idempotency::IdempotencyKey};
@@ -17,6 +17,11 @@ async fn services_refuse_a_lower_scope() {
     let key = IdempotencyKey::default();
     let refusals = [
         services.delete_record(&reader, RecordKind::Dataset, "a", None).await.err(),
+        services.trainings().create(&reader, &key, TrainingRequest::new("a", "y")).await.err(),
+        services.trainings().cancel(&reader, "a").await.err(),
+        services.studies().create(&reader, &key, StudyRequest::new("a", "y")).await.err(),
+        services.studies().cancel(&reader, "a").await.err(),
+        services.predictions().create(&reader, &key, PredictionRequest::new("m", "a")).await.err(),
         services.files().delete(&reader, "a", None, &key).await.err(),
         services.registry().purge(&reader, "a", None, &key).await.err(),
         services.deployments().remove(&reader, "a", &key).await.err(),

@@ -16,7 +16,7 @@ use dml_net_protocol::{
     format::parse_duration,
     problem::Problem,
     secret::Secret,
-    view::{NewToken, Page, Paging, TokenView, WithOwner},
+    view::{Page, Paging, TokenDetails, TokenRequest, TokenView},
 };
 use dml_net_transport::identity::admin_proof::Credential;
 
@@ -35,18 +35,18 @@ impl Credentials<'_> {
         user: &Requester,
         idempotency: &IdempotencyKey,
         credential: Option<Credential>,
-        new: WithOwner<NewToken>,
-    ) -> Result<WithOwner<TokenView>, Problem> {
+        new: TokenRequest,
+    ) -> Result<TokenDetails, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
-        let WithOwner { token: new, owner, .. } = new;
-        let is_valid = owner.as_deref().map_or(Ok(()), check_owner);
+        let owner = new.owner.as_deref();
+        let is_valid = owner.map_or(Ok(()), check_owner);
         is_valid.map_err(|error| Problem::of(ErrorCode::BadName, error.to_string()))?;
         let label = check_name(&new.label)?;
         let created = now();
         let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
         let millis = |time: Duration| time.as_millis() as u64;
-        cx.idempotency.register(idempotency, &("token", &new, &owner))?;
+        cx.idempotency.register(idempotency, &("token", &new))?;
         let key = idempotency.name();
         if let Some(key) = &key
             && let Some(id) = find_by_key(&cx, key, None).await?
@@ -66,7 +66,7 @@ impl Credentials<'_> {
         };
         // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
         // latest name is the one that is displayed.
-        let annotation = owner.as_deref().map(Metadata::owner_name);
+        let annotation = owner.map(Metadata::owner_name);
         for name in annotation.iter().chain(&key).chain([&label]) {
             let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
             db_request_as(&cx, create, credential.clone()).await?;
@@ -79,7 +79,7 @@ impl Credentials<'_> {
             db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
             return Err(already_created(id));
         }
-        Ok(with_owner(view, owner.as_deref()))
+        Ok(with_owner(view, owner))
     }
 
     /// Returns a page of tokens, newest first.
@@ -87,7 +87,7 @@ impl Credentials<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Page<WithOwner<TokenView>>, Problem> {
+    ) -> Result<Page<TokenDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
         let (entries, next) = fetch_page(&cx, RecordKind::Token, paging).await?;
@@ -136,7 +136,7 @@ pub(crate) fn require_authentication(cx: &Context) -> Result<(), Problem> {
     cx.worker.options.guarded.then_some(()).ok_or_else(|| Problem::of(ErrorCode::NoCertificates, detail))
 }
 
-fn view(entry: RecordEntry) -> Option<WithOwner<TokenView>> {
+fn view(entry: RecordEntry) -> Option<TokenDetails> {
     let label = entry.record.names.latest().map(Into::into);
     let token = entry.record.body?.into_token()?;
     let Token { scope, expires_ms, .. } = token;
@@ -145,8 +145,8 @@ fn view(entry: RecordEntry) -> Option<WithOwner<TokenView>> {
     Some(with_owner(view, entry.record.names.metadata().owner()))
 }
 
-fn with_owner(view: TokenView, owner: Option<&str>) -> WithOwner<TokenView> {
-    WithOwner::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()))
+fn with_owner(view: TokenView, owner: Option<&str>) -> TokenDetails {
+    TokenDetails::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()))
 }
 
 /// Parses a duration such as `30d`, `12h`, `90m` or `60s`.

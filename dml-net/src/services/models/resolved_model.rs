@@ -2,12 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::response::Response;
 use dml_core::Digest;
-use dml_net_protocol::{
-    routes::{MODEL_HEADER, model_header},
-    view::ModelVersionView,
-};
+use dml_net_protocol::view::ModelVersionView;
 
 use crate::services::trainings::training_status::TrainingSnapshot;
 
@@ -49,13 +45,5 @@ impl ResolvedModel {
     /// Returns `true` for an imported ONNX model, which only a deployment can run.
     pub(crate) fn is_onnx(&self) -> bool {
         matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_onnx())
-    }
-
-    /// Adds the header that names a registered version.
-    pub(crate) fn label(&self, mut response: Response) -> Response {
-        if let Some(version) = self.version() {
-            response.headers_mut().insert(MODEL_HEADER, model_header(&version));
-        }
-        response
     }
 }

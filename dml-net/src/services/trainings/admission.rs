@@ -20,7 +20,7 @@ const MAX_SLOTS: u32 = 1024;
 /// which changes the plan in `body`.
 ///
 /// Missing labels and slots are not an error: the jobs wait for a suitable worker.
-pub(crate) async fn admit(
+pub(super) async fn admit(
     cx: &Context,
     body: &mut Body,
     requested: &NewRequirements,

@@ -1,13 +1,7 @@
-//! Handlers shared by the long-running resources (trainings, studies and predictions): create, list, show, wait, cancel
-//! and stream events.
+//! The operations that trainings, studies and predictions share: create, list, show, wait, cancel and watch.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use axum::{
-    extract::{Path, State as Extract},
-    http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response as HttpResponse, Sse, sse::Event},
-};
 use dml_core::{
     Body, Digest, Job, JobRequirements,
     node::{RecordEntry, Request, Response},
@@ -15,26 +9,22 @@ use dml_core::{
     training::State,
 };
 use dml_net_protocol::{
-    json::{CachedJson, Json},
+    json::CachedJson,
     problem::Problem,
-    view::{Annotated, Created, Note, Page, Paging, WithNotes},
+    view::{Annotated, Page, Paging},
 };
-use futures_util::{StreamExt, stream};
-use serde::{Deserialize, Serialize};
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::{
-    api::{
-        extract::{QueryParams, parse_wait},
-        negotiation::negotiate,
-        responses::PageResponse,
-    },
-    services::{
-        Context,
-        lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
-        pagination::fetch_page,
-        record_annotations::PageAnnotations,
-    },
+use crate::services::{
+    Context,
+    lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
+    pagination::fetch_page,
+    record_annotations::PageAnnotations,
 };
 
 /// A resource and its jobs, as reported by a db node.
@@ -127,21 +117,6 @@ pub(crate) trait LongRunning: Sized + Send + Sync + 'static {
     }
 }
 
-/// The query parameter that sets how long to wait for a resource to finish.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct WaitQuery {
-    pub(crate) wait: Option<String>,
-}
-
-impl WaitQuery {
-    /// Returns the deadline.
-    pub(crate) fn until(&self) -> Result<Instant, Problem> {
-        let wait = self.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default();
-        Ok(Instant::now() + wait)
-    }
-}
-
 /// Returns the resource once it has finished, `until` has passed or this worker is stopping.
 pub(crate) async fn wait_for<W: LongRunning>(cx: &Context, id: Digest, until: Instant) -> Result<W, Problem> {
     let mut resource = W::fetch(cx, id, 0, 0).await?;
@@ -159,7 +134,7 @@ pub(crate) async fn wait_for<W: LongRunning>(cx: &Context, id: Digest, until: In
 }
 
 /// Creates a resource. Returns its ID and the number of durable replicas.
-pub(crate) async fn create(
+pub(super) async fn create(
     cx: &Context,
     body: Body,
     name: String,
@@ -176,28 +151,11 @@ pub(crate) async fn create(
     Ok((id, replicas))
 }
 
-/// Builds the 202 response for a resource that was just created.
-pub(crate) async fn created<W: LongRunning>(
+pub(super) async fn list<W: LongRunning>(
     cx: &Context,
-    (id, replicas): (Digest, u32),
-    notes: Vec<Note>,
-) -> Result<HttpResponse, Problem> {
-    let view = W::fetch(cx, id, 0, 0).await?.view(cx).await?;
-    Ok(accepted(W::KIND, id, WithNotes::new(Created { view, replicas }, notes)))
-}
-
-/// Builds a 202 response with the location of the resource.
-pub(crate) fn accepted(kind: RecordKind, id: Digest, body: impl Serialize) -> HttpResponse {
-    // A relative location stays correct when the API is nested under a prefix.
-    let location = format!("{}/{id}", kind.plural());
-    (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(body)).into_response()
-}
-
-pub(crate) async fn list<W: LongRunning>(
-    Extract(cx): Extract<Context>,
-    QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<Annotated<W::View>>, Problem> {
-    let (entries, next) = fetch_page(&cx, W::KIND, &paging).await?;
+    paging: &Paging,
+) -> Result<Page<Annotated<W::View>>, Problem> {
+    let (entries, next) = fetch_page(cx, W::KIND, paging).await?;
     let annotations = &PageAnnotations::of(&entries);
     let views = stream::iter(entries).map(|entry| {
         let cx = cx.clone();
@@ -216,56 +174,67 @@ pub(crate) async fn list<W: LongRunning>(
             Err(problem) => return Err(problem),
         }
     }
-    Ok(PageResponse::new(Page { items, next_cursor: next }, paging))
+    Ok(Page { items, next_cursor: next })
 }
 
-pub(crate) async fn show<W: LongRunning>(
-    Extract(cx): Extract<Context>,
-    Path(text): Path<String>,
-    QueryParams(wait): QueryParams<WaitQuery>,
+pub(super) async fn show<W: LongRunning>(
+    cx: &Context,
+    text: &str,
+    wait: Duration,
 ) -> Result<CachedJson, Problem> {
-    let until = wait.until()?;
-    let cache_generation = match cx.cache.answer(W::KIND, &text) {
+    let until = Instant::now() + wait;
+    let cache_generation = match cx.cache.answer(W::KIND, text) {
         Ok(cached) => return Ok(cached),
         Err(cache_generation) => cache_generation,
     };
-    let id = resolve_id(&cx, W::KIND, &text).await?;
-    let resource: W = wait_for(&cx, id, until).await?;
-    let view = resource.view(&cx).await?;
-    Ok(cx.cache.insert_response(W::KIND, &text, &view, resource.is_settled(&view), cache_generation))
+    let id = resolve_id(cx, W::KIND, text).await?;
+    let resource: W = wait_for(cx, id, until).await?;
+    let view = resource.view(cx).await?;
+    Ok(cx.cache.insert_response(W::KIND, text, &view, resource.is_settled(&view), cache_generation))
 }
 
-pub(crate) async fn cancel<W: LongRunning>(
-    Extract(cx): Extract<Context>,
-    Path(id): Path<String>,
-) -> Result<Json<W::View>, Problem> {
-    let id = resolve_id(&cx, W::KIND, &id).await?;
-    db_request(&cx, Request::Cancel { id }).await?;
-    Ok(Json(W::fetch(&cx, id, 0, 0).await?.view(&cx).await?))
+pub(super) async fn cancel<W: LongRunning>(cx: &Context, id: &str) -> Result<W::View, Problem> {
+    let id = resolve_id(cx, W::KIND, id).await?;
+    db_request(cx, Request::Cancel { id }).await?;
+    W::fetch(cx, id, 0, 0).await?.view(cx).await
 }
 
-/// Streams the resource as server-sent events (WHATWG HTML, section 9.2) whenever it changes, until it has finished.
-pub(crate) async fn events<W: LongRunning>(
-    Extract(cx): Extract<Context>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<HttpResponse, Problem> {
-    negotiate(&headers, &["text/event-stream"])?;
-    let id = resolve_id(&cx, W::KIND, &id).await?;
-    let last_event_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(String::from);
+/// The updates of a resource. They end after its final state or an error, or when the worker stops.
+pub(crate) type Updates = BoxStream<'static, Update>;
+
+/// An observation of a watched resource.
+pub(crate) enum Update {
+    /// A new state.
+    Changed {
+        /// Identifies the state on any worker.
+        id: String,
+        /// The resource's view.
+        json: String,
+    },
+    /// The resource has not changed.
+    Unchanged,
+    /// The resource cannot be read.
+    Failed(Problem),
+}
+
+/// Streams the resource whenever it changes. Returns `None` if the client already has its final state.
+pub(super) async fn watch<W: LongRunning>(
+    cx: Context,
+    id: &str,
+    last_event_id: Option<String>,
+) -> Result<Option<Updates>, Problem> {
+    let id = resolve_id(&cx, W::KIND, id).await?;
     if last_event_id.is_some() {
         let current = W::fetch(&cx, id, 0, 0).await?;
         if current.is_over() && last_event_id == Some(encode_view(&current.view(&cx).await?).0) {
-            // The client has the final event. Status 204 stops a browser from reconnecting.
-            return Ok(StatusCode::NO_CONTENT.into_response());
+            return Ok(None);
         }
     }
     let events = stream::unfold(Some(EventCursor { version: 0, last_event_id }), move |cursor| {
         let cx = cx.clone();
         async move { next_event::<W>(&cx, id, cursor?).await }
     });
-    let events = Sse::new(events.map(Ok::<_, Infallible>));
-    Ok(([(header::CACHE_CONTROL, "no-store")], events).into_response())
+    Ok(Some(events.boxed()))
 }
 
 /// Returns the event ID and data for a view. The ID is the digest of the data, so a client can resume on any worker.
@@ -288,7 +257,7 @@ async fn next_event<W: LongRunning>(
     cx: &Context,
     id: Digest,
     cursor: EventCursor,
-) -> Option<(Event, Option<EventCursor>)> {
+) -> Option<(Update, Option<EventCursor>)> {
     if cursor.version > 0 {
         tokio::time::sleep(W::PAUSE).await;
     }
@@ -297,7 +266,7 @@ async fn next_event<W: LongRunning>(
         // The client will reconnect to another worker.
         () = cx.worker.stopping() => return None,
     };
-    let keep_alive = |cursor| Some((Event::default().comment(""), Some(cursor)));
+    let keep_alive = |cursor| Some((Update::Unchanged, Some(cursor)));
     let update = match fetched {
         Ok(resource) if resource.version() == cursor.version => return keep_alive(cursor),
         Ok(resource) => resource.view(cx).await.map(|view| (resource, encode_view(&view))),
@@ -310,12 +279,9 @@ async fn next_event<W: LongRunning>(
             if !is_over && cursor.last_event_id.as_ref() == Some(&event_id) {
                 return keep_alive(EventCursor { version, ..cursor });
             }
-            let event = Event::default().id(&event_id).event(W::KIND.name()).data(data);
+            let event = Update::Changed { id: event_id.clone(), json: data };
             Some((event, (!is_over).then_some(EventCursor { version, last_event_id: Some(event_id) })))
         }
-        Err(problem) => {
-            let data = serde_json::to_string(&problem).expect("problems have string keys");
-            Some((Event::default().event("problem").data(data), None))
-        }
+        Err(problem) => Some((Update::Failed(problem), None)),
     }
 }

@@ -1,14 +1,14 @@
 //! Chooses the recipe version of a new training or study.
 
+use dml_compute::plan::internal::RequestedRecipe;
 use dml_core::{Body, Feature, Recipe};
 use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
-use super::recipe_options::RequestedRecipe;
 use crate::services::Context;
 
 /// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
 /// version 1 was used without being asked for.
-pub(crate) async fn build_with_recipe(
+pub(super) async fn build_with_recipe(
     cx: &Context,
     requested: RequestedRecipe,
     build: impl Fn(Option<&Recipe>) -> Result<Body, Problem>,

@@ -5,15 +5,10 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use dml_compute::{
-    engine::{Assessment, Selection, Survey},
-    metrics::{Curves, PermutationImportance},
-};
+use dml_compute::{engine::Survey, plan::internal::StoredReport};
 use dml_core::Digest;
 use dml_net_protocol::{problem::Problem, view::Note};
 use dml_net_worker::WorkerState;
-use serde::de::DeserializeOwned;
-use serde_json::Value as Json;
 
 /// Maximum total size of the blobs whose parsed form one cache holds, in bytes.
 const MAX_CACHED_BYTES: usize = 2 << 20;
@@ -31,7 +26,7 @@ impl ReportCache {
         worker: &WorkerState,
         digest: Digest,
     ) -> Result<Arc<StoredReport>, Problem> {
-        self.reports.fetch(worker, digest, StoredReport::parse).await
+        self.reports.fetch(worker, digest, |bytes| Ok(StoredReport::parse(bytes)?)).await
     }
 
     /// Returns the notes in the result of a survey.
@@ -78,40 +73,4 @@ impl<T> ParsedBlobs<T> {
         *size += bytes.len();
         Ok(parsed)
     }
-}
-
-/// An evaluation report, split into its metrics and the remaining details.
-pub(crate) struct StoredReport {
-    pub(crate) metrics: Json,
-    pub(crate) importance: Option<BTreeMap<String, f64>>,
-    pub(crate) permutation: Option<PermutationImportance>,
-    pub(crate) curves: Option<Curves>,
-    /// The metrics and what recipe 2 adds to them, without the three fields above.
-    pub(crate) assessment: Option<Assessment>,
-}
-
-impl StoredReport {
-    fn parse(bytes: &[u8]) -> Result<Self, Problem> {
-        let mut fields: JsonObject =
-            serde_json::from_slice(bytes).map_err(|error| Problem::internal(error.to_string()))?;
-        let importance = take_field(&mut fields, "importance");
-        let permutation = take_field(&mut fields, "permutation");
-        let curves = take_field(&mut fields, "curves");
-        fields.retain(|key, _| !Selection::KEYS.contains(&key.as_str()));
-        let assessment = serde_json::from_value(fields.clone().into()).ok();
-        fields.retain(|key, _| !Assessment::EXTRA_KEYS.contains(&key.as_str()));
-        Ok(Self { metrics: fields.into(), importance, permutation, curves, assessment })
-    }
-
-    /// Returns the value of a metric.
-    pub(crate) fn value(&self, metric: &str) -> Option<f64> {
-        self.metrics.get(metric)?.as_f64()
-    }
-}
-
-type JsonObject = serde_json::Map<String, Json>;
-
-/// Removes a field from a report and deserializes it. Returns `None` if it is absent or malformed.
-fn take_field<T: DeserializeOwned>(report: &mut JsonObject, field: &str) -> Option<T> {
-    serde_json::from_value(report.remove(field)?).ok()
 }

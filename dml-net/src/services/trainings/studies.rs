@@ -1,419 +1,111 @@
-//! `/v1/studies`: validation and creation of hyperparameter searches.
+//! The service for studies, which are hyperparameter searches.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
-use axum::response::Response as HttpResponse;
-use dml_compute::{
-    Domain, Engine, Shape,
-    engine::{max_folds, shape},
-    metrics, search,
-};
-use dml_core::{
-    Body, Dataset, Dimension, Effort, ErrorCode, Params, Plan, Recipe, RecordKind, Space, Strategy, Study,
-    StudySpec, Task, TrainingSpec, Validation, Value, recipe::PREFIX, training::MAX_MODELS,
-};
+use dml_core::{Body, Recipe, RecordKind, Scope, Study};
 use dml_net_protocol::{
+    json::CachedJson,
     problem::Problem,
-    view::{Created, NewSpace, NewStudy, Range, SearchDomain, WithRecipe, WithRequirements},
+    view::{Annotated, Created, Page, Paging, StudyDetails, StudyRequest, TrialsView},
 };
 
 use super::{
-    admission,
-    long_running::{self, LongRunning},
-    recipe_options::{RecipeRequest, reserved_name},
+    admission, default_name,
+    long_running::{self, LongRunning, Updates},
     recipe_version::build_with_recipe,
     study_status::StudySnapshot,
     training_notes::warnings_first,
-    training_options::{self, BOOSTING, TrainingOptions, algorithm_problem, objectives},
+    training_table,
 };
-use crate::{
-    api::extract::Idempotent,
-    services::{
-        Context,
-        lookup::{check_name, unexpected_response},
-    },
+use crate::services::{
+    Requester, Services,
+    idempotency::IdempotencyKey,
+    lookup::{check_name, resolve_id},
 };
 
-/// Maximum number of trials in a study.
-const MAX_TRIALS: u32 = 10_000;
-/// Maximum number of work units in a round.
-const MAX_UNITS_PER_ROUND: u32 = 1_000;
+/// Creates, shows and cancels studies.
+pub(crate) struct Studies<'a>(&'a Services);
 
-/// Number of cells below which a table is small enough for several trials to share a work unit.
-const SMALL_TABLE_CELLS: u64 = 1 << 18;
-/// Number of work units that keeps all workers busy. Trials share a unit only if there are more than this.
-const TARGET_UNITS: u32 = 128;
-/// Maximum number of trials per work unit for a small table, unless [`MAX_UNITS_PER_ROUND`] forces more.
-const TRIALS_PER_UNIT: u32 = 8;
-
-/// Limits on the number of algorithms and on the values of one hyperparameter. The search spaces are sent to
-/// a worker with every work unit.
-const MAX_SPACES: usize = 100;
-const MAX_VALUES: usize = 1_000;
-
-/// Default number of trials.
-const DEFAULT_TRIALS: u32 = 50;
-
-/// Default number of trials per round for TPE.
-const DEFAULT_BATCH: u32 = 4;
-/// Default reduction factor for successive halving: one in this many trials advances.
-const DEFAULT_REDUCTION: u32 = 4;
-
-/// Number of rows or groups below which a study cannot spare any for testing its best trials.
-const MIN_NESTED_ROWS: u64 = 20;
-
-/// Size up to which trials are cross-validated by default. A holdout of such a table has too few rows to tell dozens of
-/// trials apart, and three folds only double the work.
-const MAX_CROSS_VALIDATED_ROWS: u64 = 2_000;
-const MAX_CROSS_VALIDATED_CELLS: u64 = 100_000;
-const TRIAL_FOLDS: u32 = 3;
-
-pub(crate) async fn create(
-    cx: Context,
-    Idempotent(key): Idempotent,
-    WithRequirements { request, requires, .. }: WithRequirements<WithRecipe<NewStudy>>,
-) -> Result<HttpResponse, Problem> {
-    let new = &request.request;
-    if request.options.effort.is_some() {
-        let detail = "a study has no effort: remove it, and set the number of trials instead";
-        return Err(Problem::of(ErrorCode::BadRecipe, detail));
-    }
-    let options = TrainingOptions::for_study(&cx, new).await?;
-    let recipe_request = RecipeRequest {
-        options: &request.options,
-        params: new.models.iter().map(|space| &space.params).collect(),
-        default_effort: Effort::Default,
-        inherits_effort: false,
-        is_complete: is_complete(new),
-    };
-    let requested = recipe_request.resolve(options.dataset.column(&new.target))?;
-    let build = |recipe: Option<&Recipe>| {
-        let spec = build_spec(&cx.worker.engine, &options, new, recipe)?;
-        Ok(Body::Study(Study { spec, priority: new.priority.unwrap_or(0), stops: 0 }))
-    };
-    let (mut body, note) = build_with_recipe(&cx, requested, build).await?;
-    let name = match &new.name {
-        Some(name) => check_name(name)?,
-        None => {
-            format!("{}-tuned", training_options::default_name(&cx, options.dataset_id, &new.target).await?)
-        }
-    };
-    cx.idempotency.register(&key, &("study", body.id(), &name))?;
-    let requirements = admission::admit(&cx, &mut body, &requires).await?;
-    let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
-    let mut view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
-    view.notes = warnings_first(note.into_iter().chain(view.notes));
-    Ok(long_running::accepted(RecordKind::Study, id, Created { view, replicas }))
-}
-
-/// Returns `true` if a request leaves nothing to a default, as one made by `StudyView::to_request`.
-fn is_complete(new: &NewStudy) -> bool {
-    let has_problem =
-        new.task.is_some() && new.features.is_some() && new.validation.is_some() && new.metric.is_some();
-    let has_search = new.strategy.is_some() && new.trials.is_some() && new.keep.is_some();
-    let has_spaces = !new.models.is_empty() && new.models.iter().all(|model| !model.space.is_empty());
-    has_problem && has_search && has_spaces && new.seed.is_some() && new.priority.is_some()
-}
-
-fn trial_folds(shape: &Shape) -> Option<u32> {
-    let cells = shape.rows.saturating_mul(shape.columns as u64);
-    (shape.rows <= MAX_CROSS_VALIDATED_ROWS && cells <= MAX_CROSS_VALIDATED_CELLS).then_some(TRIAL_FOLDS)
-}
-
-/// Returns `true` if the trials can be validated without the reserved rows.
-fn can_reserve_rows(dataset: &Dataset, training: &TrainingSpec) -> bool {
-    let unlabeled = dataset.column(&training.problem.target).map_or(0, |target| target.nulls);
-    let rows = max_folds(dataset, &training.problem).min(dataset.rows.saturating_sub(unlabeled));
-    match training.validation {
-        Validation::Holdout(_) => rows >= MIN_NESTED_ROWS,
-        Validation::Folds(folds) => rows >= MIN_NESTED_ROWS.max(2 * u64::from(folds)),
+impl Services {
+    /// Returns the service for studies.
+    pub(crate) fn studies(&self) -> Studies<'_> {
+        Studies(self)
     }
 }
 
-/// Validates the request as far as possible before the search starts, and partitions it into rounds and work
-/// units.
-fn build_spec(
-    engine: &Engine,
-    options: &TrainingOptions<'_>,
-    new: &NewStudy,
-    recipe: Option<&Recipe>,
-) -> Result<StudySpec, Problem> {
-    let dataset = &options.dataset;
-    let (base, mut recipe) = options.base_spec(engine, recipe, |_, shape| trial_folds(shape))?;
-    if let Some(recipe) = &mut recipe {
-        recipe.is_nested = can_reserve_rows(dataset, &base);
-    }
-    let task = base.problem.task;
-    let strategy = new.strategy.unwrap_or(Strategy::Tpe);
-    let mut requested_spaces = match new.models.as_slice() {
-        [] => vec![NewSpace { kind: BOOSTING.into(), ..NewSpace::default() }],
-        models if models.len() > MAX_SPACES => {
-            let detail = format!(
-                "a study can search at most {MAX_SPACES} algorithms, not {}: split it into several studies",
-                models.len()
-            );
-            return Err(Problem::of(ErrorCode::BadStudy, detail));
-        }
-        models => models.to_vec(),
-    };
-    let shape = shape(dataset, &base.problem);
-    for space in &mut requested_spaces {
-        space.params = recipe
-            .as_ref()
-            .map_or_else(|| space.params.hyperparameters(), |recipe| recipe.apply(&space.params));
-    }
-    let spaces =
-        requested_spaces.iter().map(|space| check_space(engine, task, strategy, space.clone(), &shape));
-    let (spaces, fit_rounds): (Vec<Space>, Vec<u32>) =
-        spaces.collect::<Result<Vec<_>, Problem>>()?.into_iter().unzip();
-    if let Some((_, duplicate)) =
-        spaces.iter().enumerate().find(|(index, space)| spaces[..*index].contains(space))
-    {
-        let detail =
-            format!("{} is listed twice with the same search space: remove the duplicate", duplicate.kind);
-        return Err(Problem::of(ErrorCode::ModelTwice, detail));
-    }
-    let mut variants = Vec::new();
-    for space in &requested_spaces {
-        for params in objectives(space) {
-            let params = engine.registry().check(&space.kind, task, &params).map_err(algorithm_problem)?;
-            options.check_model(engine, &base.problem, &space.kind, &params)?;
-            variants.push(params);
-        }
-    }
-    let size = search::size(&spaces);
-    if strategy == Strategy::Grid && size.is_none() {
-        let detail = "grid search requires a list of values for each hyperparameter, not a range: list the \
-                      values, or use the strategy random, latin_hypercube or tpe";
-        return Err(Problem::of(ErrorCode::GridOfRanges, detail));
-    }
-    let trials = match (new.trials, strategy, size) {
-        (None, Strategy::Grid, Some(size)) => u32::try_from(size).unwrap_or(u32::MAX),
-        (requested, _, size) => {
-            let space_size = size.map_or(u32::MAX, |size| u32::try_from(size).unwrap_or(u32::MAX));
-            requested.unwrap_or(DEFAULT_TRIALS).min(space_size)
-        }
-    };
-    let check_bounds = |field: &str, value: u32, (low, high): (u32, u32)| match (low..=high).contains(&value)
-    {
-        true => Ok(value),
-        false => {
-            let detail = format!("{field} must be from {low} to {high}, not {value}");
-            Err(Problem::of(ErrorCode::BadStudy, detail))
-        }
-    };
-    let trials = check_bounds("trials", trials, (1, MAX_TRIALS))?;
-    let batch = check_bounds("batch", new.batch.unwrap_or(DEFAULT_BATCH), (1, MAX_UNITS_PER_ROUND))?;
-    let reduction = check_bounds("reduction", new.reduction.unwrap_or(DEFAULT_REDUCTION), (2, 1_000))?;
-    let keep = check_bounds("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
-    let ranked_by = match &recipe {
-        Some(recipe) => Some(options.metric(shape.classes, recipe, &Vec::from_iter(&variants), false)?),
-        None => options.first_recipe_metric(shape.classes)?,
-    };
-    let metric = ranked_by.clone().unwrap_or_else(|| metrics::primary(task).into());
-    let is_small = dataset.rows.saturating_mul(dataset.columns.len() as u64) < SMALL_TABLE_CELLS;
-    let max_per_unit = if is_small { TRIALS_PER_UNIT } else { 1 };
-    let search = match strategy {
-        Strategy::Grid | Strategy::Random | Strategy::LatinHypercube => {
-            plan_independent_trials(trials, max_per_unit)
-        }
-        Strategy::Tpe => {
-            let units = trials.min(batch);
-            Plan { rounds: trials.div_ceil(units), units, fold: true }
-        }
-        Strategy::Halving => {
-            let fit_rounds = fit_rounds.into_iter().min().unwrap_or(1);
-            Plan {
-                rounds: search::rungs(trials, reduction, fit_rounds),
-                units: trials.min(MAX_UNITS_PER_ROUND),
-                fold: true,
-            }
-        }
-    };
-    let training = TrainingSpec { metric: ranked_by, ..base };
-    training_options::check_size(&training, keep as usize)?;
-    let spec = StudySpec { training, spaces, strategy, trials, reduction, metric, keep, search };
-    engine.check_study_size(dataset, &spec).map_err(training_options::size_problem)?;
-    Ok(spec)
-}
-
-/// Plans a single round for trials that are independent of each other.
-///
-/// A unit gets up to `max_per_unit` trials, aiming for [`TARGET_UNITS`] units. It gets more only if the round
-/// would exceed [`MAX_UNITS_PER_ROUND`].
-fn plan_independent_trials(trials: u32, max_per_unit: u32) -> Plan {
-    let per_unit =
-        trials.div_ceil(TARGET_UNITS).clamp(1, max_per_unit).max(trials.div_ceil(MAX_UNITS_PER_ROUND));
-    Plan { rounds: 1, units: trials.div_ceil(per_unit), fold: true }
-}
-
-/// Validates a search space against the algorithm's hyperparameters. Also returns the minimum number of
-/// rounds in a fit that can be stopped early.
-fn check_space(
-    engine: &Engine,
-    task: Task,
-    strategy: Strategy,
-    new: NewSpace,
-    shape: &Shape,
-) -> Result<(Space, u32), Problem> {
-    let registry = engine.registry();
-    let fixed = registry.check(&new.kind, task, &new.params).map_err(algorithm_problem)?;
-    let learner = registry.get(&new.kind).map_err(algorithm_problem)?;
-    if strategy == Strategy::Halving && !learner.is_gradual() {
-        let supported: Vec<&str> = registry
-            .incremental_algorithms()
-            .into_iter()
-            .filter(|algorithm| algorithm.tasks.contains(&task))
-            .map(|algorithm| algorithm.name)
-            .collect();
-        let detail = format!(
-            "successive halving cannot stop {} early, because it has no model until its fit is complete: \
-             use one of {}, or another strategy",
-            new.kind,
-            supported.join(", ")
-        );
-        return Err(Problem::of(ErrorCode::KindNotGradual, detail));
-    }
-    let algorithm = learner.kind();
-    let search_space = match new.space.is_empty() {
-        true => default_space(&new.kind)
-            .into_iter()
-            .filter(|(name, _)| !new.params.0.contains_key(name))
-            .collect(),
-        false => new.space,
-    };
-    if search_space.is_empty() {
-        let names: Vec<&str> = algorithm.params.iter().map(|param| param.name).collect();
-        let detail = format!(
-            "{} needs a search space, such as \"space\": {{\"{}\": [...]}}; its hyperparameters are {}",
-            new.kind,
-            names.first().unwrap_or(&"alpha"),
-            names.join(", ")
-        );
-        return Err(Problem::of(ErrorCode::SpaceEmpty, detail));
-    }
-    let mut dimensions = BTreeMap::new();
-    for (name, search_domain) in search_space {
-        if name.starts_with(PREFIX) {
-            return Err(reserved_name(&name));
-        }
-        if new.params.0.contains_key(&name) {
-            let detail = format!(
-                "{name} of {} is both fixed and in the search space: remove it from one of them",
-                new.kind
-            );
-            return Err(Problem::of(ErrorCode::ParamTwice, detail));
-        }
-        // The registry rejects unknown hyperparameters and invalid values, and lists the valid ones.
-        let check_value = |value: Value| {
-            let one = Params(BTreeMap::from([(name.clone(), value)]));
-            registry.check(&new.kind, task, &one).map_err(algorithm_problem)
+impl Studies<'_> {
+    /// Creates a study, or resumes an identical one.
+    pub(crate) async fn create(
+        &self,
+        user: &Requester,
+        key: &IdempotencyKey,
+        mut request: StudyRequest,
+    ) -> Result<Created<StudyDetails>, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        request.check_effort()?;
+        let (dataset_id, dataset) = training_table(&cx, &request.dataset, &mut request.options).await?;
+        let requested = request.requested_recipe(&dataset)?;
+        let build = |recipe: Option<&Recipe>| {
+            let spec = request.plan_recipe(&cx.worker.engine, dataset_id, &dataset, recipe)?;
+            Ok(Body::Study(Study { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
         };
-        let domain = algorithm.params.iter().find(|param| param.matches(&name)).map(|param| &param.domain);
-        let dimension = match search_domain {
-            SearchDomain::Values(values) if values.len() > MAX_VALUES => {
-                let detail = format!(
-                    "{name} of {} has {} values, but the maximum is {MAX_VALUES}: use a range",
-                    new.kind,
-                    values.len()
-                );
-                return Err(Problem::of(ErrorCode::BadStudy, detail));
-            }
-            SearchDomain::Values(values) => {
-                let mut checked: Vec<Value> = Vec::new();
-                for value in values {
-                    let value = check_value(value)?.0.remove(&name).ok_or_else(unexpected_response)?;
-                    if !checked.contains(&value) {
-                        checked.push(value);
-                    }
-                }
-                if checked.is_empty() {
-                    let detail = format!("{name} of {} has no values to try", new.kind);
-                    return Err(Problem::of(ErrorCode::SpaceEmpty, detail));
-                }
-                Dimension::Values(checked)
-            }
-            SearchDomain::Range(range) => {
-                let is_integer = matches!(domain, Some(Domain::Int { .. }));
-                check_range(&name, range, is_integer)?;
-                for bound in [range.low, range.high] {
-                    check_value(if is_integer { Value::Int(bound as i64) } else { Value::Float(bound) })?;
-                }
-                let Range { low, high, log } = range;
-                match (is_integer, log) {
-                    (false, false) => Dimension::Uniform(low, high),
-                    (false, true) => Dimension::Log(low, high),
-                    (true, false) => Dimension::Int(low as i64, high as i64),
-                    (true, true) => Dimension::LogInt(low as i64, high as i64),
-                }
+        let (mut body, note) = build_with_recipe(&cx, requested, build).await?;
+        let name = match &request.name {
+            Some(name) => check_name(name)?,
+            None => {
+                format!("{}-tuned", default_name(&cx, dataset_id, &request.target).await?)
             }
         };
-        dimensions.insert(name, dimension);
+        cx.idempotency.register(key, &("study", body.id(), &name))?;
+        let requirements = admission::admit(&cx, &mut body, &request.options.requires).await?;
+        let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
+        let mut view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        view.notes = warnings_first(note.into_iter().chain(view.notes));
+        Ok(Created { view, replicas })
     }
-    let plan = engine.plan_incremental(&new.kind, &fixed, shape).map_err(algorithm_problem)?;
-    Ok((Space { kind: new.kind, fixed: new.params, dimensions }, plan.rounds))
-}
 
-fn check_range(name: &str, Range { low, high, log }: Range, is_integer: bool) -> Result<(), Problem> {
-    let reason = match () {
-        () if low.partial_cmp(&high).is_none_or(std::cmp::Ordering::is_ge) => {
-            "is empty: low must be less than high"
-        }
-        () if log && low <= 0.0 => "is logarithmic, so low must be greater than 0",
-        () if is_integer && (low.fract() != 0.0 || high.fract() != 0.0) => {
-            "is an integer range, so both bounds must be integers"
-        }
-        () if low.abs().max(high.abs()) > 1e15 => "is too wide",
-        () => return Ok(()),
-    };
-    let detail = format!("the range of {name}, from {low} to {high}, {reason}");
-    Err(Problem::of(ErrorCode::BadSpace, detail))
-}
+    /// Returns a page of studies, newest first.
+    pub(crate) async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<StudyDetails>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::list::<StudySnapshot>(&cx, paging).await
+    }
 
-/// Returns an algorithm's default search space, which is empty if it has none.
-fn default_space(kind: &str) -> BTreeMap<String, SearchDomain> {
-    let range = |low, high, log| SearchDomain::Range(Range { low, high, log });
-    let space: Vec<(&str, SearchDomain)> = match kind {
-        "gradient_boosting" => vec![
-            ("learning_rate", range(0.02, 0.3, true)),
-            ("max_leaves", range(4.0, 64.0, true)),
-            ("min_samples_leaf", range(2.0, 100.0, true)),
-            ("l2_regularization", range(0.01, 30.0, true)),
-            ("subsample", range(0.5, 1.0, false)),
-            ("max_features", range(0.3, 1.0, false)),
-        ],
-        "random_forest" | "extra_trees" => {
-            vec![("max_depth", range(3.0, 30.0, false)), ("min_samples_leaf", range(1.0, 20.0, true))]
-        }
-        "decision_tree" => {
-            vec![("max_depth", range(1.0, 20.0, false)), ("min_samples_leaf", range(1.0, 100.0, true))]
-        }
-        "ridge" | "ridge_classifier" | "lasso" => vec![("alpha", range(1e-4, 100.0, true))],
-        "elastic_net" => {
-            vec![("alpha", range(1e-4, 10.0, true)), ("l1_ratio", range(0.05, 0.95, false))]
-        }
-        "logistic" | "linear_svm" | "linear_svr" => vec![("C", range(1e-3, 100.0, true))],
-        "sgd_classifier" | "sgd_regressor" => vec![("alpha", range(1e-6, 0.1, true))],
-        "knn_classifier" | "knn_regressor" => vec![("n_neighbors", range(1.0, 50.0, true))],
-        "glm" => vec![("alpha", range(1e-4, 100.0, true)), ("power", range(1.0, 3.0, false))],
-        "gaussian_nb" => vec![("var_smoothing", range(1e-9, 1.0, true))],
-        "bernoulli_nb" | "multinomial_nb" => vec![("alpha", range(1e-3, 10.0, true))],
-        _ => Vec::new(),
-    };
-    space.into_iter().map(|(name, domain)| (name.into(), domain)).collect()
-}
+    /// Returns a study, after waiting up to `wait` for it to finish.
+    pub(crate) async fn show(
+        &self,
+        user: &Requester,
+        id: &str,
+        wait: Duration,
+    ) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::show::<StudySnapshot>(&cx, id, wait).await
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Streams the states of a study. Returns `None` if `last_seen` is the ID of its final state.
+    pub(crate) async fn watch(
+        &self,
+        user: &Requester,
+        id: &str,
+        last_seen: Option<String>,
+    ) -> Result<Option<Updates>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::watch::<StudySnapshot>(cx, id, last_seen).await
+    }
 
-    #[test]
-    fn many_small_trials_share_units_and_few_do_not() {
-        let units = |trials, max_per_unit| plan_independent_trials(trials, max_per_unit).units;
-        assert_eq!([units(1, 8), units(50, 8), units(128, 8)], [1, 50, 128]);
-        assert_eq!(
-            [units(1_000, 8), units(1_000, 1), units(10_000, 8), units(10_000, 1)],
-            [125, 1_000, 1_000, 1_000]
-        );
+    /// Cancels a study's remaining work.
+    pub(crate) async fn cancel(&self, user: &Requester, id: &str) -> Result<StudyDetails, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        long_running::cancel::<StudySnapshot>(&cx, id).await
+    }
+
+    /// Returns the trials so far, best first.
+    pub(crate) async fn trials(&self, user: &Requester, id: &str) -> Result<TrialsView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_id(&cx, RecordKind::Study, id).await?;
+        StudySnapshot::fetch(&cx, id, 0, 0).await?.trials_view(&cx).await
     }
 }

@@ -2,19 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::{
-    extract::Path,
-    http::{HeaderMap, header},
-    response::{IntoResponse, Response as HttpResponse},
-};
-use dml_compute::{
-    search::{self, History, Trial},
-    table,
-};
+use dml_compute::search::{self, History, Trial};
 use dml_core::{Digest, Job, Recipe, Strategy, Study, recipe::VERSION, record::RecordKind, training::State};
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{
-    json::Json,
     literal,
     problem::Problem,
     view::{NewSpace, StudyDetails, StudyView, TrialsView},
@@ -26,21 +17,13 @@ use super::{
     training_notes::{column_notes, warnings_first},
     training_status::TrainingSnapshot,
 };
-use crate::{
-    api::negotiation::negotiate,
-    services::{
-        Context,
-        lookup::{FETCH_CONCURRENCY, resolve_id},
-    },
-};
+use crate::services::{Context, lookup::FETCH_CONCURRENCY};
 
 /// Number of top trials in a study's view.
 const LEADERBOARD_LEN: usize = 20;
 
-const CSV: &str = "text/csv";
-
 /// A study and its jobs, as last reported by a db node.
-pub(crate) struct StudySnapshot {
+pub(super) struct StudySnapshot {
     id: Digest,
     version: u64,
     name: Option<String>,
@@ -76,6 +59,13 @@ impl StudySnapshot {
             }
         }
         Ok(history)
+    }
+
+    /// Returns the trials so far, best first.
+    pub(super) async fn trials_view(&self, cx: &Context) -> Result<TrialsView, Problem> {
+        let metric = self.study.spec.metric.clone();
+        let items = self.trials(cx).await?.ranked(&metric).into_iter().map(without_recipe).collect();
+        Ok(TrialsView { study: self.id, metric, items })
     }
 
     /// Returns the training of the best trials, if it exists.
@@ -191,24 +181,6 @@ impl LongRunning for StudySnapshot {
             notes,
         }))
     }
-}
-
-pub(crate) async fn trials(
-    cx: Context,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<HttpResponse, Problem> {
-    let id = resolve_id(&cx, RecordKind::Study, &id).await?;
-    let search = StudySnapshot::fetch(&cx, id, 0, 0).await?;
-    let metric = search.study.spec.metric.clone();
-    let trials = search.trials(&cx).await?;
-    let items: Vec<Trial> = trials.ranked(&metric).into_iter().map(without_recipe).collect();
-    if negotiate(&headers, &["application/json", CSV])? == CSV {
-        let mut csv = Vec::new();
-        table::write_csv(&search::table(&metric, &Vec::from_iter(&items)), true, &mut csv);
-        return Ok(([(header::CONTENT_TYPE, CSV)], csv).into_response());
-    }
-    Ok(Json(TrialsView { study: id, metric, items }).into_response())
 }
 
 /// Returns a trial as users see it, without the recipe among its hyperparameters.

@@ -3,19 +3,16 @@
 use dml_compute::{
     engine::target_notes,
     metrics::{baseline_warning, leakage_warning},
+    plan::internal::{Leaderboard, is_usable_date, ranking_metric},
 };
 use dml_core::{Digest, Recipe, TrainingSpec};
 use dml_net_protocol::{problem::Problem, view::Note};
 use dml_net_worker::WorkerState;
 
-use super::{
-    leaderboard::{Leaderboard, ranking_metric},
-    recipe_options::is_usable_date,
-    stored_report::ReportCache,
-};
+use super::stored_report::ReportCache;
 
 /// Returns the notes on the target and the features. `survey` is the result of the survey, if there is one.
-pub(crate) async fn column_notes(
+pub(super) async fn column_notes(
     worker: &WorkerState,
     reports: &ReportCache,
     spec: &TrainingSpec,
@@ -45,7 +42,7 @@ pub(crate) async fn column_notes(
 }
 
 /// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
-pub(crate) fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
+pub(super) fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
     // An ensemble has no permutation importance, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
     let leakage = single.and_then(|index| {
@@ -65,7 +62,7 @@ pub(crate) fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Ve
 }
 
 /// Moves the warnings to the front.
-pub(crate) fn warnings_first(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
+pub(super) fn warnings_first(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
     let mut notes = Vec::from_iter(notes);
     notes.sort_by_key(|note| !note.warning);
     notes

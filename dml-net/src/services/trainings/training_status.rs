@@ -2,7 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dml_compute::{engine::Selection, metrics::primary};
+use dml_compute::{
+    engine::Selection,
+    metrics::primary,
+    plan::internal::{Leaderboard, default_metric},
+};
 use dml_core::{
     Digest, Effort, Job, Recipe, Training, Validation,
     recipe::VERSION,
@@ -19,7 +23,6 @@ use serde_json::Value as Json;
 use tokio::sync::OnceCell;
 
 use super::{
-    leaderboard::{Leaderboard, default_metric},
     long_running::{LongRunning, RecordSnapshot},
     training_notes::{column_notes, result_notes, warnings_first},
 };

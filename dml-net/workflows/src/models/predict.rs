@@ -10,7 +10,7 @@ use dml_net_protocol::{
     format::{count, counted},
     literal,
     view::{
-        DatasetView, DownloadOptions, NewPrediction, NewRequirements, NewTask, PredictionView, TaskState,
+        DatasetView, DownloadOptions, NewRequirements, NewTask, PredictionRequest, PredictionView, TaskState,
         TaskView, UploadOptions,
     },
 };
@@ -134,11 +134,11 @@ impl Batch<'_> {
         let (model, rows) = match resolve_model(client, model).await? {
             ResolvedModel::Single(model) => {
                 let id = self.run_prediction(&model, requires).await?;
-                (model, client.results_with(&id, arrow, &options).await?)
+                (model, client.download_results(&id, arrow, &options).await?)
             }
             ResolvedModel::Ensemble(training) => {
                 let (rows, members) =
-                    client.ensemble_results_with(&training, &self.dataset, arrow, &options).await?;
+                    client.download_ensemble_results(&training, &self.dataset, arrow, &options).await?;
                 if let Some(members) = members {
                     self.context.log(format!("only {members} members of the ensemble are available"));
                 }
@@ -147,7 +147,7 @@ impl Batch<'_> {
         };
         self.context.progress("storing the predictions");
         let stored = client
-            .upload_with(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
+            .create_dataset(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
             .await?;
         Ok(self.outputs(&stored, model, 0))
     }
@@ -155,16 +155,14 @@ impl Batch<'_> {
     /// Runs a batch prediction without holding a slot, and returns its ID.
     async fn run_prediction(&self, model: &str, requires: NewRequirements) -> Result<String, StepError> {
         let client = self.context.client();
-        let new = NewPrediction {
-            model: model.into(),
-            dataset: self.dataset.clone(),
-            name: self.upload.name.clone(),
-        };
-        let mut prediction = client.predict_with(&new, requires.clone()).await?;
+        let mut request = PredictionRequest::new(model, &self.dataset);
+        request.name.clone_from(&self.upload.name);
+        request.requires = requires;
+        let mut prediction = client.create_prediction(&request).await?;
         if prediction.state == State::Failed {
             // An identical request returns the stored failure.
             client.delete(RecordKind::Prediction, &prediction.id.to_string()).await?;
-            prediction = client.predict_with(&new, requires).await?;
+            prediction = client.create_prediction(&request).await?;
         }
         self.context.release_slot();
         let id = prediction.id.to_string();

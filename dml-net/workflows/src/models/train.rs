@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::metrics::Report;
-use dml_core::{Effort, Params, RecordKind, Task, Threshold, ledger::Reference, training::State};
+use dml_core::{Effort, Params, RecordKind, Task, ledger::Reference, training::State};
 use dml_net_protocol::{
     format::{counted, metric},
-    literal,
     routes::FILE_PREFIX,
     view::{
-        NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, RecipeOptions, TrainingDetails,
+        NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingDetails, TrainingRequest,
         TrainingView, UploadOptions, report,
     },
 };
@@ -22,50 +21,43 @@ use crate::{Step, StepContext, StepError, sql::apply_feature_set};
 /// Trains models and returns the best one.
 pub(crate) struct Train;
 
-/// Trains models on a dataset and compares them.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct TrainArguments {
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    dataset: String,
-    /// The target column.
-    target: String,
-    /// The models to train. Defaults to a portfolio that depends on the effort.
-    #[serde(default)]
-    models: Vec<NewModel>,
-    /// The amount of model selection. Defaults to `default`, or to `fast` with `models` or `ensemble`.
-    effort: Option<Effort>,
-    /// The ensemble settings, to combine the models into an ensemble.
-    ensemble: Option<NewEnsemble>,
-    /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
-    features: Option<Features>,
-    /// Regression or classification. Inferred from the target by default.
-    task: Option<Task>,
-    /// The column whose equal values stay on one side of the train/test split.
-    group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
-    validation: Option<NewValidation>,
-    /// The metric that ranks the models. Defaults to log loss or RMSE, or to accuracy for `models` with effort `fast`.
-    metric: Option<String>,
-    /// The column of sample weights.
-    weight: Option<String>,
-    /// The column that orders the rows in time. Models are then validated on later rows.
-    time: Option<String>,
-    /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
-    threshold: Option<Threshold>,
-    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
-    positive: Option<String>,
-    /// The version of the training procedure. Defaults to 2.
-    recipe: Option<u32>,
-    /// The random seed. Defaults to 0.
-    seed: Option<u64>,
-    /// The training's name. Defaults to `WORKFLOW.STEP`.
-    name: Option<String>,
-    /// The training's priority among other trainings. Defaults to 0.
-    priority: Option<i32>,
-    /// The resources that each work unit of the training needs.
-    #[serde(default)]
-    requires: NewRequirements,
+dml_compute::with_recipe_fields! {
+    /// Trains models on a dataset and compares them.
+    #[derive(Deserialize, JsonSchema)]
+    #[serde(deny_unknown_fields)]
+    pub(crate) struct TrainArguments {
+        /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+        dataset: String,
+        /// The target column.
+        target: String,
+        /// The models to train. Defaults to a portfolio that depends on the effort.
+        #[serde(default)]
+        models: Vec<NewModel>,
+        /// The amount of model selection. Defaults to `default`, or to `fast` with `models` or `ensemble`.
+        effort: Option<Effort>,
+        /// The ensemble settings, to combine the models into an ensemble.
+        ensemble: Option<NewEnsemble>,
+        /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
+        features: Option<Features>,
+        /// Regression or classification. Inferred from the target by default.
+        task: Option<Task>,
+        /// The column whose equal values stay on one side of the train/test split.
+        group: Option<String>,
+        /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
+        validation: Option<NewValidation>,
+        /// The metric that ranks the models. Defaults to log loss or RMSE, or to accuracy for `models` with effort `fast`.
+        metric: Option<String>,
+    } .. {
+        /// The random seed. Defaults to 0.
+        seed: Option<u64>,
+        /// The training's name. Defaults to `WORKFLOW.STEP`.
+        name: Option<String>,
+        /// The training's priority among other trainings. Defaults to 0.
+        priority: Option<i32>,
+        /// The resources that each work unit of the training needs.
+        #[serde(default)]
+        requires: NewRequirements,
+    }
 }
 
 /// The features of a training.
@@ -140,30 +132,17 @@ impl Step for Train {
     type Outputs = TrainOutputs;
 
     async fn run(&self, arguments: TrainArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {
+        let mut options = arguments.fit_options();
         let data = TrainingData::prepare(context, arguments.dataset, arguments.features).await?;
-        let new = NewTraining {
-            task: arguments.task,
-            dataset: data.dataset,
-            target: arguments.target,
-            models: arguments.models,
-            features: data.columns,
-            group: arguments.group,
-            validation: arguments.validation,
-            seed: arguments.seed,
-            priority: arguments.priority,
-            name: Some(arguments.name.unwrap_or_else(|| context.default_name())),
-            ensemble: arguments.ensemble,
-            metric: arguments.metric,
-        };
-        let options = literal!(RecipeOptions {
-            effort: arguments.effort,
-            weight: arguments.weight,
-            time: arguments.time,
-            threshold: arguments.threshold,
-            positive: arguments.positive,
-            recipe: arguments.recipe,
-        });
-        let training = submit(context, &new, &options, &arguments.requires).await?;
+        options.features = data.columns;
+        options.effort = arguments.effort;
+        options.requires = arguments.requires;
+        let mut request = TrainingRequest::new(data.dataset, arguments.target);
+        request.models = arguments.models;
+        request.ensemble = arguments.ensemble;
+        request.name = Some(arguments.name.unwrap_or_else(|| context.default_name()));
+        request.options = options;
+        let training = submit(context, &request).await?;
         finish(context, &training, data.feature_set).await
     }
 }
@@ -171,19 +150,17 @@ impl Step for Train {
 /// Starts a training, or joins or resumes an identical one.
 pub(super) async fn submit(
     context: &StepContext,
-    new: &NewTraining,
-    options: &RecipeOptions,
-    requires: &NewRequirements,
+    request: &TrainingRequest,
 ) -> Result<TrainingView, StepError> {
     let client = context.client();
-    let training = client.train_with_options(new, options, requires.clone()).await?.training;
+    let training = client.create_training(request).await?.training;
     if training.state != State::Failed {
         return Ok(training);
     }
     // An identical request returns the stored failure. Such a training has no model, so deleting it loses nothing.
     context.log(format!("the training {} failed earlier: starting it over", training.id));
     client.delete(RecordKind::Training, &training.id.to_string()).await?;
-    Ok(client.train_with_options(new, options, requires.clone()).await?.training)
+    Ok(client.create_training(request).await?.training)
 }
 
 /// Waits for a training without holding a slot, and describes its best model.
@@ -205,7 +182,7 @@ pub(super) async fn finish(
     context.release_slot();
     let show =
         |training: &TrainingDetails| context.progress(format!("training: {:.0}%", training.progress * 100.0));
-    let training = context.client().watch_details(&id, show).await?;
+    let training = context.client().watch_training(&id, show).await?;
     for note in &training.notes {
         context.log(format!("{}: {note}", if note.warning { "warning" } else { "note" }));
     }

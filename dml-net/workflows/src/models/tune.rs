@@ -1,11 +1,12 @@
 //! The `tune` step.
 
 use async_trait::async_trait;
-use dml_core::{RecordKind, Strategy, Task, Threshold, training::State};
+use dml_core::{RecordKind, Strategy, Task, training::State};
 use dml_net_protocol::{
     format::counted,
-    literal,
-    view::{NewRequirements, NewSpace, NewStudy, NewValidation, RecipeOptions, StudyView, TrainingView},
+    view::{
+        NewRequirements, NewSpace, NewValidation, StudyRequest, StudyView, TrainingRequest, TrainingView,
+    },
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -16,56 +17,49 @@ use crate::{Step, StepContext, StepError};
 /// Searches for hyperparameters and returns the best model.
 pub(crate) struct Tune;
 
-/// Searches for the best hyperparameters, and trains a model with them.
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct TuneArguments {
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    dataset: String,
-    /// The target column.
-    target: String,
-    /// The algorithms and their search spaces. Defaults to gradient boosting.
-    #[serde(default)]
-    models: Vec<NewSpace>,
-    /// The search strategy. Defaults to `tpe`.
-    strategy: Option<Strategy>,
-    /// The number of trials. Defaults to 50, or to all combinations for `grid`.
-    trials: Option<u32>,
-    /// For `tpe`, the number of trials that are sampled together. Defaults to 4.
-    batch: Option<u32>,
-    /// For `halving`, the reduction factor. Defaults to 4.
-    reduction: Option<u32>,
-    /// The number of top trials to train and keep as models. Defaults to 1.
-    keep: Option<u32>,
-    /// The metric that ranks the trials. Defaults to log loss or RMSE.
-    metric: Option<String>,
-    /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
-    features: Option<Features>,
-    /// The column whose equal values stay on one side of the train/test split.
-    group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
-    validation: Option<NewValidation>,
-    /// Regression or classification. Inferred from the target by default.
-    task: Option<Task>,
-    /// The column of sample weights.
-    weight: Option<String>,
-    /// The column that orders the rows in time. Models are then validated on later rows.
-    time: Option<String>,
-    /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
-    threshold: Option<Threshold>,
-    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
-    positive: Option<String>,
-    /// The version of the training procedure. Defaults to 2.
-    recipe: Option<u32>,
-    /// The random seed. Defaults to 0.
-    seed: Option<u64>,
-    /// The name of the study and of its training. Defaults to `WORKFLOW.STEP`.
-    name: Option<String>,
-    /// The study's priority among trainings and studies. Defaults to 0.
-    priority: Option<i32>,
-    /// The resources that each trial needs.
-    #[serde(default)]
-    requires: NewRequirements,
+dml_compute::with_recipe_fields! {
+    /// Searches for the best hyperparameters, and trains a model with them.
+    #[derive(Deserialize, JsonSchema)]
+    #[serde(deny_unknown_fields)]
+    pub(crate) struct TuneArguments {
+        /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
+        dataset: String,
+        /// The target column.
+        target: String,
+        /// The algorithms and their search spaces. Defaults to gradient boosting.
+        #[serde(default)]
+        models: Vec<NewSpace>,
+        /// The search strategy. Defaults to `tpe`.
+        strategy: Option<Strategy>,
+        /// The number of trials. Defaults to 50, or to all combinations for `grid`.
+        trials: Option<u32>,
+        /// For `tpe`, the number of trials that are sampled together. Defaults to 4.
+        batch: Option<u32>,
+        /// For `halving`, the reduction factor. Defaults to 4.
+        reduction: Option<u32>,
+        /// The number of top trials to train and keep as models. Defaults to 1.
+        keep: Option<u32>,
+        /// The metric that ranks the trials. Defaults to log loss or RMSE.
+        metric: Option<String>,
+        /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
+        features: Option<Features>,
+        /// The column whose equal values stay on one side of the train/test split.
+        group: Option<String>,
+        /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
+        validation: Option<NewValidation>,
+        /// Regression or classification. Inferred from the target by default.
+        task: Option<Task>,
+    } .. {
+        /// The random seed. Defaults to 0.
+        seed: Option<u64>,
+        /// The name of the study and of its training. Defaults to `WORKFLOW.STEP`.
+        name: Option<String>,
+        /// The study's priority among trainings and studies. Defaults to 0.
+        priority: Option<i32>,
+        /// The resources that each trial needs.
+        #[serde(default)]
+        requires: NewRequirements,
+    }
 }
 
 #[async_trait]
@@ -75,64 +69,41 @@ impl Step for Tune {
     type Outputs = TrainOutputs;
 
     async fn run(&self, arguments: TuneArguments, context: &StepContext) -> Result<TrainOutputs, StepError> {
+        let mut options = arguments.fit_options();
         let data = TrainingData::prepare(context, arguments.dataset, arguments.features).await?;
-        let new = NewStudy {
-            dataset: data.dataset,
-            target: arguments.target,
-            models: arguments.models,
-            strategy: arguments.strategy,
-            trials: arguments.trials,
-            batch: arguments.batch,
-            reduction: arguments.reduction,
-            keep: arguments.keep,
-            metric: arguments.metric,
-            features: data.columns,
-            group: arguments.group,
-            validation: arguments.validation,
-            task: arguments.task,
-            seed: arguments.seed,
-            name: Some(arguments.name.unwrap_or_else(|| context.default_name())),
-            priority: arguments.priority,
-        };
-        let options = literal!(RecipeOptions {
-            effort: None,
-            weight: arguments.weight,
-            time: arguments.time,
-            threshold: arguments.threshold,
-            positive: arguments.positive,
-            recipe: arguments.recipe,
-        });
-        let study = submit(context, &new, &options, &arguments.requires).await?;
+        options.features = data.columns;
+        options.requires = arguments.requires;
+        let mut request = StudyRequest::new(data.dataset, arguments.target);
+        request.models = arguments.models;
+        request.strategy = arguments.strategy;
+        request.trials = arguments.trials;
+        request.batch = arguments.batch;
+        request.reduction = arguments.reduction;
+        request.keep = arguments.keep;
+        request.name = Some(arguments.name.unwrap_or_else(|| context.default_name()));
+        request.options = options;
+        let study = submit(context, &request).await?;
         let mut training = finish(context, &study).await?;
         // The training is a resource of its own, which submitting the study again does not resume.
         if matches!(training.state, State::Cancelled | State::Failed) {
-            training = train::submit(
-                context,
-                &training.to_request(training.dataset.to_string()),
-                &RecipeOptions::default(),
-                &arguments.requires,
-            )
-            .await?;
+            let mut repeated = TrainingRequest::from(training.to_request(training.dataset.to_string()));
+            repeated.options.requires = request.options.requires;
+            training = train::submit(context, &repeated).await?;
         }
         train::finish(context, &training, data.feature_set).await
     }
 }
 
 /// Starts a study, or joins or resumes an identical one.
-async fn submit(
-    context: &StepContext,
-    new: &NewStudy,
-    options: &RecipeOptions,
-    requires: &NewRequirements,
-) -> Result<StudyView, StepError> {
+async fn submit(context: &StepContext, request: &StudyRequest) -> Result<StudyView, StepError> {
     let client = context.client();
-    let study = client.tune_with_options(new, options, requires.clone()).await?.study;
+    let study = client.create_study(request).await?.study;
     if !matches!(study.state, State::Succeeded | State::Failed) || study.training.is_some() {
         return Ok(study);
     }
     context.log(format!("the study {} has ended without a model: starting it over", study.id));
     client.delete(RecordKind::Study, &study.id.to_string()).await?;
-    Ok(client.tune_with_options(new, options, requires.clone()).await?.study)
+    Ok(client.create_study(request).await?.study)
 }
 
 /// Waits for a study without holding a slot, and returns the training of its best trials.

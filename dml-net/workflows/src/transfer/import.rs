@@ -7,7 +7,7 @@ use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_net_protocol::{
     format::counted,
     literal,
-    view::{DatasetView, FileQuery, UploadOptions, WithNotes},
+    view::{DatasetDetails, DatasetView, FileQuery, UploadOptions},
 };
 use dml_net_transport::{
     external::{chunks, has_known_end},
@@ -170,7 +170,7 @@ impl Step for ImportStep {
         });
         let mut version = None;
         let dataset = if let Some(dataset) = &arguments.dataset {
-            WithNotes::new(context.client().dataset(dataset).await?, Vec::new())
+            DatasetDetails::new(context.client().dataset(dataset).await?, Vec::new())
         } else if let Some(file) = &arguments.file {
             // Pin the version first, so that the outputs name the one that was read.
             let number = context.client().get_file(file, &FileQuery::default()).await?.version;
@@ -222,7 +222,7 @@ async fn from_service(
     arguments: &ImportArguments,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<WithNotes<DatasetView>, StepError> {
+) -> Result<DatasetDetails, StepError> {
     context.log(format!("GET {}", resource.describe()));
     let call = Call { method: Method::GET, query: &[], headers: &arguments.headers };
     let response = resource.send(call, None, context).await?;

@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use dml_compute::table::{OutputFormat, TableWriter};
 use dml_net_protocol::{
     format::{counted, size},
-    view::{DatasetView, UploadOptions, WithNotes},
+    view::{DatasetDetails, UploadOptions},
 };
 use futures_util::{StreamExt, stream::BoxStream};
 use tokio::sync::mpsc;
@@ -28,7 +28,7 @@ pub(super) async fn from_chunks(
     content_type: &str,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<WithNotes<DatasetView>, StepError> {
+) -> Result<DatasetDetails, StepError> {
     let failure = Arc::new(OnceLock::new());
     let first_error = Arc::clone(&failure);
     let reporter = context.clone();
@@ -40,7 +40,7 @@ pub(super) async fn from_chunks(
         }
         Err(error) => drop(first_error.set(error.to_string())),
     });
-    let uploaded = context.client().upload_with(options, content_type, chunks).await;
+    let uploaded = context.client().create_dataset(options, content_type, chunks).await;
     match failure.get() {
         Some(why) => {
             Err(StepError::new(format!("the source was interrupted, and nothing was stored: {why}")))
@@ -58,7 +58,7 @@ pub(super) async fn from_query(
     query: &Query,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<Option<WithNotes<DatasetView>>, StepError> {
+) -> Result<Option<DatasetDetails>, StepError> {
     context.progress("running the query");
     let (sender, batches) = mpsc::channel(2);
     let reporter = context.clone();

@@ -1,5 +1,6 @@
 //! Fills in the defaults of a request to fit an ensemble.
 
+use dml_compute::plan::internal::{MAX_MEMBERS, needs_regression, resolve_task};
 use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::{
     Digest, ErrorCode, Method, Task,
@@ -17,10 +18,6 @@ use crate::services::{
     Context,
     datasets::import::{self, resolve_dataset},
     lookup::{db_request, resolve_id, unexpected_response},
-    trainings::{
-        MAX_MEMBERS,
-        training_options::{needs_regression, resolve_task},
-    },
 };
 
 /// House sales in Windsor, Canada, 1987 (Anglin and Gencay 1996). A copy of the repository's

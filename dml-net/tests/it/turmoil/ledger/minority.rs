@@ -38,7 +38,7 @@ async fn check_refusals(seed: u64, limit: Duration) {
 async fn predict(client: &Client, model: &str) -> Result<Option<String>, ClientError> {
     let rows = json!({ "rows": [{ "x": 90, "y": 90, "colour": "red" }] });
     let rows: RowsToPredict = serde_json::from_value(rows).expect("the rows are valid");
-    let predicted = client.predict_rows_with_version(model, &rows).await?;
+    let predicted = client.predict_online(model, &rows, &Default::default()).await?;
     assert_eq!(predicted.view.predictions.len(), 1);
     Ok(predicted.model_version)
 }
