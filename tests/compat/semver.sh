@@ -2,7 +2,8 @@
 # Compares the library crates with each release using cargo-semver-checks: `bash tests/compat/semver.sh`.
 # Needs the full git history. Checks the working tree, including uncommitted changes.
 set -euo pipefail
-crates=(dml dml-core dml-store dml-compute dml-net)
+# The tool reports what dml-net re-exports from its nested crates as removed. The frozen consumers cover that crate.
+crates=(dml dml-core dml-store dml-compute)
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
@@ -14,7 +15,7 @@ trap 'rm -rf "$work"' EXIT
 
 PATH=$PATH:$cache/tools/bin
 if ! command -v cargo-semver-checks >/dev/null; then
-    # A debug build compiles several times faster, and is fast enough for five crates.
+    # A debug build compiles several times faster, and is fast enough for these crates.
     cargo install --locked --debug --version 0.51.0 --root "$cache/tools" cargo-semver-checks
 fi
 

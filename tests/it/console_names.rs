@@ -242,7 +242,7 @@ async fn an_ensemble_is_registered_from_its_training() {
 }
 
 /// Stores a token directly in the db node, and returns a peer that presents it.
-async fn user(link: &Link, api: &Peer, owner: &str, scope: Scope) -> Peer {
+pub(crate) async fn user(link: &Link, api: &Peer, owner: &str, scope: Scope) -> Peer {
     let secret = format!("dml_{}", dml::Digest::of_value(&(owner, scope.name())));
     for name in [Metadata::owner_name(owner), owner.into()] {
         let body = Record::Token(Token::new(&secret, scope, None));

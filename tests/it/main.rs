@@ -29,6 +29,7 @@ mod log_search;
 mod openapi;
 mod outages;
 mod plan;
+mod permissions;
 mod proxies;
 mod reading;
 mod recipes;

@@ -6,10 +6,7 @@ use std::path::Path;
 
 use sysinfo::{MemoryRefreshKind, System};
 
-/// Returns the memory that this process can use, in bytes, or `None` if the system reports no limit at all.
-///
-/// This is the lowest of the machine's memory, the limits of the process's cgroup and its ancestors, and the
-/// usable parts of `RLIMIT_AS` and `RLIMIT_DATA`.
+/// Returns the lowest limit on the memory of this process, in bytes.
 pub fn process_limit() -> Option<u64> {
     [machine_total(), cgroup::limit(Path::new("/")), rlimit::limit()].into_iter().flatten().min()
 }

@@ -8,7 +8,14 @@ use crate::{
     learner::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD, PART_ROWS, Shape},
     prepare::sample_capacity,
 };
-pub use dml_memory_limit::process_limit;
+
+/// Returns the memory that this process can use, in bytes, or `None` if the system reports no limit at all.
+///
+/// This is the lowest of the machine's memory, the limits of the process's cgroup and its ancestors, and the
+/// usable parts of `RLIMIT_AS` and `RLIMIT_DATA`.
+pub fn process_limit() -> Option<u64> {
+    dml_memory_limit::process_limit()
+}
 
 /// The dimensions that determine the memory of a fit. All are upper bounds that are known before the table
 /// is read.

@@ -36,7 +36,8 @@ def write(file: pathlib.Path, text: str) -> None:
 
 def freeze_rust(documents: pathlib.Path, out: pathlib.Path) -> None:
     crates = [Crate(documents / f"{name}.json") for name in CRATES]
-    api = Api(crates)
+    parts = [Crate(file) for file in sorted(documents.glob("dml_net_*.json"))]
+    api = Api(crates, parts)
     for name in CRATES:
         write(out / f"api/{name}.rs", consumer.generate(api, name))
     modules = "".join(f"mod {name};\n" for name in sorted(CRATES))

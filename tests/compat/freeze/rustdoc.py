@@ -59,10 +59,10 @@ class Export:
 
 
 class Api:
-    """The exports of some crates, which are given with dependencies first."""
+    """The exports of some crates, which are given with dependencies first, and may re-export from `parts`."""
 
-    def __init__(self, crates: list[Crate]) -> None:
-        items = (Item(crate, item) for crate in crates for item in crate.document["index"].values())
+    def __init__(self, crates: list[Crate], parts: list[Crate]) -> None:
+        items = (Item(crate, item) for crate in crates + parts for item in crate.document["index"].values())
         self._items = {item.key: item for item in items if item.json["crate_id"] == 0}
         self.exports: dict[str, list[Export]] = {}
         # The export by which generated code names an item.
