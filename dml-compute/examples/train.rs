@@ -21,6 +21,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     for (metric, value) in &training.metrics.values {
         println!("{metric}: {value:.3}");
     }
+    for note in &training.notes {
+        println!("note: {}", note.message);
+    }
     if let Some(path) = env::args_os().nth(1) {
         fs::write(path, training.model.to_bytes())?;
     }

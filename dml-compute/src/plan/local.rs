@@ -7,11 +7,13 @@ use dml_core::{Digest, ErrorCode, Job, Training, TrainingSpec, training::reconci
 use super::{
     PlanError, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
+    notes::{dataset_notes, result_notes, warnings_first},
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model, WorkError,
+    engine::Survey,
     metrics::Report,
-    table::{ReadOptions, TableReader},
+    table::{Note, ReadOptions, TableReader},
 };
 
 /// Reads a table in any supported format into memory, trains the requested models, and returns the best one.
@@ -29,7 +31,9 @@ pub fn train(
     let mut inputs = MemoryInputs::default();
     let dataset = inputs.put_table(&chunks, summary.columns);
     drop(chunks);
-    LocalTraining::run(engine, request.plan(engine, &dataset)?, &mut inputs)
+    let mut training = LocalTraining::run(engine, request.plan(engine, &dataset)?, &mut inputs)?;
+    training.notes = warnings_first(summary.notes.into_iter().chain(training.notes));
+    Ok(training)
 }
 
 /// A training that has finished on this machine.
@@ -42,6 +46,8 @@ pub struct LocalTraining {
     pub model: Model,
     /// The model's metrics on held-out rows.
     pub metrics: Report,
+    /// Notes on the table and on the results, with warnings first: for example, that a feature leaks the target.
+    pub notes: Vec<Note>,
 }
 
 impl LocalTraining {
@@ -68,8 +74,30 @@ impl LocalTraining {
             return Err(PlanError::new(ErrorCode::NoModelYet, message));
         };
         let metrics = leaderboard.report(index).cloned().unwrap_or_default();
-        Ok(Self { id, model: Model::from_bytes(&inputs.blob(digest)?)?, metrics })
+        let survey = training.spec.survey_id(id).and_then(|survey| jobs.get(&survey)?.result());
+        let notes = collect_notes(&training.spec, &leaderboard, survey, inputs)?;
+        Ok(Self { id, model: Model::from_bytes(&inputs.blob(digest)?)?, metrics, notes })
     }
+}
+
+/// Returns the notes that a cluster shows, and a warning for each model that failed.
+fn collect_notes(
+    spec: &TrainingSpec,
+    leaderboard: &Leaderboard,
+    survey: Option<Digest>,
+    inputs: &MemoryInputs,
+) -> Result<Vec<Note>, PlanError> {
+    let mut notes = result_notes(spec, leaderboard);
+    if let Some(survey) = survey {
+        notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
+    }
+    notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
+    for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {
+        if let Some(error) = &status.error {
+            notes.push(Note::warning("model-failed", format!("{} failed: {error}", model.kind)));
+        }
+    }
+    Ok(warnings_first(notes))
 }
 
 /// Runs each job once its inputs exist, and returns the jobs by ID.

@@ -19,6 +19,7 @@
 mod error;
 mod leaderboard;
 mod local;
+mod notes;
 mod options;
 mod planner;
 mod request_body;
@@ -42,7 +43,8 @@ pub use training_request::{
 pub mod internal {
     pub use super::{
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
-        options::{RequestedRecipe, is_usable_date},
+        notes::{dataset_notes, result_notes, warnings_first},
+        options::RequestedRecipe,
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,
         training::MAX_MEMBERS,

@@ -337,7 +337,7 @@ fn time_defect(column: &Column) -> Option<String> {
 }
 
 /// Returns `true` if a column holds dates that can order the rows.
-pub fn is_usable_date(column: &Column) -> bool {
+pub(super) fn is_usable_date(column: &Column) -> bool {
     matches!(column.r#type, ColumnType::Date | ColumnType::DateTime) && time_defect(column).is_none()
 }
 

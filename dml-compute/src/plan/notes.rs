@@ -1,0 +1,57 @@
+//! The notes of a training or study: on its columns, and on its results.
+
+use dml_core::{Dataset, Recipe, TrainingSpec};
+
+use super::{
+    leaderboard::{Leaderboard, ranking_metric},
+    options::is_usable_date,
+};
+use crate::{
+    engine::target_notes,
+    metrics::{baseline_warning, leakage_warning},
+    table::Note,
+};
+
+/// Returns the notes that follow from the statistics of the target and the features.
+pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Recipe>) -> Vec<Note> {
+    let problem = &spec.problem;
+    let target = dataset.column(&problem.target).into_iter();
+    let mut notes: Vec<Note> = target.flat_map(|target| target_notes(target, problem.task)).collect();
+    let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
+        && problem.group.is_none()
+        && spec.ensemble.is_none();
+    let mut dates = dataset.columns.iter().filter(|column| is_usable_date(column));
+    if could_use_time && let Some(date) = dates.find(|column| problem.features.contains(&column.name)) {
+        let message = "the rows are dated, and a random split overrates a model that is to predict later rows; set the \
+                       time option to this column to validate on the latest rows";
+        notes.push(Note::info("time-suggested", message).in_column(&date.name));
+    }
+    notes
+}
+
+/// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
+pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
+    // An ensemble has no permutation importance, so its best member stands in for it.
+    let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
+    let leakage = single.and_then(|index| {
+        let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;
+        leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation)
+    });
+    let no_gain = leaderboard.winner.and_then(|winner| {
+        baseline_warning(ranking_metric(spec), leaderboard.report(winner)?, leaderboard.baseline()?)
+    });
+    let winner = leaderboard.winner.and_then(|winner| leaderboard.report(winner));
+    let untested = winner.filter(|report| report.rows == 0).map(|_| {
+        let message = "no validation row has a target and a positive weight, so the models were not compared; use \
+                       folds or a larger holdout";
+        Note::warning("no-validation-rows", message)
+    });
+    leakage.into_iter().chain(no_gain).chain(untested).collect()
+}
+
+/// Moves the warnings to the front.
+pub fn warnings_first(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
+    let mut notes = Vec::from_iter(notes);
+    notes.sort_by_key(|note| !note.warning);
+    notes
+}
