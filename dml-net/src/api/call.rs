@@ -2,13 +2,7 @@
 //!
 //! It is task-local, not a request extension, so that it also reaches the API calls that the console makes for a page.
 
-use axum::{
-    Router,
-    body::Body,
-    extract::{FromRequestParts, Request},
-    http::request::Parts,
-};
-use dml_core::{Scope, ledger::Actor};
+use axum::{Router, body::Body, extract::{FromRequestParts, Request}, http::request::Parts};
 use dml_net_client::Client;
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::peer::Peer;
@@ -62,9 +56,8 @@ pub(super) fn stream_as(user: Requester, body: Body) -> Body {
     Body::from_stream(poll)
 }
 
-/// Returns a client that calls `api` in this process on behalf of a user with the write scope.
-pub(crate) fn client_for(api: Router, actor: Actor) -> Client {
-    let user = Requester { actor, scope: Scope::Write };
+/// Returns a client that calls `api` in this process on behalf of `user`.
+pub(crate) fn client_for(api: Router, user: Requester) -> Client {
     let call = move |request: Request| run_as(user, api.oneshot(request));
     Client::new([Peer::router(Router::new().fallback(call))])
 }

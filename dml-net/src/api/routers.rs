@@ -3,31 +3,29 @@
 use std::sync::Arc;
 
 use axum::{Router, extract::DefaultBodyLimit, handler::Handler, middleware::from_fn_with_state};
-use dml_core::{ErrorCode, ledger::Actor};
+use dml_core::{ErrorCode, ledger::Actor, Scope};
 use dml_net_client::Client;
 use dml_net_protocol::{permission::Permission, problem::Problem};
 use dml_net_transport::{peer::Peer, telemetry::metrics::instrument};
 use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
 
-use super::{
-    call,
-    middleware::{self, Gate},
-    operations::Operations,
-    routes,
-};
-use crate::services::Services;
+use super::{call, middleware::{self, Gate}, operations::Operations, routes};
+use crate::services::{Services, Requester};
 
 pub(crate) struct Routers {
     /// The REST API and the console, behind authentication.
     pub(crate) public: Router,
     /// The REST API without the middleware, for the console and the steps of workflows, whose user is already known.
     internal: Router,
+    step_scope: Scope,
 }
 
 impl Routers {
     pub(crate) fn new(worker: Arc<WorkerState>) -> Self {
         let services = Services::new(worker.clone());
+        // Without authentication, everyone is an administrator.
+        let step_scope = if services.is_guarded() { Scope::Write } else { Scope::Admin };
         let gate = Gate::new(services.clone());
         let guard = |permission| from_fn_with_state((gate.clone(), permission), middleware::handle);
 
@@ -54,12 +52,12 @@ impl Routers {
         for (permission, pages) in dml_net_console::routers(&client, Arc::new(stopping)) {
             public = public.merge(pages.layer(guard(permission)));
         }
-        Self { public: instrument(public, requests), internal }
+        Self { public: instrument(public, requests), internal, step_scope }
     }
 
     /// Returns the client through which a workflow's step calls the API.
     pub(crate) fn client_for(&self, actor: Actor) -> Client {
-        call::client_for(self.internal.clone(), actor)
+        call::client_for(self.internal.clone(), Requester { actor, scope: self.step_scope })
     }
 }
 
