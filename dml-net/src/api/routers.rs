@@ -68,3 +68,25 @@ async fn no_route() -> Problem {
 async fn no_method() -> Problem {
     Problem::of(ErrorCode::MethodNotAllowed, "this route does not support this method")
 }
+
+#[cfg(test)]
+mod tests {
+    use dml_compute::{Engine, Registry};
+    use dml_net_client::{ClientError, link::Link};
+    use dml_net_worker::{Options, Resources};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_step_is_no_administrator_in_a_cluster_with_authentication() {
+        for guarded in [false, true] {
+            let link = Link::new([Peer::router(crate::Db::in_memory().unwrap().router())]);
+            let engine = Arc::new(Engine::new(Registry::default()));
+            let worker = WorkerState::new(link, engine, Options { guarded, ..Options::default() }, Resources::default());
+            let client = Routers::new(worker).client_for(Actor::new("alice", "a step", false));
+            let result = client.search_logs(&Default::default()).await;
+            let is_refused = matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope));
+            assert_eq!((is_refused, result.is_ok()), (guarded, !guarded));
+        }
+    }
+}
