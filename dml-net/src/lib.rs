@@ -9,7 +9,6 @@
 pub mod api;
 pub mod cluster;
 mod compat;
-mod services;
 pub mod snapshot;
 pub mod worker;
 

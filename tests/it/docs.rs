@@ -72,5 +72,5 @@ fn relative_links_resolve() {
 
 #[test]
 fn the_table_packaged_with_dml_net_is_the_documented_one() {
-    assert!(fs::read("dml-net/data/houses.csv").unwrap() == fs::read("data/houses.csv").unwrap());
+    assert!(fs::read("dml-net/services/data/houses.csv").unwrap() == fs::read("data/houses.csv").unwrap());
 }

@@ -42,6 +42,16 @@ async fn assert_same_as_on_a_cluster(request: TrainingRequest) {
     assert!(file == local.model.to_bytes(), "{} differs from {}", local.model.kind, finished.models[0].kind);
     let metrics = view::report(finished.models[0].metrics.as_ref()).expect("the model was evaluated");
     assert_eq!(local.metrics.values, metrics.values);
+    assert!(finished.notes.iter().all(|note| local.notes.contains(note)), "{:?}", local.notes);
+}
+
+#[test]
+fn a_local_training_warns_of_a_leaking_feature() {
+    let rows: String = (0..200).map(|row| format!("{},{},{}\n", row % 7, row % 31, 2 * (row % 31))).collect();
+    let table = format!("x,half,y\n{rows}");
+    let training =
+        plan::train(&Engine::new(Registry::default()), &request("y", &["linear"]), table.as_bytes());
+    assert_eq!(training.unwrap().notes[0].code, "target-leakage");
 }
 
 #[tokio::test]

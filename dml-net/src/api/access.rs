@@ -15,11 +15,11 @@ use dml_net_protocol::{
     problem::Problem,
     routes::{LOG_SEARCH, NODE_LOG_SEARCH},
 };
+use dml_net_services::{Requester, Services, access::authentication::Freshness};
 use dml_net_transport::identity::{Caller, Principal, revoked_response};
 use futures_util::StreamExt;
 
 use super::call;
-use crate::services::{Requester, Services, access::authentication::Freshness};
 
 /// Authenticates a request. Returns its user if it may proceed, or else the error response.
 pub(super) async fn authorize(

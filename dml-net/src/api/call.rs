@@ -2,15 +2,20 @@
 //!
 //! It is task-local, not a request extension, so that it also reaches the API calls that the console makes for a page.
 
-use axum::{Router, body::Body, extract::{FromRequestParts, Request}, http::request::Parts};
+use axum::{
+    Router,
+    body::Body,
+    extract::{FromRequestParts, Request},
+    http::request::Parts,
+};
 use dml_net_client::Client;
 use dml_net_protocol::problem::Problem;
+use dml_net_services::{Requester, Services, idempotency::IdempotencyKey};
 use dml_net_transport::peer::Peer;
 use futures_util::{StreamExt, stream};
 use tower::ServiceExt;
 
 use super::extract::{Idempotent, NoParameters, QueryParams};
-use crate::services::{Requester, Services, idempotency::IdempotencyKey};
 
 tokio::task_local! {
     static CURRENT: Requester;

@@ -11,13 +11,12 @@ use dml_net_protocol::{
     json::{JsonBody, parse},
     problem::Problem,
 };
+use dml_net_services::idempotency::IdempotencyKey;
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
 use serde_json::value::RawValue;
-
-use crate::services::idempotency::IdempotencyKey;
 
 /// Maximum size of a JSON body, and of a table that is sent for online prediction.
 pub(crate) const MAX_BODY_BYTES: usize = 32 << 20;

@@ -11,6 +11,7 @@ use axum::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::{permission::Permission, problem::Problem};
+use dml_net_services::Services;
 use dml_net_transport::{
     gzip,
     identity::Caller,
@@ -18,7 +19,6 @@ use dml_net_transport::{
 };
 
 use super::{access, call, online, range};
-use crate::services::Services;
 
 /// Total memory for request bodies that are buffered in full.
 const MAX_BODY_MEMORY: usize = 256 << 20;

@@ -18,11 +18,10 @@ use axum::{
 };
 use dml_core::{Digest, ErrorCode};
 use dml_net_protocol::problem::Problem;
+use dml_net_services::download::{Coding, TableDownload};
 use dml_net_transport::gzip;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
-
-use crate::services::download::{Coding, TableDownload};
 
 /// A downloadable representation of a resource.
 pub(crate) struct Download {

@@ -3,15 +3,20 @@
 use std::sync::Arc;
 
 use axum::{Router, extract::DefaultBodyLimit, handler::Handler, middleware::from_fn_with_state};
-use dml_core::{ErrorCode, ledger::Actor, Scope};
+use dml_core::{ErrorCode, Scope, ledger::Actor};
 use dml_net_client::Client;
 use dml_net_protocol::{permission::Permission, problem::Problem};
+use dml_net_services::{Requester, Services};
 use dml_net_transport::{peer::Peer, telemetry::metrics::instrument};
 use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
 
-use super::{call, middleware::{self, Gate}, operations::Operations, routes};
-use crate::services::{Services, Requester};
+use super::{
+    call,
+    middleware::{self, Gate},
+    operations::Operations,
+    routes,
+};
 
 pub(crate) struct Routers {
     /// The REST API and the console, behind authentication.
@@ -82,10 +87,16 @@ mod tests {
         for guarded in [false, true] {
             let link = Link::new([Peer::router(crate::Db::in_memory().unwrap().router())]);
             let engine = Arc::new(Engine::new(Registry::default()));
-            let worker = WorkerState::new(link, engine, Options { guarded, ..Options::default() }, Resources::default());
+            let worker = WorkerState::new(
+                link,
+                engine,
+                Options { guarded, ..Options::default() },
+                Resources::default(),
+            );
             let client = Routers::new(worker).client_for(Actor::new("alice", "a step", false));
             let result = client.search_logs(&Default::default()).await;
-            let is_refused = matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope));
+            let is_refused =
+                matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope));
             assert_eq!((is_refused, result.is_ok()), (guarded, !guarded));
         }
     }

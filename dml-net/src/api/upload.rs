@@ -8,14 +8,13 @@ use axum::{
 use dml_compute::table::OutputFormat;
 use dml_core::ErrorCode;
 use dml_net_protocol::{problem::Problem, routes::OPTION_FIELD_PREFIX};
-use futures_util::{StreamExt, TryStreamExt};
-use tokio::sync::{mpsc, oneshot};
-
-use crate::services::{
+use dml_net_services::{
     byte_stream::{ByteStream, IDLE_TIMEOUT, body_error, truncated},
     content::ContentUpload,
     datasets::upload::{BodyReader, TableUpload, has_ndjson_extension},
 };
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::sync::{mpsc, oneshot};
 
 /// The media types of the formats that are read but not written. The format is always detected from the content.
 pub(crate) const INPUT_MEDIA_TYPES: [&str; 5] = [

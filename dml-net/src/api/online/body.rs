@@ -10,10 +10,11 @@ use axum::{
 use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
+use dml_net_services::inference::Offload;
 use flate2::read::ZlibDecoder;
 use http_body_util::BodyExt;
 
-use crate::{api::extract::MAX_BODY_BYTES, services::inference::Offload};
+use crate::api::extract::MAX_BODY_BYTES;
 
 /// The size in bytes up to which rows are predicted without moving to a blocking thread.
 pub(super) const SMALL_BODY_BYTES: usize = 4 << 10;

@@ -18,8 +18,7 @@ use dml_net_protocol::{
     problem::Problem,
     routes::{MODEL_HEADER, model_header},
 };
-
-use crate::services::inference::{DeployedTarget, Target};
+use dml_net_services::inference::{DeployedTarget, Target};
 
 pub(crate) use oip::errors::{add_error_field, is_protocol_path};
 

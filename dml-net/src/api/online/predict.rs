@@ -11,6 +11,7 @@ use dml_compute::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
+use dml_net_services::inference::{PredictOptions, Target};
 use dml_net_worker::serving::{Predictions, Queries};
 use serde::Deserialize;
 
@@ -21,12 +22,9 @@ use super::{
     rows::{RequestRows, RowsBody, request_format},
     tables,
 };
-use crate::{
-    api::{
-        call::Call, extract::PathParams, negotiation::negotiate_format, table_query::TableQuery,
-        upload::media_type,
-    },
-    services::inference::{PredictOptions, Target},
+use crate::api::{
+    call::Call, extract::PathParams, negotiation::negotiate_format, table_query::TableQuery,
+    upload::media_type,
 };
 
 /// The shape of a JSON body for an image model, for error messages.

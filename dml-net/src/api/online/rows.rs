@@ -18,6 +18,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
 };
+use dml_net_services::{download::apply_options, inference::Offload};
 use dml_net_sql::FeatureTransform;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -26,12 +27,9 @@ use super::{
     body::{LARGE_BODY_BYTES, SMALL_BODY_BYTES, decompress, read_limited_body},
     json::json_problem,
 };
-use crate::{
-    api::{
-        table_query::TableQuery,
-        upload::{check_media_type, is_ndjson, media_type},
-    },
-    services::{download::apply_options, inference::Offload},
+use crate::api::{
+    table_query::TableQuery,
+    upload::{check_media_type, is_ndjson, media_type},
 };
 
 /// Maximum size of the rows once they are decompressed or decoded.

@@ -11,12 +11,12 @@ use axum::{
     routing::{self, MethodRouter},
 };
 use dml_net_protocol::permission::Permission;
+use dml_net_services::Services;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use self::content::{Content, JSON};
 use super::extract::MAX_BODY_BYTES;
-use crate::services::Services;
 
 pub(super) use self::{builder::Operation, document::document};
 

@@ -13,24 +13,22 @@ use dml_net_protocol::{
     problem::Problem,
     view::{Annotated, DatasetView, NoteList, Paging, RowsView, WithNotes},
 };
+use dml_net_services::datasets::{NewDataset, rows::RowRange};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{
-    api::{
-        call::Call,
-        extract::{Idempotent, QueryParams},
-        negotiation::negotiate_format,
-        operations::{
-            Operation, Operations,
-            content::{JSON, download_formats, input_formats, row_array, text, upload_form},
-        },
-        range::Download,
-        responses::{JsonResult, PageResponse},
-        table_query::TableQuery,
-        upload::{byte_stream, receive_table},
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams},
+    negotiation::negotiate_format,
+    operations::{
+        Operation, Operations,
+        content::{JSON, download_formats, input_formats, row_array, text, upload_form},
     },
-    services::datasets::{NewDataset, rows::RowRange},
+    range::Download,
+    responses::{JsonResult, PageResponse},
+    table_query::TableQuery,
+    upload::{byte_stream, receive_table},
 };
 
 pub(super) fn declare(api: &mut Operations) {

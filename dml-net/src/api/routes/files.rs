@@ -13,22 +13,20 @@ use dml_net_protocol::{
     routes::{VERSION_HEADER, escape},
     view::{FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, StoredFile},
 };
+use dml_net_services::files::FileDownload;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::{
-    api::{
-        call::Call,
-        extract::{Idempotent, PathParams, QueryParams},
-        operations::{
-            Operations,
-            content::{FILE, binary, expected_version, text, version_number},
-        },
-        range::{Download, wait_for_first_bytes},
-        responses::{Created, JsonResult, PageResponse, no_content},
-        upload::content_upload,
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, PathParams, QueryParams},
+    operations::{
+        Operations,
+        content::{FILE, binary, expected_version, text, version_number},
     },
-    services::files::FileDownload,
+    range::{Download, wait_for_first_bytes},
+    responses::{Created, JsonResult, PageResponse, no_content},
+    upload::content_upload,
 };
 
 const NAME: &str = "The file's name, which may contain slashes. `OWNER:NAME` selects another owner's file.";

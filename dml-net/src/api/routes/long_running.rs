@@ -8,13 +8,11 @@ use axum::{
 };
 use dml_core::{Digest, RecordKind};
 use dml_net_protocol::{json::Json, problem::Problem};
+use dml_net_services::trainings::{Update, Updates};
 use futures_util::StreamExt;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    api::{extract::parse_wait, negotiation::negotiate},
-    services::trainings::{Update, Updates},
-};
+use crate::api::{extract::parse_wait, negotiation::negotiate};
 
 /// The description of the parameter `wait`.
 pub(super) const WAIT: &str = "Wait until it ends, for at most this duration, such as `30s`.";

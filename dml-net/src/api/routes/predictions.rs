@@ -14,25 +14,23 @@ use dml_net_protocol::{
     routes::{MODEL_HEADER, model_header},
     view::{Annotated, Created, NoteList, Paging, PredictionDetails, PredictionRequest, RowsView},
 };
+use dml_net_services::datasets::rows::RowRange;
 
 use super::{
     datasets::{declare_deletion, describe_rows},
     long_running::{WAIT, WaitQuery, accepted, event_stream, last_event_id},
 };
-use crate::{
-    api::{
-        call::Call,
-        extract::{Idempotent, QueryParams, WellFormed},
-        negotiation::negotiate_format,
-        operations::{
-            Operations,
-            content::{download_formats, strings, wait},
-        },
-        range::Download,
-        responses::{JsonResult, PageResponse},
-        table_query::TableQuery,
+use crate::api::{
+    call::Call,
+    extract::{Idempotent, QueryParams, WellFormed},
+    negotiation::negotiate_format,
+    operations::{
+        Operations,
+        content::{download_formats, strings, wait},
     },
-    services::datasets::rows::RowRange,
+    range::Download,
+    responses::{JsonResult, PageResponse},
+    table_query::TableQuery,
 };
 
 const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";

@@ -11,6 +11,7 @@ use axum::{
 use dml_compute::table::OutputFormat;
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
+use dml_net_services::inference::{PredictOptions, Target};
 use dml_net_worker::serving::Predictions;
 
 use self::response::PredictMethod;
@@ -20,10 +21,7 @@ use super::{
     rows::{RowsBody, request_format},
     tables,
 };
-use crate::{
-    api::{call::Call, extract::PathParams, table_query::TableQuery, upload::media_type},
-    services::inference::{PredictOptions, Target},
-};
+use crate::api::{call::Call, extract::PathParams, table_query::TableQuery, upload::media_type};
 
 /// Responds with 200 if the deployment is serving.
 pub(crate) async fn ping(

@@ -5,13 +5,11 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
 };
+use dml_net_services::inference::DeployedTarget;
 use serde_json::{Value, json};
 
 use super::{native, path::ModelPath};
-use crate::{
-    api::{call::Call, extract::PathParams},
-    services::inference::DeployedTarget,
-};
+use crate::api::{call::Call, extract::PathParams};
 
 pub(crate) async fn server() -> Json<ServerMetadata> {
     Json(ServerMetadata {

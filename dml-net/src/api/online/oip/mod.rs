@@ -10,13 +10,11 @@ mod response;
 
 use axum::{extract::Request, response::Response};
 use dml_net_protocol::problem::Problem;
+use dml_net_services::inference::{PredictOptions, Target};
 
 use self::{path::ModelPath, request::json_length, response::ResponseForm};
 use super::{body, finish, tensors::Strings};
-use crate::{
-    api::{call::Call, extract::PathParams, table_query::TableQuery},
-    services::inference::{PredictOptions, Target},
-};
+use crate::api::{call::Call, extract::PathParams, table_query::TableQuery};
 
 pub(crate) async fn infer(
     Call(services, user): Call,

@@ -1,12 +1,10 @@
 //! The deployment and the version that a path names.
 
 use dml_net_protocol::problem::Problem;
+use dml_net_services::inference::DeployedTarget;
 use serde::Deserialize;
 
-use crate::{
-    api::{call::Call, online::json::quote},
-    services::inference::DeployedTarget,
-};
+use crate::api::{call::Call, online::json::quote};
 
 /// The parameters of `/v2/models/{name}[/versions/{version}]`.
 #[derive(Debug, Deserialize)]

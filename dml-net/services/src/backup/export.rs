@@ -1,0 +1,139 @@
+//! Reads for snapshots. A user gets only what the other services would show too.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dml_core::{Body, Digest, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
+use dml_net_client::link::{LinkError, pointer_target};
+use dml_net_protocol::{
+    backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
+    problem::Problem,
+    routes::parse_digest,
+    view::{Page, Paging},
+};
+
+use super::Backup;
+use crate::{
+    Context, Requester,
+    lookup::{fetch_family, unexpected_response},
+    pagination::fetch_page,
+};
+
+impl Backup<'_> {
+    /// Exports the items of the ledger.
+    pub async fn ledger(&self, user: &Requester, stale: bool) -> Result<LedgerExport, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        cx.worker.link.export_ledger(&ExportRequest { actor: user.actor.clone(), is_stale: stale }).await
+    }
+
+    /// Returns a page of the resources of a kind, with all their names.
+    pub async fn list(
+        &self,
+        user: &Requester,
+        kind: &str,
+        paging: &Paging,
+    ) -> Result<Page<ListedResource>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let kind = serde_json::from_value(kind.into())
+            .map_err(|_| Problem::not_found("there is no such type of resource"))?;
+        authorize_kind(user, kind)?;
+        let (entries, next) = fetch_page(&cx, kind, paging).await?;
+        let items =
+            entries.into_iter().map(|entry| ListedResource { id: entry.id, names: entry.record.names });
+        Ok(Page { items: items.collect(), next_cursor: next })
+    }
+
+    /// Exports the records of a resource.
+    pub async fn records(
+        &self,
+        user: &Requester,
+        id: &str,
+        query: RecordQuery,
+    ) -> Result<SavedResource, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = parse_digest(id)?;
+        let (mut root, mut jobs) = fetch(&cx, id, &query).await?;
+        if let (Some(Body::Job(prediction)), Some(_)) =
+            (&mut root.body, root.names.metadata().prefixes().next())
+        {
+            for result in prediction.progress.units.values_mut() {
+                *result = pointer_target(&cx.worker.link.blob(*result).await?).unwrap_or(*result);
+            }
+        }
+        root.names.clear_prefixes();
+        let parent = root.body.as_ref().and_then(Parent::of);
+        // The intermediate results of a running job would be gone before they are downloaded.
+        if parent.is_some_and(|parent| parent.is_unfinished(id, |job| jobs.get(job)?.job())) {
+            for record in jobs.values_mut() {
+                if let Some(open) = record.job().filter(|job| job.is_open()) {
+                    record.body = Some(Body::Job(Job::new(open.spec.clone())));
+                }
+            }
+        }
+        Ok(SavedResource { root, jobs: jobs.into_values().collect() })
+    }
+
+    /// Exports a blob that the record `id` refers to.
+    pub async fn blob(
+        &self,
+        user: &Requester,
+        id: &str,
+        digest: &str,
+        query: RecordQuery,
+    ) -> Result<Bytes, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = parse_digest(id)?;
+        let digest = parse_digest(digest)?;
+        let not_found = || {
+            Problem::not_found(format!(
+                "the record {} has no blob {digest} on any reachable node",
+                id.short()
+            ))
+        };
+        if !user.actor.is_admin {
+            // Knowing a digest grants nothing. What is under a record's own prefix belongs to it.
+            let (record, _) = fetch(&cx, id, &query).await?;
+            let is_in_prefix = query.chunk && record.names.metadata().prefixes().next().is_some();
+            // Everyone sees a batch prediction, but its model may be private.
+            let is_model = record
+                .job()
+                .is_some_and(|job| matches!(job.spec.work, Work::Predict { model, .. } if model == digest));
+            if is_model || !(is_in_prefix || record.blobs().contains(&digest)) {
+                return Err(not_found());
+            }
+        }
+        let link = &cx.worker.link;
+        match if query.chunk { link.chunk(id, digest).await } else { link.blob(digest).await } {
+            Err(LinkError::NoBlob(_)) => Err(not_found()),
+            bytes => Ok(bytes?),
+        }
+    }
+}
+
+fn authorize_kind(user: &Requester, kind: RecordKind) -> Result<(), Problem> {
+    let is_credential = matches!(kind, RecordKind::Token | RecordKind::Revocation);
+    user.require(if is_credential { Scope::Admin } else { Scope::Read })
+}
+
+/// Returns a record and its jobs, if the user may read them.
+async fn fetch(
+    cx: &Context,
+    id: Digest,
+    query: &RecordQuery,
+) -> Result<(Record, BTreeMap<Digest, Record>), Problem> {
+    let user = &cx.user;
+    let entries = fetch_family(cx, id).await?;
+    let mut records: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.id, entry.record)).collect();
+    let record = records.remove(&id).ok_or_else(unexpected_response)?;
+    record.body.iter().try_for_each(|body| authorize_kind(user, body.kind()))?;
+    if !user.actor.is_admin && record.dataset().and_then(Stamp::of).is_some() {
+        let is_own = match query.key.as_ref().filter(|key| user.actor.may_write(key)) {
+            Some(key) => cx.worker.link.ledger_refers(key, id).await?,
+            None => false,
+        };
+        if !is_own {
+            return Err(Problem::not_found(format!("there is no record '{id}'")));
+        }
+    }
+    Ok((record, records))
+}

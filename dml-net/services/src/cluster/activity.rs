@@ -1,0 +1,78 @@
+//! The resource usage of nodes, the timing of jobs, the waiting work, and metrics.
+
+use dml_core::{
+    ErrorCode, Scope,
+    node::{Request, Response},
+    resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
+};
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    view::{BacklogQuery, BacklogView, JobTiming, NodeUsage, Page, Timeline},
+};
+use dml_net_transport::telemetry::{activity::ActivityQuery, metrics::MetricsPage};
+
+use super::{Cluster, nodes::resolve_any_id};
+use crate::{
+    Requester, deployments,
+    lookup::{db_request, unexpected_response},
+    pagination::check_limit,
+};
+
+/// Maximum number of nodes whose history one request can ask for.
+const MAX_NODES: usize = 100;
+
+impl Cluster<'_> {
+    /// Returns the history of the named nodes, or else the latest sample of every node.
+    pub async fn usage(&self, user: &Requester, nodes: Vec<String>) -> Result<Page<NodeUsage>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        if nodes.len() > MAX_NODES {
+            let detail =
+                format!("a request may name at most {MAX_NODES} nodes, not {}: send several", nodes.len());
+            return Err(Problem::of(ErrorCode::BadQuery, detail));
+        }
+        let query =
+            if nodes.is_empty() { ActivityQuery::LatestUsage } else { ActivityQuery::UsageHistory(nodes) };
+        Ok(Page { items: cx.worker.link.activity(&query).await?.usage, next_cursor: None })
+    }
+
+    /// Returns when recent jobs ran, the most recently active first.
+    pub async fn timings(&self, user: &Requester, limit: Option<usize>) -> Result<Page<JobTiming>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let query = ActivityQuery::Timings(check_limit(limit.unwrap_or(50))?);
+        Ok(Page { items: cx.worker.link.activity(&query).await?.timings, next_cursor: None })
+    }
+
+    /// Returns when and where the work units of a resource ran.
+    pub async fn timeline(&self, user: &Requester, id_or_name: &str) -> Result<Timeline, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_any_id(&cx, id_or_name).await?;
+        // This rejects an unknown ID, and leads from a model to its training.
+        let Response::Route(route) = db_request(&cx, Request::Route { id }).await? else {
+            return Err(unexpected_response());
+        };
+        let mut result = cx.worker.link.activity(&ActivityQuery::Timeline(route.root)).await?;
+        Ok(literal!(Timeline { timing: result.timings.pop(), spans: result.spans }))
+    }
+
+    /// Returns the work that waits for a pool of workers, for autoscalers.
+    pub async fn backlog(&self, user: &Requester, pool: BacklogQuery) -> Result<BacklogView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        if pool.labels.len() > MAX_LABELS || !pool.labels.iter().all(|label| is_valid_label(label)) {
+            let detail = format!(
+                "labels must be a comma-separated list of at most {MAX_LABELS} labels, each of 1 to \
+                 {MAX_LABEL_BYTES} ASCII letters, digits or the characters - _ . / ="
+            );
+            return Err(Problem::of(ErrorCode::BadQuery, detail));
+        }
+        Ok(cx.worker.link.backlog(&pool).await?)
+    }
+
+    /// Returns the metrics of this worker, and of the deployments that the user may see.
+    pub async fn metrics(&self, user: &Requester) -> Result<MetricsPage, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let mut page = dml_net_worker::metrics::page(&ledger.cx.worker);
+        deployments::metrics::add_to(&mut page, &ledger).await;
+        Ok(page)
+    }
+}

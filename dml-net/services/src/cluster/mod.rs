@@ -1,0 +1,18 @@
+//! The state and the administration of the cluster.
+
+mod activity;
+mod changes;
+mod logs;
+mod nodes;
+
+use crate::Services;
+
+/// Reports on the nodes and their work, and changes the set of db nodes.
+pub struct Cluster<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for the cluster.
+    pub fn cluster(&self) -> Cluster<'_> {
+        Cluster(self)
+    }
+}

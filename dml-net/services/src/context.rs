@@ -1,0 +1,71 @@
+//! The state that the services of one worker share, and access to it.
+
+use std::{ops::Deref, sync::Arc};
+
+use dml_core::Scope;
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::WorkerState;
+
+use crate::{
+    Requester, access::credential_cache::CredentialCache, cache::ApiCache, download::EncodedLengthCache,
+    idempotency::IdempotencyCache, models::ensembles::members::EnsembleCache,
+    trainings::stored_report::ReportCache, upload_permits::UploadPermits,
+};
+
+/// The services of a worker. Cloning it is cheap.
+#[derive(Clone)]
+pub struct Services(Arc<SharedState>);
+
+impl Services {
+    /// Creates the services, with empty caches.
+    pub fn new(worker: Arc<WorkerState>) -> Self {
+        Self(Arc::new(SharedState {
+            worker,
+            upload_permits: UploadPermits::default(),
+            credentials: CredentialCache::default(),
+            encoded_lengths: EncodedLengthCache::default(),
+            idempotency: IdempotencyCache::default(),
+            cache: ApiCache::default(),
+            ensembles: EnsembleCache::default(),
+            reports: ReportCache::default(),
+        }))
+    }
+
+    /// Returns `true` if users must authenticate.
+    pub fn is_guarded(&self) -> bool {
+        self.0.worker.options.guarded
+    }
+
+    /// Checks that `user` has `scope`. This is the only way to the shared state, so no method can omit it.
+    pub(crate) fn authorize(&self, user: &Requester, scope: Scope) -> Result<Context, Problem> {
+        user.require(scope)?;
+        Ok(Context { state: self.0.clone(), user: user.clone() })
+    }
+}
+
+/// An authorized call of a service.
+#[derive(Clone)]
+pub(crate) struct Context {
+    state: Arc<SharedState>,
+    pub(crate) user: Requester,
+}
+
+impl Deref for Context {
+    type Target = SharedState;
+
+    fn deref(&self) -> &SharedState {
+        &self.state
+    }
+}
+
+/// The worker, and the caches and permits of its services.
+pub(crate) struct SharedState {
+    pub worker: Arc<WorkerState>,
+    pub(crate) upload_permits: UploadPermits,
+    pub credentials: CredentialCache,
+    pub(crate) encoded_lengths: EncodedLengthCache,
+    pub idempotency: IdempotencyCache,
+    pub(crate) cache: ApiCache,
+    pub ensembles: EnsembleCache,
+    pub reports: ReportCache,
+}

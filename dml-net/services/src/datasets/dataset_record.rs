@@ -1,0 +1,54 @@
+//! A dataset's record: its view and its notes.
+
+use dml_compute::table::Note;
+use dml_core::{
+    Body, Dataset, Digest,
+    node::{RecordEntry, Response},
+    record::Metadata,
+};
+use dml_net_client::link::LinkError;
+use dml_net_protocol::{
+    problem::Problem,
+    view::{DatasetView, WithNotes},
+};
+
+use crate::{
+    Context,
+    lookup::{fetch_family, unexpected_response},
+};
+
+/// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
+pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
+
+pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<WithNotes<DatasetView>, Problem> {
+    let entries = fetch_family(cx, id).await?;
+    let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
+    let notes = entry.record.names.metadata().notes();
+    Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes))
+}
+
+pub(crate) fn view(entry: RecordEntry) -> Option<DatasetView> {
+    let name = entry.record.names.latest().map(Into::into);
+    let created_ms = entry.record.names.created_ms();
+    let dataset = entry.record.body?.into_dataset()?;
+    let bytes = dataset.bytes();
+    let Dataset { rows, columns, .. } = dataset;
+    Some(DatasetView { id: entry.id, name, rows, bytes, columns, created_ms, replicas: None })
+}
+
+pub(super) fn notes_json(notes: &[Note]) -> String {
+    serde_json::to_string(notes).expect("notes are plain data")
+}
+
+pub(super) async fn record_notes(cx: &Context, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
+    let annotation = Metadata::notes_name(notes);
+    after_write(cx, cx.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
+}
+
+/// Invalidates the cached responses after a write, and converts a refusal into a [`Problem`].
+pub(crate) fn after_write(cx: &Context, response: Result<Response, LinkError>) -> Result<Response, Problem> {
+    // Invalidate even on failure, because the write may still have taken effect.
+    cx.cache.invalidate();
+    let response = response?;
+    if let Response::Refused(refusal) = response { Err(refusal.into()) } else { Ok(response) }
+}

@@ -1,0 +1,254 @@
+//! Creation of a dataset from an upload or from a versioned file.
+
+use std::{
+    collections::VecDeque,
+    future::ready,
+    io::{self, Read},
+    sync::Arc,
+};
+
+use arrow_array::RecordBatch;
+use bytes::Bytes;
+use dml_compute::table::{self, ChunkSink, Note, ReadOptions, TableReader};
+use dml_core::{
+    Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope, ledger::Namespace, node::Response,
+};
+use dml_net_client::link::{LinkError, Upload};
+use dml_net_protocol::{
+    ledger::Consistency,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    view::{DatasetView, WithNotes},
+};
+use dml_net_transport::telemetry::trace::{propagate, propagate_async};
+use dml_net_worker::serving::LoadedModel;
+use futures_util::future::join_all;
+use tokio::{runtime::Handle, task::JoinHandle};
+
+use super::{
+    dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_notes},
+    feature_sets,
+    upload::{self, TableUpload},
+};
+use crate::{
+    Context,
+    byte_stream::ByteStream,
+    content::ContentReader,
+    idempotency::IdempotencyKey,
+    ledger::UserLedger,
+    lookup::{check_name, internal_error, resolve_id, unexpected_response},
+};
+
+/// Maximum number of chunks of one upload that are in flight.
+const MAX_CHUNKS_IN_FLIGHT: usize = 3;
+
+/// Resolves a dataset's name or ID, or imports `file:NAME[@VERSION]`. If `model` will predict the rows, a file is read
+/// as its training table was, and the model's feature set is applied.
+pub(crate) async fn resolve_dataset(
+    cx: &Context,
+    text: &str,
+    model: Option<Arc<LoadedModel>>,
+) -> Result<Digest, Problem> {
+    let id = match text.strip_prefix(FILE_PREFIX) {
+        Some(file) => {
+            // This creates a dataset, even on a route that otherwise only reads.
+            cx.user.require(Scope::Write)?;
+            let import = TableImport { name: None, options: ReadOptions::default(), model: model.clone() };
+            import.of_file(cx, file, &IdempotencyKey::default()).await?.id
+        }
+        None => resolve_id(cx, RecordKind::Dataset, text).await?,
+    };
+    let model = model.as_ref().map(|model| model.model());
+    match cx.worker.serving.feature_sets().of(model.as_slice()).await? {
+        Some(feature_set) => feature_sets::derive(cx, feature_set, id).await,
+        None => Ok(id),
+    }
+}
+
+/// The parameters of a dataset's creation.
+pub(crate) struct TableImport {
+    /// The dataset's name. Defaults to the stem of the file's name.
+    pub(crate) name: Option<String>,
+    pub(crate) options: ReadOptions,
+    /// The model that will predict the rows.
+    pub(crate) model: Option<Arc<LoadedModel>>,
+}
+
+impl TableImport {
+    /// Creates a dataset from a versioned file, given as `NAME[@VERSION]`.
+    pub(crate) async fn of_file(
+        mut self,
+        cx: &Context,
+        file: &str,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        let item = UserLedger::new(cx, Consistency::Linearizable).resolve(Namespace::File, file).await?;
+        let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
+        self.name = self.name.or_else(|| check_name(upload::stem(file_name)).ok());
+        let bytes = ContentReader::open(cx, &item).await?.read(0..u64::MAX);
+        self.of_bytes(cx, bytes, upload::has_ndjson_extension(file_name), key).await
+    }
+
+    /// Creates a dataset from the bytes of a table.
+    pub(super) async fn of_bytes(
+        self,
+        cx: &Context,
+        bytes: ByteStream,
+        is_json: bool,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        self.of_upload(cx, bytes, move |bytes| ready(Ok(TableUpload::new(bytes, is_json))), key).await
+    }
+
+    /// Creates a dataset from the table that `unpack` finds in `bytes`.
+    pub(super) async fn of_upload<F: Future<Output = Result<TableUpload, Problem>>>(
+        mut self,
+        cx: &Context,
+        bytes: ByteStream,
+        unpack: impl FnOnce(ByteStream) -> F,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        let destination = cx.worker.link.begin_upload().await?;
+        let permit = cx.upload_permits.acquire().await?;
+        let upload = unpack(permit.preemptible(bytes)).await?;
+        upload.options.iter().try_for_each(|(name, value)| self.options.set(name, value))?;
+        let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
+        let stem = stem.map(upload::stem);
+        let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
+        let model = self.model.as_ref().map(|model| model.model());
+        let reader = match (cx.worker.serving.feature_sets().of(model.as_slice()).await?, model) {
+            (Some(feature_set), _) => feature_set.reader(self.options),
+            (None, Some(model)) => model.reader(self.options),
+            (None, None) => TableReader::new(self.options),
+        };
+        let runtime = Handle::current();
+        let importer = cx.clone();
+        let chunks_to = destination.clone();
+        let import = propagate(move || {
+            // The thread keeps running if the client disconnects, so it must own the permit.
+            let _permit = permit;
+            parse(&importer, &runtime, &chunks_to, reader.assuming_json(upload.is_json), upload.body)
+        });
+        let import = tokio::task::spawn_blocking(import);
+        let (dataset, mut notes) = import.await.map_err(internal_error)??;
+        cx.idempotency.register(key, &("dataset", dataset.id(), &name))?;
+        let mut created = create(cx, &destination, &dataset, name.clone()).await;
+        if created.as_ref().is_err_and(|problem| problem.is(ErrorCode::BlobMissing)) {
+            resend_chunks(cx, &dataset.chunks).await?;
+            created = create(cx, &destination, &dataset, name).await;
+        }
+        let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
+        let stored = fetch(cx, id).await?;
+        while notes_json(&notes).len() > MAX_NOTES_BYTES {
+            notes.pop();
+        }
+        // Predicting a model's training file must not replace the notes of the training data.
+        if stored.notes != notes && (new || self.model.is_none()) {
+            match record_notes(cx, dataset, &notes).await {
+                Err(problem) if problem.is(ErrorCode::TooManyNames) => {
+                    let message = "these notes were not stored, because this dataset has been uploaded \
+                                   with too many others";
+                    notes.push(Note::info("notes-not-stored", message));
+                }
+                recorded => recorded?,
+            }
+        }
+        Ok(WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes))
+    }
+}
+
+/// Creates the record of a dataset whose chunks went to `destination`.
+pub(crate) async fn create(
+    cx: &Context,
+    destination: &Upload,
+    dataset: &Dataset,
+    name: Option<String>,
+) -> Result<Response, Problem> {
+    after_write(cx, destination.create(Body::Dataset(dataset.clone()), name).await)
+}
+
+/// Uploads the chunks again, after the db node that received them failed before the dataset was created.
+async fn resend_chunks(cx: &Context, chunks: &[Chunk]) -> Result<(), Problem> {
+    for chunk in chunks {
+        let Ok(bytes) = cx.worker.blob(chunk.digest).await else {
+            let detail = "a db node that held part of the table failed: upload it again";
+            return Err(Problem::unavailable(detail));
+        };
+        cx.worker.link.put_blob(bytes).await?;
+    }
+    Ok(())
+}
+
+/// Parses a table as it streams in, and sends each chunk to `destination`. Blocks.
+///
+/// The dataset record is not created here. If the table turns out to be invalid, its chunks are unreferenced
+/// and get garbage-collected.
+pub(crate) fn parse(
+    cx: &Context,
+    runtime: &Handle,
+    destination: &Upload,
+    reader: TableReader,
+    body: impl Read,
+) -> Result<(Dataset, Vec<Note>), Problem> {
+    let mut uploader =
+        ChunkUploader { cx, runtime, destination, in_flight: VecDeque::new(), chunks: Vec::new() };
+    let table = destination.spooling(reader, runtime).read(body, &mut uploader)?;
+    Ok((Dataset { rows: table.rows, columns: table.columns, chunks: uploader.finish()? }, table.notes))
+}
+
+/// Stores a table's chunks while the next ones are parsed.
+struct ChunkUploader<'a> {
+    cx: &'a Context,
+    runtime: &'a Handle,
+    destination: &'a Upload,
+    in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
+    /// Chunks that have been stored, in table order.
+    chunks: Vec<Chunk>,
+}
+
+impl ChunkUploader<'_> {
+    fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
+        let bytes = Bytes::from(table::encode(batch));
+        let rows = batch.num_rows() as u64;
+        if self.in_flight.len() == MAX_CHUNKS_IN_FLIGHT {
+            self.wait_for_oldest()?;
+        }
+        if self.chunks.is_empty() && self.in_flight.is_empty() {
+            // Cache the first chunk, which is all of a small table. It is likely to be read soon, and can be
+            // sent again if the db node fails.
+            self.cx.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
+        }
+        let destination = self.destination.clone();
+        let send = async move { Ok(Chunk { rows, ..destination.put(bytes).await? }) };
+        self.in_flight.push_back(self.runtime.spawn(propagate_async(send)));
+        Ok(())
+    }
+
+    /// Waits for the oldest in-flight chunk.
+    fn wait_for_oldest(&mut self) -> Result<(), Problem> {
+        if let Some(task) = self.in_flight.pop_front() {
+            self.chunks.push(self.runtime.block_on(task).map_err(internal_error)??);
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Vec<Chunk>, Problem> {
+        while !self.in_flight.is_empty() {
+            self.wait_for_oldest()?;
+        }
+        Ok(self.chunks)
+    }
+}
+
+impl ChunkSink for ChunkUploader<'_> {
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
+        self.put(&chunk).map_err(io::Error::other)
+    }
+
+    /// Leaves the chunks sent so far to garbage collection.
+    fn restart(&mut self) {
+        // A write that outlived the upload could not be cleaned up with it. Whether it succeeds does not matter.
+        self.runtime.block_on(join_all(self.in_flight.drain(..)));
+        self.chunks.clear();
+    }
+}

@@ -1,0 +1,157 @@
+//! Upload, inspection and download of tables.
+
+pub(crate) mod dataset_record;
+mod feature_sets;
+pub(crate) mod import;
+pub mod rows;
+pub mod upload;
+
+use dml_compute::table::{OutputFormat, ReadOptions};
+use dml_core::{Dataset, ErrorCode, Scope, record::RecordKind};
+use dml_net_protocol::{
+    json::CachedJson,
+    literal,
+    problem::Problem,
+    view::{Annotated, DatasetView, DownloadOptions, NoteList, Page, Paging, RowsView, WithNotes},
+};
+use dml_net_worker::ChunkOwner;
+
+use self::{
+    dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes, view},
+    import::TableImport,
+    rows::RowRange,
+    upload::TableUpload,
+};
+use crate::{
+    Requester, Services,
+    byte_stream::ByteStream,
+    download::{StoredChunk, StoredTable, TableDownload},
+    idempotency::IdempotencyKey,
+    lookup::{check_name, resolve_id},
+    models::{model_loader, model_resolution},
+    pagination::fetch_page,
+    record_annotations::PageAnnotations,
+};
+
+/// A request to create a dataset.
+pub struct NewDataset<'a> {
+    /// Defaults to the stem of the file's name.
+    pub name: Option<&'a str>,
+    /// How to read the table.
+    pub options: ReadOptions,
+    /// The model that will predict the rows.
+    pub model: Option<&'a str>,
+    /// A versioned file to read instead of the upload.
+    pub file: Option<&'a str>,
+}
+
+/// Uploads, shows and downloads tables.
+pub struct Datasets<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for datasets.
+    pub fn datasets(&self) -> Datasets<'_> {
+        Datasets(self)
+    }
+}
+
+impl Datasets<'_> {
+    /// Creates a dataset. Once the upload is admitted, `unpack` finds the table in `bytes`, which may be a form.
+    pub async fn create<F: Future<Output = Result<TableUpload, Problem>>>(
+        &self,
+        user: &Requester,
+        request: NewDataset<'_>,
+        bytes: ByteStream,
+        unpack: impl FnOnce(ByteStream) -> F,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let name = request.name.map(check_name).transpose()?;
+        let model = match request.model {
+            Some(model) => Some(
+                model_loader::load(&cx, model_resolution::resolve_native(&cx, model).await?.digest).await?,
+            ),
+            None => None,
+        };
+        let import = TableImport { name, options: request.options, model };
+        match request.file {
+            Some(file) => import.of_file(&cx, file, key).await,
+            None => import.of_upload(&cx, bytes, unpack, key).await,
+        }
+    }
+
+    /// Replaces a dataset's notes, which is how a restored dataset gets them back.
+    pub async fn replace_notes(
+        &self,
+        user: &Requester,
+        id: &str,
+        list: NoteList,
+    ) -> Result<NoteList, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        if notes_json(&list.notes).len() > MAX_NOTES_BYTES {
+            let detail = format!("the notes are larger than {} KiB: shorten them", MAX_NOTES_BYTES >> 10);
+            return Err(Problem::of(ErrorCode::BodyTooLarge, detail));
+        }
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        let stored = fetch(&cx, id).await?;
+        if stored.notes != list.notes {
+            record_notes(&cx, Dataset::clone(&*cx.worker.dataset(id).await?), &list.notes).await?;
+        }
+        Ok(list)
+    }
+
+    /// Returns a page of datasets, newest first.
+    pub async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<DatasetView>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let (entries, next) = fetch_page(&cx, RecordKind::Dataset, paging).await?;
+        let annotations = PageAnnotations::of(&entries);
+        let items =
+            entries.into_iter().filter_map(view).map(|view| annotations.attach(view.id, view)).collect();
+        Ok(Page { items, next_cursor: next })
+    }
+
+    /// Returns a dataset with its notes.
+    pub async fn show(&self, user: &Requester, id_or_name: &str) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let epoch = match cx.cache.answer(RecordKind::Dataset, id_or_name) {
+            Ok(cached) => return Ok(cached),
+            Err(epoch) => epoch,
+        };
+        let id = resolve_id(&cx, RecordKind::Dataset, id_or_name).await?;
+        let view = fetch(&cx, id).await?;
+        Ok(cx.cache.insert_response(RecordKind::Dataset, id_or_name, &view, true, epoch))
+    }
+
+    /// Returns a range of rows.
+    pub async fn rows(&self, user: &Requester, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+        rows::of_dataset(&self.0.authorize(user, Scope::Read)?, id, range).await
+    }
+
+    /// Prepares the download of the table.
+    pub async fn download(
+        &self,
+        user: &Requester,
+        id: &str,
+        format: OutputFormat,
+        options: DownloadOptions,
+    ) -> Result<TableDownload, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        let dataset = cx.worker.dataset(id).await?;
+        let chunks =
+            dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
+        let table = StoredTable {
+            owner: ChunkOwner::Dataset(id),
+            dataset: id,
+            chunks: chunks.collect(),
+            format,
+            options,
+        };
+        Ok(TableDownload::new(cx, id, table))
+    }
+}

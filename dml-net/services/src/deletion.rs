@@ -1,0 +1,37 @@
+//! Deletion of resources.
+//!
+//! Identical content is one resource, regardless of who created it. Deleting by name therefore removes only
+//! that name if the resource has others.
+
+use dml_core::{
+    Scope,
+    node::{Request, Response},
+    record::RecordKind,
+};
+use dml_net_protocol::{problem::Problem, view::RetainedResource};
+
+use crate::{
+    Requester, Services,
+    lookup::{db_request, fetch_family, resolve_id},
+};
+
+impl Services {
+    /// Deletes a dataset, training, study or prediction, or removes one of its names and returns what remains.
+    pub async fn delete_record(
+        &self,
+        user: &Requester,
+        kind: RecordKind,
+        id_or_name: &str,
+        name: Option<String>,
+    ) -> Result<Option<RetainedResource>, Problem> {
+        let cx = self.authorize(user, Scope::Write)?;
+        let id = resolve_id(&cx, kind, id_or_name).await?;
+        let name = name.or_else(|| (!id.to_string().starts_with(id_or_name)).then(|| id_or_name.into()));
+        let Response::Found(id) = db_request(&cx, Request::Delete { id, name }).await? else {
+            return Ok(None);
+        };
+        let entries = fetch_family(&cx, id).await?;
+        let name = entries.first().and_then(|entry| entry.record.names.latest()).map(Into::into);
+        Ok(Some(RetainedResource { id, name }))
+    }
+}

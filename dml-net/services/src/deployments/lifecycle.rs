@@ -1,0 +1,240 @@
+//! Deploying a model, showing the state, rolling back and removing.
+
+use std::time::Duration;
+
+use dml_core::{
+    Digest, Scope,
+    ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
+    serving::{DeploymentStatus, LatencyHistogram, Rates},
+};
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    serving::StatusQuery,
+    view::{
+        AssignmentView, CanaryView, DeploymentState, DeploymentView, NameQuery, NewDeployment, Page,
+        Percentiles, RolloutFailure, VersionStats,
+    },
+};
+
+use super::{
+    Deployments,
+    status::{self, own_key, version_name},
+};
+use crate::{
+    Requester,
+    idempotency::IdempotencyKey,
+    ledger::{UserLedger, limit},
+    pagination::parse_cursor,
+    registry::registration::register_unless_latest,
+};
+
+/// The longest time for which a read waits until all workers route by the state that it reports. A worker that has not
+/// confirmed it by then counts as dead.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(4);
+
+impl Deployments<'_> {
+    /// Creates a deployment, or starts a rollout.
+    pub async fn deploy(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+        new: NewDeployment,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let NewDeployment { canary, min_workers, .. } = new;
+        let change = |model, selector| DeploymentChange::Deploy { model, selector, canary, min_workers };
+        // A request that is bound to fail should not register a model first.
+        ledger.command(Digest::MIN, &key, Operation::Deployment(change(String::new(), Selector::Latest)))?;
+        if canary.is_some() {
+            status::deployment(&ledger, &key, false).await?;
+        }
+        let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
+        apply(&ledger, idempotency, &key, change(model, selector)).await
+    }
+
+    /// Returns a page of deployments in name order.
+    pub async fn list(&self, user: &Requester, query: &NameQuery) -> Result<Page<DeploymentView>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let after = parse_cursor(query.cursor.as_deref())?;
+        let limit = limit(query)?;
+        let mut page = Page { items: Vec::new(), next_cursor: None };
+        if let Some((owner, prefix)) = ledger.own_prefix(query) {
+            let list = StatusQuery::Deployments { owner, prefix, after, limit, samples: false };
+            let response = status::read(&ledger.cx, list, query.stale).await?;
+            page.next_cursor =
+                response.deployments.last().filter(|_| response.has_more).map(|last| last.key.to_string());
+            page.items = response.deployments.into_iter().map(|status| view(status, ledger.own())).collect();
+        }
+        Ok(page)
+    }
+
+    /// Returns a deployment once its rollout has ended or `wait` has passed.
+    pub async fn show(
+        &self,
+        user: &Requester,
+        name: &str,
+        wait: Duration,
+        stale: bool,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        settled_view(&ledger, &key, wait, stale).await
+    }
+
+    /// Undoes the latest step of a deployment.
+    pub async fn roll_back(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        apply(
+            &ledger,
+            idempotency,
+            &own_key(&ledger, Namespace::Deployment, name)?,
+            DeploymentChange::RollBack,
+        )
+        .await
+    }
+
+    /// Removes a deployment that has no unfinished tasks.
+    pub async fn remove(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+    ) -> Result<(), Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        ledger.write(idempotency, &key, Operation::Deployment(DeploymentChange::Remove)).await?;
+        ledger.cx.worker.serving.routes().refresh(Duration::ZERO).await;
+        Ok(())
+    }
+}
+
+/// Returns the version that `text` names in the registry of the deployment's owner, and registers it if necessary.
+async fn registered_version(
+    ledger: &UserLedger,
+    key: &Key,
+    text: &str,
+) -> Result<(String, Selector), Problem> {
+    if let Ok(Reference { selector: Some(selector), .. }) = Reference::parse(text)
+        && !text.starts_with(FILE_PREFIX)
+    {
+        match ledger.resolve(Namespace::Model, text).await {
+            Ok(item) if item.key.owner() == key.owner() => return Ok((item.key.name().into(), selector)),
+            Err(problem) if problem.status >= 500 => return Err(problem),
+            // Another owner's version is copied, since its owner may purge it. A training's name may contain `@` too.
+            Ok(_) | Err(_) => {}
+        }
+    }
+    let model = ledger.key(Namespace::Model, &format!("{}:{}", key.owner(), key.name()))?;
+    Ok((key.name().into(), Selector::Number(register_unless_latest(ledger, &model, text).await?)))
+}
+
+async fn apply(
+    ledger: &UserLedger,
+    idempotency: &IdempotencyKey,
+    key: &Key,
+    change: DeploymentChange,
+) -> Result<DeploymentView, Problem> {
+    ledger.write(idempotency, key, Operation::Deployment(change)).await?;
+    ledger.cx.worker.serving.wake();
+    settled_view(ledger, key, Duration::ZERO, false).await
+}
+
+/// Returns a deployment once its rollout has ended or `wait` has passed. It also waits until no worker routes by an
+/// earlier state, so that a client never gets a response from a version that it has seen replaced.
+async fn settled_view(
+    ledger: &UserLedger,
+    key: &Key,
+    wait: Duration,
+    stale: bool,
+) -> Result<DeploymentView, Problem> {
+    let mut settled_at = None;
+    let is_done = |status: &DeploymentStatus, waited: Duration| {
+        let is_settled = status.deployment.rollout.is_none() || waited >= wait;
+        is_settled
+            && (stale
+                || status.is_propagated
+                || waited >= *settled_at.get_or_insert(waited) + PROPAGATION_TIMEOUT)
+    };
+    let status = status::poll(&ledger.cx, || status::deployment(ledger, key, stale), is_done).await?;
+    Ok(view(status, ledger.own()))
+}
+
+fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
+    let DeploymentStatus { key, deployment, workers, rates, history, mut versions, backlog, lag, .. } =
+        status;
+    let name = |version: &ModelVersion| version_name(&key, version, own);
+    let mut stats = Vec::new();
+    for model in deployment.serving.iter().chain(deployment.canary.iter().map(|(model, _)| model)) {
+        let found = versions.iter().position(|(other, ..)| other == model).map(|at| versions.remove(at));
+        let (rates, latency) = found.map(|(_, rates, latency)| (rates, latency)).unwrap_or_default();
+        stats.push(version_stats(name(model), rates, &latency));
+    }
+    let active = versions.iter().filter(|(_, rates, _)| *rates != Rates::default());
+    stats.extend(active.map(|(model, rates, latency)| version_stats(name(model), *rates, latency)));
+    let owner_prefix = if key.owner() == own { String::new() } else { format!("{}:", key.owner()) };
+    let assignments = workers.iter().map(|share| {
+        literal!(AssignmentView {
+            worker: share.worker.clone(),
+            slots: rounded(share.slots),
+            loaded: share.is_loaded,
+        })
+    });
+    literal!(DeploymentView {
+        name: key.relative_to(own),
+        owner: key.owner().into(),
+        state: if deployment.serving.is_some() {
+            DeploymentState::Deployed
+        } else {
+            DeploymentState::Undeployed
+        },
+        serving: deployment.serving.as_ref().map(name),
+        canary: deployment
+            .canary
+            .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),
+        loading: deployment.rollout.map(|rollout| name(&rollout.model)),
+        failure: deployment
+            .failure
+            .map(|(model, reason)| literal!(RolloutFailure { model: name(&model), reason })),
+        follows: deployment.follows.map(|(model, alias)| format!("{owner_prefix}{model}@{alias}")),
+        previous: deployment.history.last().map(name),
+        min_workers: deployment.min_workers,
+        workers: workers.iter().map(|share| share.worker.clone()).collect(),
+        assignments: assignments.collect(),
+        queries_per_second: rounded(rates.queries),
+        task_queries_per_second: rounded(rates.task_queries),
+        rate_history: history.into_iter().map(rounded).collect(),
+        backlog,
+        lagging: lag.map(|lag| lag.to_string()),
+        versions: stats,
+        author: deployment.author,
+        updated_ms: deployment.updated_ms,
+        annotations: deployment.annotations,
+    })
+}
+
+fn version_stats(model: String, rates: Rates, latency: &LatencyHistogram) -> VersionStats {
+    let millis = |q| latency.quantile(q).map(|latency| latency.as_micros() as f64 / 1e3);
+    let percentiles =
+        || Some(literal!(Percentiles { p50: millis(0.5)?, p90: millis(0.9)?, p99: millis(0.99)? }));
+    literal!(VersionStats {
+        model,
+        queries_per_second: rounded(rates.queries),
+        requests_per_second: rounded(rates.requests),
+        errors_per_second: rounded(rates.errors),
+        latency_ms: percentiles(),
+    })
+}
+
+/// Drops the digits that are only noise.
+fn rounded(value: f64) -> f64 {
+    (value * 1e4).round() / 1e4
+}

@@ -1,0 +1,21 @@
+//! Deployments and their tasks.
+
+mod drift;
+mod lifecycle;
+mod lineage;
+pub(crate) mod metrics;
+pub(crate) mod status;
+mod submission;
+mod tasks;
+
+use crate::Services;
+
+/// Deploys models, and runs batch tasks on them.
+pub struct Deployments<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for deployments.
+    pub fn deployments(&self) -> Deployments<'_> {
+        Deployments(self)
+    }
+}

@@ -1,0 +1,352 @@
+//! The preparation of a task: reading its queries, checking them against the model, and dividing them into parts.
+
+use std::{sync::Arc, time::Duration};
+
+use arrow_array::{RecordBatch, new_empty_array};
+use dml_compute::table::{self, OutputFormat, ReadOptions, TableReader};
+use dml_core::{
+    Chunk, ColumnType, Dataset, ErrorCode, RecordKind,
+    ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
+};
+use dml_net_client::link::Upload;
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    serving::StatusQuery,
+    view::{NameQuery, NewTask},
+};
+use dml_net_worker::{
+    ChunkOwner,
+    serving::{
+        InferencePipeline, Queries, model_columns,
+        task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
+    },
+};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::{runtime::Handle, time::timeout};
+
+use super::status::{self, not_found, undeployed};
+use crate::{
+    Context,
+    content::{ContentReader, ContentWriter, UploadedChunks},
+    datasets::{import, upload},
+    ledger::UserLedger,
+    lookup::{FETCH_CONCURRENCY, internal_error, resolve_id},
+    models::scan,
+};
+
+/// The maximum number of files in a task, if they are images and if they are tables.
+const MAX_IMAGES: usize = 50_000;
+const MAX_TABLES: usize = 1_000;
+
+/// The number of images in a part, unless they are large.
+const IMAGES_PER_PART: usize = 32;
+
+/// The number of parts that a task should have, so that many workers can share it.
+const TARGET_PARTS: u32 = 64;
+
+/// The bounds of the time that a part should take. Storing a result costs some milliseconds, and a worker's failure
+/// loses the parts that it is computing.
+const MIN_PART_TIME: Duration = Duration::from_millis(500);
+const MAX_PART_TIME: Duration = Duration::from_secs(5);
+
+/// The most values in the predictions of a part, which take eight bytes each.
+const MAX_PART_VALUES: u64 = 4 << 20;
+
+/// The time for which the cost of a query is measured, and the time after which that is given up.
+const PROBE_TIME: Duration = Duration::from_millis(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The cost of a query if it could not be measured.
+const DEFAULT_COST: Duration = Duration::from_micros(100);
+
+/// The number of columns with invalid values from which all features are read as text. Each takes a pass over the file.
+const MAX_INVALID_COLUMNS: usize = 4;
+
+/// A table of queries.
+struct Source {
+    file: Option<String>,
+    table: Arc<Dataset>,
+}
+
+fn bad_task(detail: impl Into<String>) -> Problem {
+    Problem::of(ErrorCode::BadTask, detail)
+}
+
+/// Stores the input of the task `key`, and returns the change that creates it.
+pub(crate) async fn prepare(
+    ledger: &UserLedger,
+    deployment: &Key,
+    key: &Key,
+    mut new: NewTask,
+) -> Result<TaskChange, Problem> {
+    let cx = &ledger.cx;
+    let extension = new.format.take().unwrap_or_else(|| "csv".into()).to_ascii_lowercase();
+    if OutputFormat::from_extension(&extension).is_none() {
+        return Err(bad_task("the format must be csv, tsv, json, ndjson, parquet or feather"));
+    }
+    if new.dataset.is_some() != new.files.is_empty() {
+        return Err(bad_task("give either a dataset or files"));
+    }
+    if let Some(file) = new.dataset.take_if(|dataset| dataset.starts_with(FILE_PREFIX)) {
+        new.files.push(file[FILE_PREFIX.len()..].into());
+    }
+    let response =
+        status::read(cx, StatusQuery::Deployment { key: deployment.clone(), samples: true }, false).await?;
+    response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
+    let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
+    let model = cx.worker.serving.routes().version(deployment, file).slot.load().await?;
+
+    let destination = cx.worker.link.begin_upload().await?;
+    let mut dataset = None;
+    let mut chunks = Vec::new();
+    let parts = if model.signature().takes_images {
+        if new.dataset.is_some() || !new.keep.is_empty() {
+            return Err(bad_task(
+                "this model takes images: give JPEG or PNG files, and no dataset or columns to keep",
+            ));
+        }
+        image_parts(find_files(ledger, &new.files, MAX_IMAGES).await?)
+    } else {
+        let mut sources = Vec::new();
+        if let Some(name) = &new.dataset {
+            let id = *dataset.insert(resolve_id(cx, RecordKind::Dataset, name).await?);
+            sources.push(Source { file: None, table: cx.worker.dataset(id).await? });
+        }
+        for item in find_files(ledger, &new.files, MAX_TABLES).await? {
+            let name = item.key.relative_to(ledger.own());
+            let table = read_table(cx, &destination, &item, &model, &new.keep)
+                .await
+                .map_err(|problem| in_file(problem, &name))?;
+            chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
+            sources.push(Source { file: Some(name), table: Arc::new(table) });
+        }
+        row_parts(cx, &destination, &model, &sources, &new.keep).await?
+    };
+    if parts.is_empty() || parts.len() > MAX_PARTS as usize {
+        let detail =
+            format!("a task needs 1 to {MAX_PARTS} parts, and this one has {}: split it", parts.len());
+        return Err(bad_task(detail));
+    }
+    let queries = parts.iter().map(TaskPart::queries).sum();
+    let count = parts.len() as u32;
+    let description = destination.put(TaskInput::new(dataset, new.keep, extension, parts).encode()).await?;
+    let Chunk { bytes, digest, .. } = description;
+    chunks.insert(0, description);
+    let writer = ContentWriter::open(ledger, key, None).await?;
+    let (input, _) = writer.replicate(UploadedChunks { destination, chunks, bytes, digest }).await?;
+    Ok(TaskChange::Submit {
+        deployment: deployment.name().into(),
+        model: file.version.clone(),
+        input,
+        queries,
+        parts: count,
+    })
+}
+
+fn in_file(problem: Problem, name: &str) -> Problem {
+    Problem { detail: format!("{name}: {}", problem.detail), ..problem }
+}
+
+/// Resolves the names of files, and of directories of files, in order.
+async fn find_files(ledger: &UserLedger, names: &[String], limit: usize) -> Result<Vec<Item>, Problem> {
+    let too_many = || bad_task(format!("a task of this model may have at most {limit} files: split it"));
+    if names.len() > limit {
+        return Err(too_many());
+    }
+    let lookups: Vec<_> = names.iter().map(|name| find_file(ledger, name, limit)).collect();
+    let mut lookups = stream::iter(lookups).buffered(FETCH_CONCURRENCY);
+    let mut items = Vec::new();
+    while let Some(found) = lookups.try_next().await? {
+        items.extend(found);
+        if items.len() > limit {
+            return Err(too_many());
+        }
+    }
+    Ok(items)
+}
+
+/// Returns the version that `name` refers to or, for a directory, its files until there are more than `limit`.
+async fn find_file(ledger: &UserLedger, name: &str, limit: usize) -> Result<Vec<Item>, Problem> {
+    let Some(directory) = name.strip_suffix('/') else {
+        return Ok(vec![ledger.resolve(Namespace::File, name).await?]);
+    };
+    let key = ledger.key(Namespace::File, directory)?;
+    let mut query = literal!(NameQuery {
+        prefix: Some(format!("{}:{}/", key.owner(), key.name())),
+        limit: Some(1000),
+        ..NameQuery::default()
+    });
+    let mut items = Vec::new();
+    loop {
+        let page = ledger.list(ListFilter::new(Namespace::File), &query).await?;
+        items.extend(page.items);
+        query.cursor = page.next_cursor;
+        if items.is_empty() {
+            return Err(Problem::not_found(format!("there are no files below '{name}'")));
+        }
+        if query.cursor.is_none() || items.len() > limit {
+            return Ok(items);
+        }
+    }
+}
+
+fn image_parts(items: Vec<Item>) -> Vec<TaskPart> {
+    let mut parts: Vec<Vec<ImageFile>> = Vec::new();
+    for item in items {
+        let Some(content) = item.version.content else { continue };
+        let file = ImageFile {
+            key: item.key,
+            version: item.version.number,
+            content: content.id,
+            bytes: content.bytes,
+        };
+        // A worker holds a part's files in memory.
+        let has_room = |part: &Vec<ImageFile>| {
+            part.len() < IMAGES_PER_PART && part.iter().map(|file| file.bytes).sum::<u64>() < MAX_IMAGE_BYTES
+        };
+        match parts.last_mut().filter(|part| has_room(part)) {
+            Some(part) => part.push(file),
+            None => parts.push(vec![file]),
+        }
+    }
+    parts.into_iter().map(TaskPart::Images).collect()
+}
+
+/// Parses a file into stored chunks. A column with invalid values is read as text, so that only their rows fail.
+async fn read_table(
+    cx: &Context,
+    destination: &Upload,
+    item: &Item,
+    model: &InferencePipeline,
+    keep: &[String],
+) -> Result<Dataset, Problem> {
+    let mut options = ReadOptions::from_pairs(keep.iter().map(|column| ("keep", column.as_str())))?;
+    let signature = model.signature();
+    if signature.trained.is_none() {
+        for (column, _) in
+            signature.columns.into_iter().flatten().filter(|(_, r#type)| *r#type == ColumnType::Text)
+        {
+            options.set("type", &format!("{column}=text"))?;
+        }
+    }
+    let mut invalid_columns = Vec::new();
+    loop {
+        let reader = match (signature.feature_set, signature.trained) {
+            (Some(feature_set), _) => feature_set.reader(options.clone()),
+            (None, Some(model)) => model.reader(options.clone()).skipping_unused_columns(),
+            (None, None) => TableReader::new(options.clone()),
+        };
+        let reader = reader.assuming_json(upload::has_ndjson_extension(item.key.name()));
+        let permit = cx.upload_permits.acquire().await?;
+        let body = upload::BodyReader::spawn(ContentReader::open(cx, item).await?.read(0..u64::MAX));
+        let importer = cx.clone();
+        let runtime = Handle::current();
+        let destination = destination.clone();
+        let parse = move || {
+            let _permit = permit;
+            import::parse(&importer, &runtime, &destination, reader, body)
+        };
+        let problem = match tokio::task::spawn_blocking(parse).await.map_err(internal_error)? {
+            Ok((table, _)) => return Ok(table),
+            Err(problem) => problem,
+        };
+        let is_bad_value = [ErrorCode::WrongType, ErrorCode::OutOfRange, ErrorCode::NotFinite]
+            .into_iter()
+            .any(|code| problem.is(code));
+        let column =
+            problem.column.clone().filter(|column| is_bad_value && !invalid_columns.contains(column));
+        let known = invalid_columns.len();
+        invalid_columns.push(column.ok_or(problem)?);
+        if let (Some(model), MAX_INVALID_COLUMNS) = (signature.trained, invalid_columns.len()) {
+            let mut others: Vec<String> = match signature.feature_set {
+                Some(feature_set) => feature_set.required.iter().map(|input| input.name.clone()).collect(),
+                None => model.required_inputs().into_iter().map(|(name, _)| name).collect(),
+            };
+            others.retain(|name| !invalid_columns.contains(name));
+            invalid_columns.extend(others);
+        }
+        for column in &invalid_columns[known..] {
+            options.set("type", &format!("{column}=text"))?;
+        }
+    }
+}
+
+/// Checks that the tables have the columns that the task needs, and divides their rows.
+async fn row_parts(
+    cx: &Context,
+    uploaded: &Upload,
+    model: &Arc<InferencePipeline>,
+    sources: &[Source],
+    keep: &[String],
+) -> Result<Vec<TaskPart>, Problem> {
+    for Source { file, table } in sources {
+        let checked = check_columns(model, table, keep).await;
+        checked.map_err(|problem| file.iter().fold(problem, |problem, file| in_file(problem, file)))?;
+    }
+    let Some((source, first)) =
+        sources.iter().find_map(|source| Some((source, source.table.chunks.first()?)))
+    else {
+        return Ok(Vec::new());
+    };
+    let bytes = match source.file {
+        Some(_) => uploaded.get(first.digest).await?,
+        None => cx.worker.chunk(ChunkOwner::Dataset(source.table.id()), first.digest, 1).await?,
+    };
+    let rows =
+        tokio::task::spawn_blocking(move || table::decode_shared(bytes)).await.map_err(internal_error)?;
+    let (cost, width) = probe(model, &model_columns(model, &rows.map_err(internal_error)?, keep)).await;
+
+    let total: u64 = sources.iter().map(|source| source.table.rows).sum();
+    let chunks: u64 = sources.iter().map(|source| source.table.chunks.len() as u64).sum();
+    let time = (cost.mul_f64(total as f64) / TARGET_PARTS).clamp(MIN_PART_TIME, MAX_PART_TIME);
+    let wanted = (time.div_duration_f64(cost) as u64).min(MAX_PART_VALUES / width);
+    // Each chunk may end with a part that is not full.
+    let size = wanted.max(total.div_ceil(u64::from(MAX_PARTS).saturating_sub(chunks).max(1)));
+    let mut parts = Vec::new();
+    for Source { file, table } in sources {
+        let mut offset = 0;
+        for chunk in &table.chunks {
+            let count = chunk.rows.div_ceil(size);
+            parts.extend((0..count).map(|n| TaskPart::Rows {
+                file: file.clone(),
+                chunk: chunk.digest,
+                rows: n * chunk.rows / count..(n + 1) * chunk.rows / count,
+                offset,
+            }));
+            offset += chunk.rows;
+        }
+    }
+    Ok(parts)
+}
+
+/// Predicts a table's columns without any rows, which fails if one is missing.
+async fn check_columns(
+    model: &Arc<InferencePipeline>,
+    table: &Dataset,
+    keep: &[String],
+) -> Result<(), Problem> {
+    scan::check_kept_columns(table, keep)?;
+    let columns =
+        table.columns.iter().map(|column| (&column.name, new_empty_array(&table::data_type(column.r#type))));
+    let empty = RecordBatch::try_from_iter(columns).map_err(internal_error)?;
+    model.predict_batch(Queries::Rows(model_columns(model, &empty, keep)), None).await.map(drop)
+}
+
+/// Returns the cost of a query and the number of values in its prediction, from ever larger batches of `rows`.
+async fn probe(model: &Arc<InferencePipeline>, rows: &RecordBatch) -> (Duration, u64) {
+    let mut width = 1;
+    let measure = async {
+        let mut size = 0;
+        while let larger = model.queries_within(PROBE_TIME).min(rows.num_rows())
+            && larger > 2 * size
+            && let Ok(predicted) = model.predict_batch(Queries::Rows(rows.slice(0, larger)), None).await
+        {
+            size = larger;
+            width = predicted.num_columns().max(1) as u64;
+        }
+    };
+    let has_timed_out = timeout(PROBE_TIMEOUT, measure).await.is_err();
+    (model.cost().unwrap_or(if has_timed_out { PROBE_TIMEOUT } else { DEFAULT_COST }), width)
+}

@@ -1,0 +1,332 @@
+//! Encodes stored rows for a download.
+
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    io,
+    ops::Range,
+    sync::{Arc, Mutex},
+};
+
+use arrow_array::RecordBatch;
+use bytes::Bytes;
+use dml_compute::table::{self, OutputFormat, TableWriter};
+use dml_core::Digest;
+use dml_net_protocol::{problem::Problem, view::DownloadOptions};
+use dml_net_transport::gzip::parts::{self, Checksum, Part};
+use dml_net_worker::{ChunkOwner, WorkerState};
+use futures_util::{
+    Stream, StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use serde::Serialize;
+
+use crate::{Context, lookup::internal_error};
+
+/// Number of chunks that one download encodes concurrently.
+const ENCODE_CONCURRENCY: usize = 2;
+
+/// Applies the options of a download to rows that were predicted from `inputs`.
+pub fn apply_options(
+    options: &DownloadOptions,
+    inputs: &[RecordBatch],
+    rows: &RecordBatch,
+) -> Result<RecordBatch, table::TableError> {
+    let rows = table::prepend_columns(inputs, &options.keep, rows)?;
+    Ok(if options.escape_formulas { table::escape_formulas(&rows) } else { rows })
+}
+
+/// A chunk of a download.
+#[derive(Debug, Serialize)]
+pub(crate) struct StoredChunk {
+    pub(crate) rows: Digest,
+    /// The dataset chunks from which columns are copied, with the rows of each. Empty if there are no such columns.
+    pub(crate) inputs: Vec<(Digest, Range<usize>)>,
+}
+
+/// The content coding of a download.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+pub enum Coding {
+    /// No compression.
+    Identity,
+    /// Only for text formats, which have no footer index.
+    Gzip,
+}
+
+/// The encoded length and checksum of a part, with which a resumed download skips it.
+#[derive(Clone, Copy)]
+struct PartSummary {
+    length: u64,
+    /// Used only with gzip.
+    checksum: Checksum,
+}
+
+/// Stored rows that share a schema, and the way to encode them.
+#[derive(Debug)]
+pub(crate) struct StoredTable {
+    pub(crate) owner: ChunkOwner,
+    /// The ID of the dataset that has the chunks' inputs.
+    pub(crate) dataset: Digest,
+    pub(crate) chunks: Vec<StoredChunk>,
+    pub(crate) format: OutputFormat,
+    pub(crate) options: DownloadOptions,
+}
+
+/// A table that a user may download, whole or in part.
+pub struct TableDownload {
+    cx: Context,
+    table: Arc<StoredTable>,
+    /// Identifies the uncompressed bytes.
+    pub tag: String,
+}
+
+/// The encoded lengths of the parts of a download.
+pub struct Layout(Vec<PartSummary>);
+
+impl Layout {
+    /// Returns the length of the download.
+    pub fn total(&self) -> u64 {
+        self.0.iter().map(|part| part.length).sum()
+    }
+}
+
+impl TableDownload {
+    /// Creates the download of `table`, whose rows `version` identifies.
+    pub(super) fn new(cx: Context, version: impl std::fmt::Display, table: StoredTable) -> Self {
+        Self { cx, tag: format!("{version}-{}", table.encoding_tag()), table: Arc::new(table) }
+    }
+
+    /// Returns the format of the bytes.
+    pub fn format(&self) -> OutputFormat {
+        self.table.format
+    }
+
+    /// Streams the whole table.
+    pub fn read(self, coding: Coding) -> BoxStream<'static, io::Result<Bytes>> {
+        self.table.stream(self.cx.worker.clone(), coding, &[], 0..u64::MAX).boxed()
+    }
+
+    /// Measures the download, which encodes all rows unless the result is cached.
+    pub async fn layout(&self, coding: Coding) -> Result<Layout, Problem> {
+        let parts = self.table.summaries(&self.cx.worker, coding, &self.cx.encoded_lengths).await;
+        parts.map(Layout).map_err(internal_error)
+    }
+
+    /// Streams a range of bytes, without encoding the chunks before it.
+    pub fn read_range(
+        self,
+        coding: Coding,
+        Layout(parts): &Layout,
+        range: &Range<u64>,
+    ) -> BoxStream<'static, io::Result<Bytes>> {
+        let mut first = 0;
+        let mut offset = 0;
+        while let Some(part) = parts.get(first).filter(|part| offset + part.length <= range.start) {
+            offset += part.length;
+            first += 1;
+        }
+        let relative = range.start - offset..range.end - offset;
+        self.table.stream(self.cx.worker.clone(), coding, &parts[..first], relative).boxed()
+    }
+}
+
+impl StoredTable {
+    /// Returns the part of an ETag that identifies the encoding.
+    fn encoding_tag(&self) -> String {
+        let format = self.format.name();
+        if self.options != DownloadOptions::default() {
+            return format!("{format}-{}", Digest::of_value(&self.options).short());
+        }
+        // Release 0.1.0 wrote timestamps in these formats without a zone. Its partial downloads must not be resumed.
+        let is_typed = self.format == OutputFormat::Arrow || self.format.has_footer_index();
+        if is_typed { format!("{format}-utc") } else { format.into() }
+    }
+
+    /// Encodes the parts that follow `skipped`, and streams the byte range `within` of that output.
+    fn stream(
+        self: Arc<Self>,
+        worker: Arc<WorkerState>,
+        coding: Coding,
+        skipped: &[PartSummary],
+        within: Range<u64>,
+    ) -> impl Stream<Item = io::Result<Bytes>> + use<> {
+        let table = self;
+        if table.format.has_footer_index() {
+            return slice_stream(encode_file(worker, table), within).left_stream();
+        }
+        let parts = stream::iter(skipped.len()..=table.chunks.len()).map(move |index| {
+            let worker = worker.clone();
+            let table = table.clone();
+            async move { table.coded_part(&worker, index, coding).await }
+        });
+        // `None` stands for the gzip trailer, which covers the skipped parts too.
+        let trailer = stream::iter((coding == Coding::Gzip).then_some(Ok(None)));
+        let mut checksum = skipped.iter().fold(Checksum::default(), |sum, part| sum.then(part.checksum));
+        let body = parts.buffered(ENCODE_CONCURRENCY).map_ok(Some).chain(trailer).map_ok(move |part| {
+            let Some(part) = part else { return checksum.trailer() };
+            checksum = checksum.then(part.checksum);
+            part.bytes
+        });
+        slice_stream(body, within).right_stream()
+    }
+
+    /// Summarizes each part of [`Self::stream`]. Summaries are cached, because computing them encodes all rows.
+    async fn summaries(
+        self: &Arc<Self>,
+        worker: &Arc<WorkerState>,
+        coding: Coding,
+        cache: &EncodedLengthCache,
+    ) -> io::Result<Vec<PartSummary>> {
+        let tag = self.encoding_tag();
+        if self.format.has_footer_index() {
+            let file = encode_file(worker.clone(), self.clone());
+            let length = file.try_fold(0, async |sum, bytes| Ok(sum + bytes.len() as u64));
+            let summary = async { Ok(PartSummary { length: length.await?, checksum: Checksum::default() }) };
+            return Ok(vec![cache.get_or_compute(Digest::of_value(&(&tag, &self.chunks)), summary).await?]);
+        }
+        let mut summaries = Vec::new();
+        for index in 0..=self.chunks.len() {
+            let key = Digest::of_value(&(&tag, coding, self.chunks.get(index), index == 0));
+            let summary = async {
+                let part = self.coded_part(worker, index, coding).await?;
+                Ok(PartSummary { length: part.bytes.len() as u64, checksum: part.checksum })
+            };
+            summaries.push(cache.get_or_compute(key, summary).await?);
+        }
+        if coding == Coding::Gzip {
+            let checksum = Checksum::default();
+            summaries.push(PartSummary { length: checksum.trailer().len() as u64, checksum });
+        }
+        Ok(summaries)
+    }
+
+    /// Encodes a part and applies the content coding.
+    async fn coded_part(&self, worker: &WorkerState, index: usize, coding: Coding) -> io::Result<Part> {
+        let bytes = self.encode_part(worker, index).await?;
+        match coding {
+            Coding::Identity => Ok(Part { bytes, checksum: Checksum::default() }),
+            Coding::Gzip => {
+                let compress = move || parts::compress(&bytes, index == 0);
+                tokio::task::spawn_blocking(compress).await.map_err(io::Error::other)
+            }
+        }
+    }
+
+    /// Encodes a chunk or, after the last chunk, the format's trailer.
+    async fn encode_part(&self, worker: &WorkerState, index: usize) -> io::Result<Bytes> {
+        let mut writer =
+            if index == 0 { TableWriter::new(self.format) } else { TableWriter::resuming(self.format) };
+        let Some(chunk) = self.chunks.get(index) else {
+            return writer.finish().map(Bytes::from).map_err(io::Error::other);
+        };
+        if self.format == OutputFormat::Arrow && index > 0 && self.options == DownloadOptions::default() {
+            // A stored chunk is an Arrow stream already.
+            let bytes = self.fetch(worker, self.owner, chunk.rows).await?;
+            return Ok(bytes.slice_ref(table::stream_part(&bytes, false).map_err(io::Error::other)?));
+        }
+        let load = self.load(worker, chunk).await?;
+        // Encoding is slow, so keep it off the async threads.
+        let write = move || writer.write(&load()?).map(Bytes::from).map_err(io::Error::other);
+        tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
+    }
+
+    /// Fetches a chunk's blobs, and returns a function that decodes them.
+    async fn load(
+        &self,
+        worker: &WorkerState,
+        chunk: &StoredChunk,
+    ) -> io::Result<impl FnOnce() -> io::Result<RecordBatch> + use<>> {
+        let rows = self.fetch(worker, self.owner, chunk.rows).await?;
+        let mut inputs = Vec::new();
+        for (digest, within) in &chunk.inputs {
+            inputs.push((
+                self.fetch(worker, ChunkOwner::Dataset(self.dataset), *digest).await?,
+                within.clone(),
+            ));
+        }
+        let options = self.options.clone();
+        Ok(move || {
+            let decode = |bytes| table::decode_shared(bytes).map_err(io::Error::other);
+            let slice = |(bytes, within): (Bytes, Range<usize>)| {
+                let batch = decode(bytes)?;
+                match within.end <= batch.num_rows() {
+                    true => Ok(batch.slice(within.start, within.len())),
+                    false => Err(io::Error::other("a chunk has fewer rows than its dataset records")),
+                }
+            };
+            let inputs = inputs.into_iter().map(slice).collect::<io::Result<Vec<_>>>()?;
+            apply_options(&options, &inputs, &decode(rows)?).map_err(io::Error::other)
+        })
+    }
+
+    async fn fetch(&self, worker: &WorkerState, owner: ChunkOwner, digest: Digest) -> io::Result<Bytes> {
+        worker
+            .chunk(owner, digest, self.chunks.len())
+            .await
+            .map_err(|error| io::Error::other(Problem::from(error)))
+    }
+}
+
+/// Restricts a byte stream to the range `within`. The first error ends the stream.
+fn slice_stream(
+    body: impl Stream<Item = io::Result<Bytes>>,
+    within: Range<u64>,
+) -> impl Stream<Item = io::Result<Bytes>> {
+    body.scan(within, |within, part| {
+        let slice = (within.start < within.end).then(|| {
+            let part = part.inspect_err(|_| *within = 0..0)?;
+            let length = part.len() as u64;
+            let slice = within.start.min(length) as usize..within.end.min(length) as usize;
+            *within = within.start.saturating_sub(length)..within.end.saturating_sub(length);
+            Ok(part.slice(slice))
+        });
+        ready(slice)
+    })
+}
+
+/// Encodes a Feather or Parquet file, with one row group per chunk.
+fn encode_file(worker: Arc<WorkerState>, table: Arc<StoredTable>) -> impl Stream<Item = io::Result<Bytes>> {
+    stream::try_unfold(Some((0, TableWriter::new(table.format))), move |state| {
+        let worker = worker.clone();
+        let table = table.clone();
+        async move {
+            let Some((index, mut writer)) = state else { return Ok(None) };
+            let Some(chunk) = table.chunks.get(index) else {
+                return Ok(Some((writer.finish().map_err(io::Error::other)?.into(), None)));
+            };
+            let load = table.load(&worker, chunk).await?;
+            let write = move || {
+                let group = writer.write(&load()?).map_err(io::Error::other)?;
+                Ok(Some((group.into(), Some((index + 1, writer)))))
+            };
+            tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
+        }
+    })
+}
+
+/// Encoded lengths and checksums, by the digest of what was encoded and how.
+#[derive(Default)]
+pub(crate) struct EncodedLengthCache(Mutex<BTreeMap<Digest, PartSummary>>);
+
+impl EncodedLengthCache {
+    /// Maximum number of entries, which take a few megabytes.
+    const MAX_ENTRIES: usize = 50_000;
+
+    async fn get_or_compute(
+        &self,
+        key: Digest,
+        compute: impl Future<Output = io::Result<PartSummary>>,
+    ) -> io::Result<PartSummary> {
+        let cached = self.0.lock().expect("mutex is not poisoned").get(&key).copied();
+        if let Some(summary) = cached {
+            return Ok(summary);
+        }
+        let summary = compute.await?;
+        let mut summaries = self.0.lock().expect("mutex is not poisoned");
+        if summaries.len() >= Self::MAX_ENTRIES {
+            summaries.clear();
+        }
+        summaries.insert(key, summary);
+        Ok(summary)
+    }
+}

@@ -1,0 +1,100 @@
+//! Synchronous prediction. A protocol gets a [`Target`] here, and calls it with its own decoder and encoder.
+
+mod offload;
+mod target;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dml_core::{ErrorCode, Scope};
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::InferencePipeline;
+
+use crate::{
+    Requester, Services,
+    lookup::is_disconnected,
+    models::{model_loader, model_resolution::resolve_native},
+};
+
+pub(super) use self::offload::LARGE_REQUEST_PERMITS;
+pub use self::{
+    offload::Offload,
+    target::{DeployedTarget, PredictOptions, Target},
+};
+
+/// The size in bytes up to which using a model costs less than moving to a blocking thread.
+const SMALL_MODEL_BYTES: usize = 64 << 10;
+
+/// Finds and loads the model for a request.
+pub struct Inference<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for synchronous prediction.
+    pub fn inference(&self) -> Inference<'_> {
+        Inference(self)
+    }
+}
+
+impl Inference<'_> {
+    /// Returns a trained or registered model.
+    pub async fn model(&self, user: &Requester, id: &str) -> Result<Target, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve_native(&cx, id).await?;
+        let loaded = model_loader::load(&cx, resolved.digest).await?;
+        let feature_set = cx.worker.serving.feature_sets().of(&[loaded.model()]).await?;
+        let is_fast = loaded.model().learner.len() <= SMALL_MODEL_BYTES && feature_set.is_none();
+        let pipeline = Arc::new(InferencePipeline::undeployed(loaded, feature_set));
+        Ok(Target { pipeline, served: None, label: resolved.version().map(Into::into), is_fast })
+    }
+
+    /// Returns the model in a file. It is not cached, where it would evict those that the cluster serves.
+    pub async fn model_file(&self, user: &Requester, file: Bytes) -> Result<Target, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let loaded = cx.worker.serving.model_cache().decode_uncached(file).await.map_err(|problem| {
+            let why = problem.detail;
+            let detail = format!("cannot load the model: {why}; send a file that `dml model download` wrote");
+            Problem::of(ErrorCode::BadModel, detail)
+        })?;
+        let pipeline = Arc::new(InferencePipeline::undeployed(loaded, None));
+        Ok(Target { pipeline, served: None, label: None, is_fast: false })
+    }
+
+    /// Picks a deployment's serving version or its canary, or the one of them that has the number `version`.
+    pub async fn deployment(
+        &self,
+        user: &Requester,
+        name: &str,
+        version: Option<u64>,
+    ) -> Result<DeployedTarget, Problem> {
+        DeployedTarget::choose(&self.0.authorize(user, Scope::Read)?, name, version).await
+    }
+
+    /// Returns the given version, or else the serving one, so that metadata does not vary between requests.
+    pub async fn describe(
+        &self,
+        user: &Requester,
+        name: &str,
+        version: Option<u64>,
+    ) -> Result<DeployedTarget, Problem> {
+        let chosen = self.deployment(user, name, version).await?;
+        match chosen.versions().first() {
+            Some(&serving) if version.is_none() && serving != chosen.number => {
+                // A rollout may have replaced the serving version in the meantime.
+                Ok(self.deployment(user, name, Some(serving)).await.unwrap_or(chosen))
+            }
+            Some(_) | None => Ok(chosen),
+        }
+    }
+
+    /// Fails unless the worker accepts requests. With deployments it needs no db node, because they keep serving.
+    pub fn check_ready(&self, user: &Requester) -> Result<(), Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        if cx.worker.is_stopping() {
+            return Err(Problem::unavailable("this worker is shutting down"));
+        }
+        if is_disconnected(&cx) && cx.worker.serving.routes().is_empty() {
+            return Err(Problem::unavailable("this worker has no deployments, and no db node is responding"));
+        }
+        Ok(())
+    }
+}

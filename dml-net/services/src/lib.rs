@@ -1,0 +1,32 @@
+//! The application logic of a worker, independent of any protocol. It stores nothing durably: the db nodes are the
+//! source of truth.
+//!
+//! [`Services`] has one accessor per service. Each method of a service takes the [`Requester`] and authorizes it.
+
+pub mod access;
+mod annotations;
+mod backup;
+pub mod byte_stream;
+mod cache;
+mod cluster;
+pub mod content;
+mod context;
+pub mod datasets;
+mod deletion;
+mod deployments;
+pub mod download;
+pub mod files;
+pub mod idempotency;
+pub mod inference;
+mod ledger;
+pub mod lookup;
+mod models;
+mod pagination;
+mod record_annotations;
+mod registry;
+pub mod trainings;
+mod upload_permits;
+mod workflows;
+
+use self::context::Context;
+pub use self::{access::requester::Requester, context::Services};

@@ -1,0 +1,126 @@
+//! Requests from the services to the db nodes, and resolution of names to IDs.
+
+use std::time::Duration;
+
+use dml_core::{
+    Digest, ErrorCode,
+    node::{RecordEntry, Request, Response},
+    record::RecordKind,
+};
+use dml_net_client::link::LinkError;
+use dml_net_protocol::{
+    format::{MAX_NAME_LEN, is_name_char},
+    problem::Problem,
+};
+use dml_net_transport::identity::admin_proof::Credential;
+
+use crate::Context;
+
+/// Sends a request to a db node, and converts a refusal into a [`Problem`].
+pub(super) async fn db_request(cx: &Context, request: Request) -> Result<Response, Problem> {
+    db_request_as(cx, request, None).await
+}
+
+/// Sends a request like [`db_request`], and forwards the credential that the user presented.
+pub(super) async fn db_request_as(
+    cx: &Context,
+    request: Request,
+    credential: Option<Credential>,
+) -> Result<Response, Problem> {
+    let response = cx.worker.link.ask_as(&request, credential).await;
+    // Invalidate even on failure, because the write may still have taken effect.
+    if let Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } = request {
+        cx.cache.invalidate();
+    }
+    let response = response?;
+    if let Response::Refused(refusal) = response { Err(refusal.into()) } else { Ok(response) }
+}
+
+/// Returns a record, followed by its jobs.
+pub(super) async fn fetch_family(cx: &Context, id: Digest) -> Result<Vec<RecordEntry>, Problem> {
+    let response = db_request(cx, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
+    if let Response::Family { entries, .. } = response { Ok(entries) } else { Err(unexpected_response()) }
+}
+
+/// Returns the error for a response that does not match its request, which indicates a db node of another
+/// version.
+pub(super) fn unexpected_response() -> Problem {
+    LinkError::Garbled("a response that does not match the request").into()
+}
+
+pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {
+    Problem::internal(error.to_string())
+}
+
+/// Resolves a name, ID or ID prefix to an ID.
+pub(super) async fn resolve_id(cx: &Context, kind: RecordKind, id_or_name: &str) -> Result<Digest, Problem> {
+    let find = Request::Find { kind, text: id_or_name.into() };
+    match db_request(cx, find).await {
+        Ok(Response::Found(id)) => Ok(id),
+        Ok(_) => Err(unexpected_response()),
+        Err(mut problem) => {
+            if problem.status == 404 {
+                problem.detail += &unreachable_hint(cx);
+            }
+            Err(problem)
+        }
+    }
+}
+
+/// Returns `true` if no db node responds, so that further requests are pointless.
+pub(super) fn is_disconnected(cx: &Context) -> bool {
+    cx.worker.link.nodes().iter().all(|(_, _, active, _)| !active)
+}
+
+/// Time after which a silent db node is considered permanently lost, along with its data.
+pub const DB_NODE_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Returns a suffix for "not found" messages if some db nodes are unreachable, or else an empty string.
+pub(super) fn unreachable_hint(cx: &Context) -> String {
+    let nodes = cx.worker.link.nodes();
+    let nodes = match nodes.iter().filter(|(_, _, active, age)| !active && *age < DB_NODE_EXPIRY).count() {
+        0 => return String::new(),
+        1 => "1 node is".into(),
+        count => format!("{count} nodes are"),
+    };
+    format!(" on the reachable db nodes; {nodes} unreachable and may have it")
+}
+
+/// Maximum number of concurrent fetches for one response, such as the items of a page.
+pub(super) const FETCH_CONCURRENCY: usize = 16;
+
+/// Trims a resource name and checks that it is printable, not too long, and cannot be mistaken for an ID or a path.
+pub(super) fn check_name(name: &str) -> Result<String, Problem> {
+    let name = name.trim();
+    match name {
+        "" => Err(Problem::of(ErrorCode::BadName, "the name is empty: give one, such as ?name=penguins")),
+        _ if name.len() > MAX_NAME_LEN => {
+            Err(Problem::of(ErrorCode::BadName, "the name is longer than 200 bytes: shorten it"))
+        }
+        _ if !name.chars().all(is_name_char) || name.starts_with('.') => {
+            let detail = "a name may contain only letters, digits, spaces and - _ . , + ( ) = # @, and \
+                          must not start with a dot";
+            Err(Problem::of(ErrorCode::BadName, detail))
+        }
+        _ if name.parse::<Digest>().is_ok() => {
+            Err(Problem::of(ErrorCode::BadName, "this name looks like an ID: choose another"))
+        }
+        _ => Ok(name.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_names_are_rejected() {
+        assert_eq!(check_name(" my table (2).csv ").as_deref(), Ok("my table (2).csv"));
+        let id = Digest::of(b"").to_string();
+        for bad in
+            ["", "..", ".hidden", "a/b", "a\u{1b}[31m", "<script>", "a\nb", "%2f", &"x".repeat(201), &id]
+        {
+            assert!(check_name(bad).is_err(), "{bad:?}");
+        }
+    }
+}

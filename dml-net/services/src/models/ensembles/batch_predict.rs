@@ -1,0 +1,93 @@
+//! Predicts a whole dataset with an ensemble, using the same members and weights for every row.
+
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use dml_compute::{
+    model::PredictError,
+    table::{OutputFormat, TableWriter},
+};
+use dml_core::dataset::Chunk;
+use dml_net_protocol::{
+    problem::Problem,
+    view::{DownloadOptions, EnsembleView},
+};
+use dml_net_transport::telemetry::trace::{propagate, propagate_async};
+use dml_net_worker::BlockingInputs;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+
+use super::ResolvedEnsemble;
+use crate::{
+    Context,
+    byte_stream::ByteStream,
+    datasets::import::resolve_dataset,
+    download::apply_options,
+    inference::LARGE_REQUEST_PERMITS,
+    lookup::internal_error,
+    models::scan::{check_columns, check_kept_columns},
+};
+
+/// Number of chunks that one request predicts concurrently.
+const CHUNK_CONCURRENCY: usize = 2;
+
+impl ResolvedEnsemble {
+    /// Streams the predictions for a dataset.
+    pub(super) async fn predict_all(
+        &self,
+        cx: &Context,
+        dataset: &str,
+        options: DownloadOptions,
+        format: OutputFormat,
+    ) -> Result<(EnsembleView, ByteStream), Problem> {
+        let (members, errors) = self.load_members(cx).await?;
+        let id = resolve_dataset(cx, dataset, members.first().map(|member| member.model.clone())).await?;
+        let dataset = cx.worker.dataset(id).await?;
+        check_kept_columns(&dataset, &options.keep)?;
+        for member in &members {
+            check_columns(member.model.model(), &dataset)?;
+        }
+        let available = self.evaluate_patiently(cx, members, errors).await;
+        let inputs = BlockingInputs::new(cx.worker.clone(), id);
+        let view = available.view.clone();
+        let chunk_count = dataset.chunks.len();
+        let predict = move |chunk: &Chunk| -> Result<RecordBatch, Problem> {
+            let batch = inputs.rows(chunk, chunk_count).map_err(PredictError::from)?;
+            let scores = available.members.iter().map(|member| member.scores(&batch));
+            let scores = scores.collect::<Result<Vec<_>, _>>()?;
+            Ok(apply_options(&options, &[batch], &available.combine(&scores)?)?)
+        };
+        let predict = Arc::new(predict);
+        let part = move |chunk: Chunk| {
+            let predict = predict.clone();
+            // Spawn a task, so that the chunk finishes and releases its permit and thread even if the client
+            // stops reading.
+            let part = tokio::spawn(propagate_async(async move {
+                let permit = LARGE_REQUEST_PERMITS.acquire().await;
+                let predict = move || {
+                    let _permit = permit;
+                    predict(&chunk)
+                };
+                tokio::task::spawn_blocking(propagate(predict)).await.map_err(internal_error)?
+            }));
+            async move {
+                let part = part.await.map_err(internal_error).flatten();
+                part.inspect_err(|why| tracing::warn!(%why, "ensemble prediction stream aborted"))
+            }
+        };
+        let parts = stream::iter(dataset.chunks.clone()).map(part).buffered(CHUNK_CONCURRENCY);
+        Ok((view, encode(parts, format).map_ok(Into::into).boxed()))
+    }
+}
+
+/// Encodes a stream of chunks as one table.
+fn encode(
+    chunks: impl Stream<Item = Result<RecordBatch, Problem>> + Send + 'static,
+    format: OutputFormat,
+) -> impl Stream<Item = Result<Vec<u8>, Problem>> + Send + 'static {
+    stream::try_unfold(Some((chunks.boxed(), TableWriter::new(format))), async |state| {
+        let Some((mut chunks, mut writer)) = state else { return Ok(None) };
+        let Some(chunk) = chunks.next().await.transpose()? else { return Ok(Some((writer.finish()?, None))) };
+        let write = move || Ok(Some((writer.write(&chunk)?, Some((chunks, writer)))));
+        tokio::task::spawn_blocking(write).await.map_err(internal_error)?
+    })
+}

@@ -1,0 +1,349 @@
+//! Lists, shows, exports and evaluates models.
+
+pub(crate) mod ensembles;
+pub(super) mod model_loader;
+pub(super) mod model_resolution;
+pub(super) mod resolved_model;
+pub(super) mod scan;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use dml_compute::{Algorithm, Model, metrics::Report, onnx::OnnxError, table::InputColumn};
+use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
+use dml_net_protocol::{
+    json::CachedJson,
+    problem::Problem,
+    routes::escape,
+    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, NoteList, Page, Paging},
+};
+use dml_net_sql::FeatureTransform;
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use self::{
+    model_loader::load,
+    model_resolution::{resolve, resolve_native},
+    resolved_model::{ModelSource, ResolvedModel},
+    scan::check_columns,
+};
+use crate::{
+    Context, Requester, Services,
+    datasets::import::resolve_dataset,
+    lookup::FETCH_CONCURRENCY,
+    pagination::fetch_page,
+    record_annotations::PageAnnotations,
+    trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
+};
+
+/// Lists, shows, exports and evaluates models.
+pub struct Models<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for models.
+    pub fn models(&self) -> Models<'_> {
+        Models(self)
+    }
+}
+
+/// A model as a file.
+pub struct ExportedModel {
+    /// The suggested name, which needs no escaping.
+    pub file_name: String,
+    /// The media type of the content.
+    pub media_type: &'static str,
+    /// The digest of the content.
+    pub digest: Digest,
+    /// The content.
+    pub bytes: Bytes,
+}
+
+impl Models<'_> {
+    /// Returns the algorithms and their hyperparameters.
+    pub fn algorithms(&self, user: &Requester) -> Result<Page<Algorithm>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        Ok(Page { items: cx.worker.engine.registry().algorithms(), next_cursor: None })
+    }
+
+    /// Returns a page of models, newest first.
+    pub async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<ModelView>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let (entries, next) = fetch_page(&cx, RecordKind::Model, paging).await?;
+        let annotations = &PageAnnotations::of(&entries);
+        let models: Vec<(Digest, Digest)> = entries
+            .into_iter()
+            .filter_map(|entry| Some((entry.id, entry.record.body?.parent_id()?)))
+            .collect();
+        // Fetch each training once, however many of its models are on the page.
+        let trainings: BTreeSet<Digest> = models.iter().map(|(_, training)| *training).collect();
+        let snapshots = stream::iter(trainings).map(|id| {
+            let cx = cx.clone();
+            async move { (id, TrainingSnapshot::fetch(&cx, id, 0, 0).await) }
+        });
+        let mut by_id: BTreeMap<Digest, Arc<TrainingSnapshot>> = BTreeMap::new();
+        let mut snapshots = snapshots.buffer_unordered(FETCH_CONCURRENCY);
+        while let Some((id, snapshot)) = snapshots.next().await {
+            match snapshot {
+                Ok(snapshot) => drop(by_id.insert(id, snapshot.into())),
+                // The training was deleted after it was listed.
+                Err(problem) if problem.status == 404 => {}
+                Err(problem) => return Err(problem),
+            }
+        }
+        let views = models
+            .into_iter()
+            .filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
+        let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
+            let cx = cx.clone();
+            async move { resolved.view(&cx).await.map(|view| annotations.attach(resolved.id, view)) }
+        });
+        let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
+        Ok(Page { items, next_cursor: next })
+    }
+
+    /// Returns the serialized [`ModelDetails`] of a model.
+    pub async fn show(&self, user: &Requester, id_or_name: &str) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let epoch = match cx.cache.answer(RecordKind::Model, id_or_name) {
+            Ok(cached) => return Ok(cached),
+            Err(epoch) => epoch,
+        };
+        let resolved = resolve(&cx, id_or_name).await?;
+        let mut details = ModelDetails::from(resolved.view(&cx).await?);
+        let view = &mut details.model;
+        if let ModelSource::Training { snapshot, index, .. } = &resolved.source
+            && let Some(report) = &snapshot.leaderboard(&cx).await?.reports[*index]
+        {
+            view.curves.clone_from(&report.curves);
+            if let Some(assessment) = &report.assessment {
+                details.calibration.clone_from(&assessment.calibration);
+                details.precision_recall.clone_from(&assessment.precision_recall);
+            }
+        }
+        if !resolved.is_onnx() {
+            let predictor = load(&cx, resolved.digest).await?;
+            let model = predictor.model();
+            let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
+            let features = model.features.iter().map(|(name, r#type)| {
+                let unused = unused.get(name.as_str()).map(|why| (*why).into());
+                FeatureView { name: name.clone(), r#type: *r#type, unused }
+            });
+            // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
+            view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
+                Ok(Some(feature_set)) => raw_features(&feature_set, &model.target),
+                Err(problem) if problem.status >= 500 => return Err(problem),
+                Ok(None) | Err(_) => {
+                    details.categories = categories(model);
+                    features.collect()
+                }
+            });
+            view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
+            details.threshold = model.threshold().map(|threshold| threshold.probability);
+            details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
+        }
+        // The evaluation may still be running, but the cache entry expires within a second.
+        let is_shared = resolved.is_final && !model_resolution::may_be_registered(id_or_name);
+        Ok(cx.cache.insert_response(RecordKind::Model, id_or_name, &details, is_shared, epoch))
+    }
+
+    /// Exports a model in the format `native`, `onnx` or `json`.
+    pub async fn export(&self, user: &Requester, id: &str, format: &str) -> Result<ExportedModel, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve(&cx, id).await?;
+        let (media_type, extension) = match format {
+            "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
+            "json" if resolved.is_onnx() => {
+                let detail = "an imported model is available only as its ONNX file: download that, or serve it with `dml deploy`";
+                return Err(Problem::of(ErrorCode::NotExportable, detail));
+            }
+            "native" => ("application/octet-stream", "dml"),
+            "json" => ("application/json", "json"),
+            "onnx" => ("application/octet-stream", "onnx"),
+            other => {
+                let detail = format!("unknown model format '{other}': use native, onnx or json");
+                return Err(Problem::of(ErrorCode::UnknownFormat, detail).with_status(400_u16));
+            }
+        };
+        let name = match &resolved.source {
+            ModelSource::Training { snapshot, index, .. } => {
+                snapshot.training.spec.model_names().swap_remove(*index)
+            }
+            ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
+        };
+        let (digest, bytes) = if format == "native" || resolved.is_onnx() {
+            let digest = match &resolved.source {
+                ModelSource::Training { snapshot, .. } => {
+                    snapshot.file_digest(&cx, resolved.id, resolved.digest).await?
+                }
+                ModelSource::Registry(version) => version.digest,
+            };
+            (digest, cx.worker.blob(resolved.digest).await?)
+        } else {
+            let is_json = format == "json";
+            let predictor = load(&cx, resolved.digest).await?;
+            let convert = move || {
+                let model = predictor.model();
+                let registry = cx.worker.engine.registry();
+                if is_json {
+                    return Ok(model.to_json(registry).map_err(OnnxError::Model)?.into_bytes());
+                }
+                model.to_onnx(registry, &resolved.id.to_string())
+            };
+            let converted: Result<Vec<u8>, OnnxError> = tokio::task::spawn_blocking(convert)
+                .await
+                .map_err(|error| Problem::internal(error.to_string()))?;
+            let bytes = converted?;
+            (Digest::of(&bytes), bytes.into())
+        };
+        Ok(ExportedModel { file_name: format!("{name}.{extension}"), media_type, digest, bytes })
+    }
+
+    /// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the
+    /// dataset is assumed to differ from the training data.
+    pub async fn evaluate(&self, user: &Requester, id: &str, dataset: &str) -> Result<Report, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve_native(&cx, id).await?;
+        let predictor = load(&cx, resolved.digest).await?;
+        let id = resolve_dataset(&cx, dataset, Some(predictor.clone())).await?;
+        let dataset = cx.worker.dataset(id).await?;
+        check_columns(predictor.model(), &dataset)?;
+        let target = &predictor.model().target;
+        let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+        if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
+            let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
+            return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
+        }
+        scan::run(&cx, dataset, move |batches| predictor.evaluate(batches)).await
+    }
+
+    /// Reports the values of a dataset that are not among a model's categories.
+    pub async fn check(&self, user: &Requester, id: &str, dataset: &str) -> Result<NoteList, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let resolved = resolve_native(&cx, id).await?;
+        let dataset = resolve_dataset(&cx, dataset, Some(load(&cx, resolved.digest).await?)).await?;
+        scan::check_categories(&cx, resolved.digest, dataset).await
+    }
+}
+
+impl ResolvedModel {
+    /// Returns `TRAINING/ALGORITHM`, or `NAME@NUMBER` for a registered version.
+    pub(crate) fn name(&self) -> String {
+        let ModelSource::Training { snapshot, index, .. } = &self.source else {
+            return self.version().unwrap_or_default();
+        };
+        let training = snapshot.name.clone().unwrap_or_else(|| snapshot.id.short());
+        format!("{training}/{}", snapshot.training.spec.model_names()[*index])
+    }
+
+    async fn view(&self, cx: &Context) -> Result<ModelView, Problem> {
+        match &self.source {
+            ModelSource::Training { snapshot, index, .. } => self.trained_view(cx, snapshot, *index).await,
+            ModelSource::Registry(version) => {
+                let Lineage { kind, task, target, params, training, dataset, metrics, .. } =
+                    version.lineage.clone();
+                let importance =
+                    if self.is_onnx() { None } else { load(cx, self.digest).await?.importance() };
+                Ok(ModelView {
+                    id: self.id,
+                    name: self.name(),
+                    // A model that was registered from a file has neither.
+                    training: training.unwrap_or(Digest::MIN),
+                    dataset: dataset.unwrap_or(Digest::MIN),
+                    task,
+                    target,
+                    kind,
+                    params,
+                    metrics,
+                    importance,
+                    permutation: None,
+                    curves: None,
+                    digest: version.digest,
+                    created_ms: version.created_ms,
+                    features: None,
+                    classes: None,
+                })
+            }
+        }
+    }
+
+    async fn trained_view(
+        &self,
+        cx: &Context,
+        snapshot: &TrainingSnapshot,
+        index: usize,
+    ) -> Result<ModelView, Problem> {
+        let spec = &snapshot.training.spec;
+        let leaderboard = snapshot.leaderboard(cx).await?;
+        let report = leaderboard.reports[index].as_deref();
+        Ok(ModelView {
+            id: self.id,
+            name: self.name(),
+            training: snapshot.id,
+            dataset: spec.problem.dataset,
+            task: spec.problem.task,
+            target: spec.problem.target.clone(),
+            kind: spec.models[index].kind.clone(),
+            params: spec.models[index].params.clone(),
+            metrics: leaderboard.metrics(index),
+            importance: report.and_then(|report| report.importance.clone()),
+            permutation: report.and_then(|report| report.permutation.clone()),
+            curves: None,
+            digest: snapshot.file_digest(cx, self.id, self.digest).await?,
+            created_ms: snapshot.created_ms,
+            features: None,
+            classes: None,
+        })
+    }
+}
+
+/// Maximum number of categories that are listed for one feature, and for all features.
+const MAX_FEATURE_CATEGORIES: usize = 256;
+const MAX_CATEGORIES: usize = 10_000;
+
+/// Returns the categories of the text features, leaving out the features that would exceed a limit.
+fn categories(model: &Model) -> BTreeMap<String, Vec<String>> {
+    let mut listed = BTreeMap::new();
+    let mut remaining = MAX_CATEGORIES;
+    for (index, column) in model.pipeline.columns().iter().enumerate() {
+        let categories = model.pipeline.categories(index);
+        let fits = (1..=MAX_FEATURE_CATEGORIES.min(remaining)).contains(&categories.len());
+        if column.r#type == ColumnType::Text && fits {
+            remaining -= categories.len();
+            listed.insert(column.name.clone(), categories.to_vec());
+        }
+    }
+    listed
+}
+
+fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView> {
+    let inputs = feature_set.inputs().iter();
+    let inputs = inputs.filter(|input| input.name != target || feature_set.is_required(target));
+    let view = |input: &InputColumn| {
+        let why = || format!("is not needed from the feature set {}", feature_set.version);
+        let unused = (!feature_set.is_required(&input.name)).then(why);
+        FeatureView { name: input.name.clone(), r#type: input.r#type, unused }
+    };
+    inputs.map(view).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dml_compute::WorkError;
+
+    #[test]
+    fn unexportable_algorithm_is_a_client_error() {
+        let kind = OnnxError::Kind { kind: "silent".into(), known: "linear, ridge".into() };
+        let problem = Problem::from(kind);
+        assert_eq!((problem.status, problem.code.as_str()), (422, "not-exportable"));
+        assert!(problem.detail.ends_with("supported algorithms: linear, ridge"), "{problem}");
+        let broken = WorkError::Corrupt { what: "a model", why: "truncated".into() };
+        assert_eq!(Problem::from(OnnxError::Model(broken)).status, 500);
+    }
+}

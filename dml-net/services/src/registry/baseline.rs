@@ -1,0 +1,51 @@
+//! The measurement of a model's training data at registration, against which deployments report drift.
+
+use std::{
+    ops::RangeInclusive,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use dml_compute::model::drift::{Baseline, sample_rows};
+use dml_core::Digest;
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::LoadedModel;
+
+use crate::{Context, models::scan};
+
+/// The number of sampled rows. Within this range, it is as many as the model predicts in [`SAMPLE_TIME`].
+const SAMPLE_ROWS: RangeInclusive<usize> = 1_000..=5_000;
+const SAMPLE_TIME: Duration = Duration::from_secs(2);
+
+/// The number of rows on which the model's speed is measured.
+const TIMED_ROWS: usize = 32;
+
+/// The number of chunks that the sample comes from.
+const SAMPLE_CHUNKS: usize = 8;
+
+/// The maximum size of a baseline, which is held in the memory of every db node.
+const MAX_BASELINE_BYTES: usize = 32 << 10;
+
+/// Returns the distributions of a model's features and predictions on a dataset.
+pub(crate) async fn measure(cx: &Context, model: Arc<LoadedModel>, id: Digest) -> Result<Baseline, Problem> {
+    let dataset = cx.worker.dataset(id).await?;
+    let step = dataset.chunks.len().div_ceil(SAMPLE_CHUNKS).max(1);
+    let chunks: Vec<_> = dataset.chunks.iter().step_by(step).cloned().collect();
+    let total: u64 = chunks.iter().map(|chunk| chunk.rows).sum();
+    let fit = move |batches: scan::Batches| {
+        let mut sample = Vec::new();
+        let mut size = 0;
+        for batch in batches {
+            let batch = batch?;
+            if sample.is_empty() {
+                let started = Instant::now();
+                model.scores(&sample_rows(&batch, TIMED_ROWS)?)?;
+                let affordable = SAMPLE_TIME.div_duration_f64(started.elapsed()) * TIMED_ROWS as f64;
+                size = (affordable as usize).clamp(*SAMPLE_ROWS.start(), *SAMPLE_ROWS.end());
+            }
+            sample.push(sample_rows(&batch, (size * batch.num_rows()).div_ceil(total.max(1) as usize))?);
+        }
+        Baseline::fit(&model, &sample, MAX_BASELINE_BYTES)
+    };
+    scan::run_on_chunks(cx, id, chunks, fit).await
+}

@@ -1,0 +1,263 @@
+//! Copies a model into the registry with its lineage, so that the version outlives its training.
+
+use bytes::Bytes;
+use dml_compute::{Model, model::drift::Baseline};
+use dml_core::{
+    Digest, ErrorCode, Params, RecordKind, Scope,
+    ledger::{Annotations, Key, Namespace, Operation},
+    training::State,
+};
+use dml_net_protocol::{
+    ledger::Consistency,
+    literal,
+    problem::Problem,
+    routes::FILE_PREFIX,
+    tensor::TensorSpec,
+    view::{Lineage, NamedVersion, NewModelVersion},
+};
+use dml_net_worker::serving::{
+    VersionDetails,
+    onnx::{self, LoadError, OnnxModel},
+};
+use serde::Serialize;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use super::{Registry, baseline};
+use crate::{
+    Context, Requester,
+    byte_stream::{self, ByteStream},
+    content::{ContentReader, ContentUpload, ContentWriter, UploadedChunks, bad_model},
+    idempotency::IdempotencyKey,
+    ledger::{UserLedger, bad_field},
+    lookup::resolve_id,
+    models::{ensembles, model_loader::load, model_resolution, resolved_model::ModelSource},
+    trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
+};
+
+/// The size of a report above which only its numbers are kept. Lineage is held in the memory of every db node.
+const MAX_METRICS_BYTES: usize = 8 << 10;
+
+/// The size above which the list of an imported model's inputs, or that of its outputs, is left out of its lineage.
+const MAX_SIGNATURE_BYTES: usize = 16 << 10;
+
+/// Limits the number of uploaded models that are loaded at once, because each is held in memory whole.
+static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
+
+impl Registry<'_> {
+    /// Registers an uploaded model file, or else the model that `new` names.
+    pub async fn register(
+        &self,
+        user: &Requester,
+        name: &str,
+        new: NewModelVersion,
+        upload: Option<ContentUpload>,
+        idempotency: &IdempotencyKey,
+    ) -> Result<NamedVersion, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let cx = &ledger.cx;
+        let key = ledger.key(Namespace::Model, name)?;
+        let annotations = Annotations::new(new.description, new.tags);
+        annotations.check().map_err(bad_field)?;
+        let writer = ContentWriter::open(&ledger, &key, None).await?;
+        let (uploaded, origin) = match upload {
+            Some(content) => (writer.receive(content).await?, Origin::default()),
+            None => {
+                let (body, origin) = open_source(&ledger, &new.model).await?;
+                (writer.upload(body).await?, origin)
+            }
+        };
+        let details = details(cx, &uploaded, origin).await?;
+        // The source's name may refer to another model by the time the request is repeated.
+        let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
+        let request = Digest::of_value(&(source, &annotations, new.expect));
+        let (content, _) = writer.replicate(uploaded).await?;
+        let append = Operation::Append { content, details, annotations, expect: new.expect };
+        ledger.write_for(idempotency, request, &key, append).await
+    }
+}
+
+/// Registers the model that `text` names as a version of `key`, unless it is the newest version already. Returns the
+/// version's number.
+pub(crate) async fn register_unless_latest(
+    ledger: &UserLedger,
+    key: &Key,
+    text: &str,
+) -> Result<u64, Problem> {
+    let (body, origin) = open_source(ledger, text).await?;
+    let writer = ContentWriter::open(ledger, key, None).await?;
+    let uploaded = writer.upload(body).await?;
+    match ledger.describe(key).await {
+        Ok(latest) if latest.version.content.is_some_and(|content| content.digest == uploaded.digest) => {
+            return Ok(latest.version.number);
+        }
+        Err(problem) if problem.status != 404 => return Err(problem),
+        Ok(_) | Err(_) => {}
+    }
+    let details = details(&ledger.cx, &uploaded, origin).await?;
+    let (content, _) = writer.replicate(uploaded).await?;
+    let append = Operation::Append { content, details, annotations: Annotations::default(), expect: None };
+    Ok(ledger.write(&IdempotencyKey::default(), key, append).await?.version)
+}
+
+/// The part of a [`Lineage`] that the model file does not contain.
+#[derive(Default)]
+struct Origin {
+    model: Option<Digest>,
+    training: Option<(Digest, Option<String>)>,
+    dataset: Option<(Digest, Option<String>)>,
+    metrics: Option<Value>,
+    source: Option<String>,
+    /// The baseline of the registered version that is copied.
+    baseline: Option<Baseline>,
+}
+
+/// Returns the bytes and the origin of the model that `text` names.
+async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Origin), Problem> {
+    let cx = &ledger.cx;
+    if let Some(file) = text.strip_prefix(FILE_PREFIX) {
+        let item = ledger.resolve(Namespace::File, file).await?;
+        let source = Some(format!("{FILE_PREFIX}{}", ledger.named(&item.key, item.version.number)));
+        return Ok((
+            ContentReader::open(cx, &item).await?.read(0..u64::MAX),
+            Origin { source, ..Origin::default() },
+        ));
+    }
+    let resolved = model_resolution::resolve_uncached(cx, text, Consistency::Linearizable).await?;
+    // For predictions, a name stays with an earlier training until the latest one succeeds. That must not be
+    // registered in its place.
+    if let ModelSource::Training { snapshot, is_whole: true, .. } = &resolved.source
+        && (!snapshot.state().is_final() || resolve_id(cx, RecordKind::Training, text).await? != snapshot.id)
+    {
+        let detail = format!(
+            "the latest training '{text}' has not succeeded: wait for it, or register one of its models by name"
+        );
+        return Err(Problem::of(ErrorCode::NoModelYet, detail));
+    }
+    let origin = match &resolved.source {
+        ModelSource::Registry(version) => {
+            let Lineage { model, training, training_name, dataset, dataset_name, metrics, .. } =
+                version.lineage.clone();
+            let training = training.map(|id| (id, training_name));
+            let dataset = dataset.map(|id| (id, dataset_name));
+            let item =
+                ledger.resolve(Namespace::Model, &format!("{}@{}", version.name, version.version)).await?;
+            let VersionDetails { baseline } = serde_json::from_str(&item.version.details).unwrap_or_default();
+            Origin { model, training, dataset, metrics, source: resolved.version(), baseline }
+        }
+        ModelSource::Training { snapshot, is_whole: true, .. }
+            if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
+        {
+            let (model, metrics) = ensembles::freeze(cx, snapshot.clone(), text).await?;
+            return Ok((byte_stream::once(model), Origin { metrics, ..of_training(cx, snapshot).await }));
+        }
+        ModelSource::Training { snapshot, index, .. } => {
+            let metrics = snapshot.leaderboard(cx).await?.metrics(*index);
+            Origin { model: Some(resolved.id), metrics, ..of_training(cx, snapshot).await }
+        }
+    };
+    Ok((byte_stream::once(cx.worker.blob(resolved.digest).await?), origin))
+}
+
+async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Origin {
+    let dataset = snapshot.training.spec.problem.dataset;
+    // The dataset may have been deleted since the training.
+    let record = cx.worker.link.record(dataset).await.ok().flatten();
+    let dataset_name = record.and_then(|record| record.names.latest().map(Into::into));
+    Origin {
+        training: Some((snapshot.id, snapshot.name.clone())),
+        dataset: Some((dataset, dataset_name)),
+        ..Origin::default()
+    }
+}
+
+/// Returns what the ledger stores about an uploaded model: its lineage, and the baseline for drift.
+async fn details(cx: &Context, uploaded: &UploadedChunks, mut origin: Origin) -> Result<String, Problem> {
+    #[derive(Serialize)]
+    struct Details {
+        #[serde(flatten)]
+        lineage: Lineage,
+        #[serde(flatten)]
+        serving: VersionDetails,
+    }
+    let mut baseline = origin.baseline.take();
+    let lineage = lineage(cx, uploaded, origin).await?;
+    if let (None, Some(dataset), Some(blob)) = (&baseline, lineage.dataset, uploaded.chunks.first()) {
+        // The dataset may have been deleted since the training, and the model is useful without drift.
+        let measured = baseline::measure(cx, load(cx, blob.digest).await?, dataset).await;
+        baseline =
+            measured.inspect_err(|error| tracing::info!(%error, "registering without a baseline")).ok();
+    }
+    Ok(serde_json::to_string(&Details { lineage, serving: VersionDetails { baseline } })
+        .expect("details have string keys"))
+}
+
+/// Loads the uploaded model, which proves that it can be served, and describes it.
+async fn lineage(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
+    let blob = uploaded.chunks.first().ok_or_else(|| bad_model("it is empty"))?.digest;
+    let _permit = LOAD_PERMITS.acquire().await;
+    // A single chunk is read as it is. If it looked like a manifest, assembling it would load other blobs.
+    let bytes: Bytes = match uploaded.chunks.len() {
+        1 => cx.worker.link.blob(blob).await?,
+        _ => cx.worker.blob(blob).await?,
+    };
+    if onnx::has_magic(&bytes) {
+        return imported_lineage(cx, bytes, origin.source).await;
+    }
+    let cache = cx.worker.serving.model_cache();
+    let loaded = cache.insert(blob, bytes).await.map_err(|problem| bad_model(problem.detail))?;
+    let Model { kind, task, target, params, .. } = loaded.model();
+    let (training, training_name) = origin.training.unzip();
+    let (dataset, dataset_name) = origin.dataset.unzip();
+    Ok(literal!(Lineage {
+        kind: kind.clone(),
+        task: *task,
+        target: target.clone(),
+        params: params.clone(),
+        model: origin.model,
+        training,
+        training_name: training_name.flatten(),
+        dataset,
+        dataset_name: dataset_name.flatten(),
+        metrics: origin.metrics.map(bounded),
+        source: origin.source,
+        inputs: Vec::new(),
+        outputs: Vec::new(),
+    }))
+}
+
+async fn imported_lineage(cx: &Context, bytes: Bytes, source: Option<String>) -> Result<Lineage, Problem> {
+    let model = OnnxModel::load(cx.worker.serving.onnx(), 1, bytes).await.map_err(|error| match error {
+        LoadError::Unsupported(why) => Problem::of(ErrorCode::NoOnnxRuntime, why),
+        LoadError::Invalid(why) => Problem::of(ErrorCode::BadModel, why),
+    })?;
+    let if_small = |specs: &[TensorSpec]| {
+        let is_small = serde_json::to_vec(specs).is_ok_and(|json| json.len() <= MAX_SIGNATURE_BYTES);
+        if is_small { specs.to_vec() } else { Vec::new() }
+    };
+    Ok(literal!(Lineage {
+        kind: Lineage::ONNX.into(),
+        task: model.task(),
+        target: String::new(),
+        params: Params::default(),
+        model: None,
+        training: None,
+        training_name: None,
+        dataset: None,
+        dataset_name: None,
+        metrics: None,
+        source,
+        inputs: if_small(model.inputs()),
+        outputs: if_small(model.outputs()),
+    }))
+}
+
+/// Drops the tables of a large report, such as the confusion matrix of many classes.
+fn bounded(mut metrics: Value) -> Value {
+    if metrics.to_string().len() > MAX_METRICS_BYTES
+        && let Some(fields) = metrics.as_object_mut()
+    {
+        fields.retain(|_, value| !value.is_array() && !value.is_object());
+    }
+    metrics
+}

@@ -1,0 +1,150 @@
+//! The services for trainings, studies and batch predictions. [`dml_compute::plan`] validates and plans their requests.
+
+mod admission;
+pub(super) mod long_running;
+pub(crate) mod predictions;
+mod recipe_version;
+pub(super) mod stored_report;
+pub(crate) mod studies;
+mod study_status;
+mod training_notes;
+pub(super) mod training_status;
+
+use std::{sync::Arc, time::Duration};
+
+use dml_compute::plan::internal::warnings_first;
+use dml_core::{Body, Dataset, Digest, Recipe, Scope, Training};
+use dml_net_protocol::{
+    json::CachedJson,
+    problem::Problem,
+    view::{Annotated, Created, FitOptions, Note, Page, Paging, TrainingDetails, TrainingRequest},
+};
+use dml_net_sql::FeatureSetVersion;
+
+use self::{long_running::LongRunning, recipe_version::build_with_recipe, training_status::TrainingSnapshot};
+use crate::{
+    Context, Requester, Services,
+    datasets::import::resolve_dataset,
+    idempotency::IdempotencyKey,
+    lookup::{check_name, fetch_family},
+};
+
+pub use self::long_running::{Update, Updates};
+
+/// Creates, shows and cancels trainings.
+pub struct Trainings<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for trainings.
+    pub fn trainings(&self) -> Trainings<'_> {
+        Trainings(self)
+    }
+}
+
+impl Trainings<'_> {
+    /// Creates a training, or resumes an identical one.
+    pub async fn create(
+        &self,
+        user: &Requester,
+        key: &IdempotencyKey,
+        request: TrainingRequest,
+    ) -> Result<Created<TrainingDetails>, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let StartedTraining { id, replicas, note } = start(&cx, key, request).await?;
+        let mut view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        view.notes = warnings_first(note.into_iter().chain(view.notes));
+        Ok(Created { view, replicas })
+    }
+
+    /// Returns a page of trainings, newest first.
+    pub async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<TrainingDetails>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::list::<TrainingSnapshot>(&cx, paging).await
+    }
+
+    /// Returns a training, after waiting up to `wait` for it to finish.
+    pub async fn show(&self, user: &Requester, id: &str, wait: Duration) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::show::<TrainingSnapshot>(&cx, id, wait).await
+    }
+
+    /// Streams the states of a training. Returns `None` if `last_seen` is the ID of its final state.
+    pub async fn watch(
+        &self,
+        user: &Requester,
+        id: &str,
+        last_seen: Option<String>,
+    ) -> Result<Option<Updates>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::watch::<TrainingSnapshot>(cx, id, last_seen).await
+    }
+
+    /// Cancels a training's remaining work.
+    pub async fn cancel(&self, user: &Requester, id: &str) -> Result<TrainingDetails, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        long_running::cancel::<TrainingSnapshot>(&cx, id).await
+    }
+}
+
+/// The result of [`start`].
+pub(super) struct StartedTraining {
+    pub(super) id: Digest,
+    /// The number of durable replicas.
+    replicas: u32,
+    /// The reason why recipe 1 is used, unless it was asked for.
+    note: Option<Note>,
+}
+
+/// Creates a training, which then runs in the background.
+pub(super) async fn start(
+    cx: &Context,
+    key: &IdempotencyKey,
+    mut request: TrainingRequest,
+) -> Result<StartedTraining, Problem> {
+    let engine = &cx.worker.engine;
+    let (dataset_id, dataset) = training_table(cx, &request.dataset, &mut request.options).await?;
+    let requested = request.requested_recipe(engine, &dataset)?;
+    let build = |recipe: Option<&Recipe>| {
+        let spec = request.plan_recipe(engine, dataset_id, &dataset, recipe)?;
+        Ok(Body::Training(Training { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
+    };
+    let (mut body, note) = build_with_recipe(cx, requested, build).await?;
+    let name = match &request.name {
+        Some(name) => check_name(name)?,
+        None => default_name(cx, dataset_id, &request.target).await?,
+    };
+    // Register the request before admission, whose choice of plan depends on the current workers.
+    cx.idempotency.register(key, &("training", body.id(), &name))?;
+    let requirements = admission::admit(cx, &mut body, &request.options.requires).await?;
+    let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
+    Ok(StartedTraining { id, replicas, note })
+}
+
+/// Fetches the dataset of a training or study. If a feature set derived it, adds that set's marker to the selected
+/// features, because the marker must reach the model.
+async fn training_table(
+    cx: &Context,
+    id_or_name: &str,
+    options: &mut FitOptions,
+) -> Result<(Digest, Arc<Dataset>), Problem> {
+    let id = resolve_dataset(cx, id_or_name, None).await?;
+    let dataset = cx.worker.dataset(id).await?;
+    if let Some(features) = &mut options.features {
+        let feature_set = FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str()));
+        features.extend(feature_set.map(|version| version.marker()));
+    }
+    Ok((id, dataset))
+}
+
+/// Returns `DATASET-TARGET`, sanitized and truncated to form a valid name.
+async fn default_name(cx: &Context, dataset: Digest, target: &str) -> Result<String, Problem> {
+    let entries = fetch_family(cx, dataset).await?;
+    let table = entries.first().and_then(|entry| entry.record.names.latest()).unwrap_or("training");
+    let sanitized: String =
+        format!("{table}-{target}").chars().filter(|c| c.is_alphanumeric() || "-_.".contains(*c)).collect();
+    check_name(&sanitized.chars().take(100).collect::<String>()).or_else(|_| Ok("training".into()))
+}

@@ -1,0 +1,242 @@
+//! The service for batch predictions, which apply a model to a whole dataset.
+
+use std::time::Duration;
+
+use dml_compute::{engine::UnitRows, table::OutputFormat};
+use dml_core::{
+    Body, ErrorCode, Job, JobSpec, Scope, Work,
+    record::{Metadata, RecordKind},
+    training::State,
+};
+use dml_net_protocol::{
+    json::CachedJson,
+    literal,
+    problem::Problem,
+    view::{
+        Annotated, Created, DownloadOptions, NoteList, Page, Paging, PredictionDetails, PredictionInputs,
+        PredictionRequest, PredictionView, RowsView,
+    },
+};
+use dml_net_worker::ChunkOwner;
+
+use super::{
+    admission, default_name,
+    long_running::{self, LongRunning, RecordSnapshot, Updates},
+};
+use crate::{
+    Context, Requester, Services,
+    datasets::{
+        dataset_record,
+        import::resolve_dataset,
+        rows::{self, RowRange},
+    },
+    download::{StoredChunk, StoredTable, TableDownload},
+    idempotency::IdempotencyKey,
+    lookup::{check_name, resolve_id},
+    models::{
+        model_loader, model_resolution,
+        scan::{self, check_columns},
+    },
+    pagination::fetch_page,
+    record_annotations::PageAnnotations,
+};
+
+/// Creates and shows batch predictions, and reads their results.
+pub struct Predictions<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for batch predictions.
+    pub fn predictions(&self) -> Predictions<'_> {
+        Predictions(self)
+    }
+}
+
+impl Predictions<'_> {
+    /// Creates a prediction. Also returns the version that predicts, if the request names a registered model.
+    pub async fn create(
+        &self,
+        user: &Requester,
+        key: &IdempotencyKey,
+        request: PredictionRequest,
+    ) -> Result<(Created<PredictionDetails>, Option<String>), Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
+        let predictor = model_loader::load(&cx, resolved.digest).await?;
+        let dataset_id = resolve_dataset(&cx, &request.dataset, Some(predictor.clone())).await?;
+        let dataset = cx.worker.dataset(dataset_id).await?;
+        // Check the columns now, instead of failing in every work unit.
+        check_columns(predictor.model(), &dataset)?;
+        let name = match &request.name {
+            Some(name) => check_name(name)?,
+            None => default_name(&cx, dataset_id, &predictor.model().target).await?,
+        };
+        let work = Work::Predict { model: resolved.digest, dataset: dataset_id };
+        let plan = cx.worker.engine.plan_predict_with(&dataset, predictor.model());
+        let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
+        cx.idempotency.register(key, &("prediction", job.spec.id(), &name))?;
+        let mut body = Body::Job(job);
+        let requirements = admission::admit(&cx, &mut body, &request.requires).await?;
+        let inputs = literal!(PredictionInputs {
+            model_name: Some(resolved.name()),
+            model_id: resolved.version().is_none().then_some(resolved.id),
+            dataset_name: dataset_record::fetch(&cx, dataset_id).await?.view.name,
+        });
+        let (id, replicas) = long_running::create(&cx, body.clone(), name, &requirements).await?;
+        // The prediction is running already, and is useful without the names of its inputs.
+        let annotated = cx.worker.link.annotate(body, Metadata::inputs_name(&inputs)).await;
+        if let Err(error) = dataset_record::after_write(&cx, annotated) {
+            tracing::warn!(%error, "failed to record the names of a prediction's inputs");
+        }
+        let view = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.view;
+        Ok((Created { view, replicas }, resolved.version()))
+    }
+
+    /// Returns a page of predictions, newest first.
+    pub async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<PredictionDetails>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let (entries, next) = fetch_page(&cx, RecordKind::Prediction, paging).await?;
+        let annotations = PageAnnotations::of(&entries);
+        let items = entries
+            .into_iter()
+            .filter_map(|entry| Some(PredictionSnapshot::of(RecordSnapshot::new(0, vec![entry])?)?.view))
+            .map(|view| annotations.attach(view.id, view))
+            .collect();
+        Ok(Page { items, next_cursor: next })
+    }
+
+    /// Returns a prediction, after waiting up to `wait` for it to finish.
+    pub async fn show(&self, user: &Requester, id: &str, wait: Duration) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::show::<PredictionSnapshot>(&cx, id, wait).await
+    }
+
+    /// Streams the states of a prediction. Returns `None` if `last_seen` is the ID of its final state.
+    pub async fn watch(
+        &self,
+        user: &Requester,
+        id: &str,
+        last_seen: Option<String>,
+    ) -> Result<Option<Updates>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::watch::<PredictionSnapshot>(cx, id, last_seen).await
+    }
+
+    /// Returns the results in dataset order, up to the first unfinished work unit, and `true` if they are complete.
+    pub async fn results(
+        &self,
+        user: &Requester,
+        id: &str,
+        format: OutputFormat,
+        options: DownloadOptions,
+    ) -> Result<(TableDownload, bool), Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_id(&cx, RecordKind::Prediction, id).await?;
+        let job = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.into_job()?;
+        let units = job.spec.plan.units;
+        let mut input_chunks = Vec::new();
+        if !options.keep.is_empty() {
+            let dataset = cx.worker.dataset(job.spec.work.dataset()).await?;
+            scan::check_kept_columns(&dataset, &options.keep)?;
+            input_chunks.clone_from(&dataset.chunks);
+        }
+        let chunk = |unit| {
+            let rows = UnitRows::new(&job.spec.plan, unit, input_chunks.len());
+            let inputs = &input_chunks[rows.chunks.clone()];
+            let inputs =
+                inputs.iter().map(|chunk| (chunk.digest, rows.within_chunk(chunk.rows as usize))).collect();
+            Some(StoredChunk { rows: *job.progress.units.get(&unit)?, inputs })
+        };
+        let chunks = (0..units).map_while(chunk).collect();
+        let table = StoredTable {
+            owner: ChunkOwner::Prediction(id),
+            dataset: job.spec.work.dataset(),
+            chunks,
+            format,
+            options,
+        };
+        let complete = table.chunks.len() as u32 == units;
+        // Results are append-only, so the number of finished units identifies the content.
+        let version = format!("{id}-{}", table.chunks.len());
+        Ok((TableDownload::new(cx, version, table), complete))
+    }
+
+    /// Returns a range of the results so far.
+    pub async fn rows(&self, user: &Requester, id: &str, range: RowRange) -> Result<RowsView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        rows::of_prediction(&cx, id, range).await
+    }
+
+    /// Reports the values of a prediction's dataset that are not among its model's categories.
+    pub async fn notes(&self, user: &Requester, id: &str) -> Result<NoteList, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_id(&cx, RecordKind::Prediction, id).await?;
+        let PredictionSnapshot { view, .. } = PredictionSnapshot::fetch(&cx, id, 0, 0).await?;
+        scan::check_categories(&cx, view.model, view.dataset).await
+    }
+}
+
+/// A batch prediction's job, as last reported by a db node.
+pub(crate) struct PredictionSnapshot {
+    version: u64,
+    job: Job,
+    view: PredictionDetails,
+}
+
+impl PredictionSnapshot {
+    /// Returns the job that holds the results, unless it has failed.
+    pub(crate) fn into_job(self) -> Result<Job, Problem> {
+        match self.view.prediction.error {
+            Some(why) => Err(Problem::of(ErrorCode::PredictionFailed, why)),
+            None => Ok(self.job),
+        }
+    }
+}
+
+impl LongRunning for PredictionSnapshot {
+    const KIND: RecordKind = RecordKind::Prediction;
+    const PAUSE: Duration = Duration::from_millis(50);
+    type View = PredictionDetails;
+
+    fn of(snapshot: RecordSnapshot) -> Option<Self> {
+        let Body::Job(job) = snapshot.body else { return None };
+        let Work::Predict { model, dataset } = job.spec.work else { return None };
+        let plan = job.spec.plan;
+        let state = match () {
+            () if job.progress.is_finished(&plan) => State::Succeeded,
+            () if job.error().is_some() => State::Failed,
+            () if snapshot.leased > 0 || !job.progress.units.is_empty() => State::Running,
+            () => State::Queued,
+        };
+        let prediction = PredictionView {
+            id: snapshot.id,
+            name: snapshot.name,
+            state,
+            progress: f64::from(job.progress.permille(&plan)) / 1000.0,
+            model,
+            dataset,
+            units_done: job.progress.units.len() as u32,
+            units: plan.units,
+            error: job.error().map(String::from),
+            created_ms: snapshot.created_ms,
+        };
+        let inputs = snapshot.names.metadata().inputs();
+        let view = literal!(PredictionDetails { prediction, inputs });
+        Some(Self { version: snapshot.version, job, view })
+    }
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+
+    fn state(&self) -> State {
+        self.view.state
+    }
+
+    async fn view(&self, _: &Context) -> Result<PredictionDetails, Problem> {
+        Ok(self.view.clone())
+    }
+}

@@ -1,0 +1,106 @@
+//! The service for studies, which are hyperparameter searches.
+
+use std::time::Duration;
+
+use dml_compute::plan::internal::warnings_first;
+use dml_core::{Body, Recipe, RecordKind, Scope, Study};
+use dml_net_protocol::{
+    json::CachedJson,
+    problem::Problem,
+    view::{Annotated, Created, Page, Paging, StudyDetails, StudyRequest, TrialsView},
+};
+
+use super::{
+    admission, default_name,
+    long_running::{self, LongRunning, Updates},
+    recipe_version::build_with_recipe,
+    study_status::StudySnapshot,
+    training_table,
+};
+use crate::{
+    Requester, Services,
+    idempotency::IdempotencyKey,
+    lookup::{check_name, resolve_id},
+};
+
+/// Creates, shows and cancels studies.
+pub struct Studies<'a>(&'a Services);
+
+impl Services {
+    /// Returns the service for studies.
+    pub fn studies(&self) -> Studies<'_> {
+        Studies(self)
+    }
+}
+
+impl Studies<'_> {
+    /// Creates a study, or resumes an identical one.
+    pub async fn create(
+        &self,
+        user: &Requester,
+        key: &IdempotencyKey,
+        mut request: StudyRequest,
+    ) -> Result<Created<StudyDetails>, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        request.check_effort()?;
+        let (dataset_id, dataset) = training_table(&cx, &request.dataset, &mut request.options).await?;
+        let requested = request.requested_recipe(&dataset)?;
+        let build = |recipe: Option<&Recipe>| {
+            let spec = request.plan_recipe(&cx.worker.engine, dataset_id, &dataset, recipe)?;
+            Ok(Body::Study(Study { spec, priority: request.options.priority.unwrap_or(0), stops: 0 }))
+        };
+        let (mut body, note) = build_with_recipe(&cx, requested, build).await?;
+        let name = match &request.name {
+            Some(name) => check_name(name)?,
+            None => {
+                format!("{}-tuned", default_name(&cx, dataset_id, &request.target).await?)
+            }
+        };
+        cx.idempotency.register(key, &("study", body.id(), &name))?;
+        let requirements = admission::admit(&cx, &mut body, &request.options.requires).await?;
+        let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
+        let mut view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        view.notes = warnings_first(note.into_iter().chain(view.notes));
+        Ok(Created { view, replicas })
+    }
+
+    /// Returns a page of studies, newest first.
+    pub async fn list(
+        &self,
+        user: &Requester,
+        paging: &Paging,
+    ) -> Result<Page<Annotated<StudyDetails>>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::list::<StudySnapshot>(&cx, paging).await
+    }
+
+    /// Returns a study, after waiting up to `wait` for it to finish.
+    pub async fn show(&self, user: &Requester, id: &str, wait: Duration) -> Result<CachedJson, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::show::<StudySnapshot>(&cx, id, wait).await
+    }
+
+    /// Streams the states of a study. Returns `None` if `last_seen` is the ID of its final state.
+    pub async fn watch(
+        &self,
+        user: &Requester,
+        id: &str,
+        last_seen: Option<String>,
+    ) -> Result<Option<Updates>, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        long_running::watch::<StudySnapshot>(cx, id, last_seen).await
+    }
+
+    /// Cancels a study's remaining work.
+    pub async fn cancel(&self, user: &Requester, id: &str) -> Result<StudyDetails, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        long_running::cancel::<StudySnapshot>(&cx, id).await
+    }
+
+    /// Returns the trials so far, best first.
+    pub async fn trials(&self, user: &Requester, id: &str) -> Result<TrialsView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_id(&cx, RecordKind::Study, id).await?;
+        StudySnapshot::fetch(&cx, id, 0, 0).await?.trials_view(&cx).await
+    }
+}
