@@ -52,9 +52,7 @@ impl Studies<'_> {
         let (mut body, note) = build_with_recipe(&cx, requested, build).await?;
         let name = match &request.name {
             Some(name) => check_name(name)?,
-            None => {
-                format!("{}-tuned", default_name(&cx, dataset_id, &request.target).await?)
-            }
+            None => format!("{}-tuned", default_name(&cx, dataset_id, &request.target).await?),
         };
         cx.idempotency.register(key, &("study", body.id(), &name))?;
         let requirements = admission::admit(&cx, &mut body, &request.options.requires).await?;

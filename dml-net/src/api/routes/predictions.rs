@@ -52,7 +52,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.get("/v1/predictions/{id}/results", Read, results, "Downloads the results of a prediction")
         .description(
             "Results are readable from the first batch on. The `dml-complete` header reports \
-                      whether they are complete.",
+             whether they are complete.",
         )
         .query("keep", strings(), KEEP)
         .escape_option()

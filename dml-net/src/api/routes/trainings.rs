@@ -23,8 +23,8 @@ use crate::api::{
 pub(super) fn declare(api: &mut Operations) {
     api.post("/v1/trainings", Write, create, "Trains models")
         .description(
-            "Identical requests create one training. Without `models`, a portfolio that depends on `effort` is \
-             validated, and the winner is refitted on all rows.",
+            "Identical requests create one training. Without `models`, a portfolio that depends on `effort` \
+             is validated, and the winner is refitted on all rows.",
         )
         .idempotency_key()
         .json_request::<TrainingRequest>()
