@@ -91,6 +91,32 @@ async fn an_invalid_request_gives_the_error_of_a_cluster() {
     assert_eq!(Problem::from(local), remote);
 }
 
+#[tokio::test]
+#[allow(deprecated, reason = "the deprecated methods are under test")]
+async fn deprecated_methods_forward_their_options() {
+    let cluster = cluster(1, 0);
+    let client = &cluster.client;
+    upload(client, "penguins", penguins()).await;
+    let mut options = view::RecipeOptions::default();
+    options.weight = Some("year".into());
+    options.time = Some("body_mass_g".into());
+    options.threshold = Some(Threshold::Fixed(0.25));
+    options.positive = Some("male".into());
+
+    let basic = NewStudy::new("penguins", "sex");
+    let body = json!(view::WithRecipe::new(&basic, options.clone()));
+    let request: StudyRequest = serde_json::from_value(body).unwrap();
+    let forwarded = client.tune_with_options(&basic, &options, Default::default()).await.unwrap();
+    assert_eq!(forwarded.id, client.create_study(&request).await.unwrap().id);
+
+    options.effort = Some(Effort::Fast);
+    let basic = NewTraining::new("penguins", "sex");
+    let body = json!(view::WithRecipe::new(&basic, options.clone()));
+    let request: TrainingRequest = serde_json::from_value(body).unwrap();
+    let forwarded = client.train_with_options(&basic, &options, Default::default()).await.unwrap();
+    assert_eq!(forwarded.id, client.create_training(&request).await.unwrap().id);
+}
+
 #[test]
 fn unset_options_are_not_sent() {
     let basic = json!({"dataset": "d", "target": "y"});
