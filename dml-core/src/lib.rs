@@ -60,6 +60,7 @@ mod level;
 pub mod member;
 pub mod merge;
 pub mod node;
+mod note;
 pub mod param;
 pub mod parent;
 pub mod recipe;
@@ -92,6 +93,9 @@ pub use level::{Feature, FeatureLevel};
 pub use member::{KnownMember, Member, NodeId};
 pub use merge::Merge;
 pub use node::Node;
+pub use note::Note;
+#[doc(hidden)]
+pub use note::Truncated;
 pub use param::{Params, Value};
 pub use parent::Parent;
 pub use recipe::{Effort, Recipe, Threshold};

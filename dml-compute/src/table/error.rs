@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+pub(crate) use dml_core::Truncated;
 use dml_core::{ColumnType, ErrorCode};
 
 use super::Limits;
@@ -479,19 +480,6 @@ fn range_hint(wanted: ColumnType) -> &'static str {
         ColumnType::Boolean => "use true or false",
         ColumnType::Text => "use a string",
         ColumnType::Date | ColumnType::DateTime => "use a value from year 0 to year 9999",
-    }
-}
-
-/// User input for display: at most 40 characters, with control characters escaped.
-pub(crate) struct Truncated<'a>(pub(crate) &'a str);
-
-impl fmt::Display for Truncated<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const MAX_CHARS: usize = 40;
-        for c in self.0.chars().take(MAX_CHARS) {
-            if c.is_control() { write!(f, "{}", c.escape_default())? } else { write!(f, "{c}")? }
-        }
-        if self.0.chars().nth(MAX_CHARS).is_some() { f.write_str("…") } else { Ok(()) }
     }
 }
 

@@ -1,0 +1,89 @@
+//! Notes and warnings for the user.
+
+use alloc::{string::String, vec, vec::Vec};
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Something that was inferred, skipped or changed, or that makes a result doubtful.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Note {
+    /// A stable identifier for the type of note, such as `index-column`.
+    pub code: String,
+    /// True if the input was ambiguous or data was left out, so that the result should be checked.
+    pub warning: bool,
+    /// The columns that the note applies to, at most eight. Empty if it applies to the whole table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
+    /// The number of further columns that the note applies to.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub more_columns: u32,
+    /// The explanation, including the option that overrides the decision.
+    pub message: String,
+}
+
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+impl Note {
+    /// Creates a note that needs no action.
+    pub fn info(code: &str, message: impl Into<String>) -> Self {
+        Self {
+            code: code.into(),
+            warning: false,
+            columns: Vec::new(),
+            more_columns: 0,
+            message: message.into(),
+        }
+    }
+
+    /// Creates a note that the user should check.
+    pub fn warning(code: &str, message: impl Into<String>) -> Self {
+        Self { warning: true, ..Self::info(code, message) }
+    }
+
+    /// Applies the note to one column.
+    #[must_use]
+    pub fn in_column(self, name: &str) -> Self {
+        Self { columns: vec![name.into()], ..self }
+    }
+}
+
+/// Formats the columns and the message, without a `note:` or `warning:` prefix.
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, name) in self.columns.iter().enumerate() {
+            let prefix = match (at, self.columns.len()) {
+                (0, 1) => "column ",
+                (0, _) => "columns ",
+                _ => ", ",
+            };
+            write!(f, "{prefix}'{}'", Truncated(name))?;
+        }
+        if self.more_columns > 0 {
+            write!(f, " and {} more", self.more_columns)?;
+        }
+        if !self.columns.is_empty() {
+            f.write_str(": ")?;
+        }
+        f.write_str(&self.message)
+    }
+}
+
+/// User input for display: at most 40 characters, with control characters escaped.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct Truncated<'a>(pub &'a str);
+
+impl fmt::Display for Truncated<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        const MAX_CHARS: usize = 40;
+        for c in self.0.chars().take(MAX_CHARS) {
+            if c.is_control() { write!(f, "{}", c.escape_default())? } else { write!(f, "{c}")? }
+        }
+        if self.0.chars().nth(MAX_CHARS).is_some() { f.write_str("…") } else { Ok(()) }
+    }
+}
