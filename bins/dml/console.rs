@@ -7,7 +7,7 @@ use dml_compute::table::Note;
 use dml_core::Digest;
 pub(crate) use dml_net::protocol::format::{ago, count, counted, number, rate, size, until};
 
-use crate::error::CliError;
+use crate::{error::CliError, remedies};
 
 /// Table style with a rule under the header and no other borders.
 const UNDERLINED: TableStyle = TableStyle::new().header_separator(LineStyle::none().fill('─'));
@@ -125,8 +125,9 @@ impl Console {
     }
 }
 
-/// Formats a note with its severity.
+/// Formats a note with its severity, and with the remedies that the running command accepts.
 pub(crate) fn labeled_note(note: &Note) -> String {
+    let note = remedies::COMMAND.note(note);
     format!("{}: {note}", if note.warning { "warning" } else { "note" })
 }
 

@@ -186,7 +186,8 @@ impl From<JoinError> for CliError {
 }
 
 impl From<Problem> for CliError {
-    fn from(problem: Problem) -> Self {
+    fn from(mut problem: Problem) -> Self {
+        problem.detail = crate::remedies::COMMAND.error(&problem.detail);
         let code = match problem.status {
             404 => NOT_FOUND,
             400 | 413 | 415 | 422 => INVALID_INPUT,

@@ -63,7 +63,7 @@ pub(crate) async fn dataset(
             .hint("pass the file that it was uploaded from"));
     }
     let warnings: Vec<_> = dataset.notes.iter().filter(|note| note.warning).cloned().collect();
-    session.console.notes(&warnings);
+    session.console.notes(&crate::remedies::of_dataset().notes(&warnings));
     Ok(dataset)
 }
 

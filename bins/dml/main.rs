@@ -36,6 +36,7 @@ mod predict;
 mod prediction_output;
 mod progress;
 mod registry;
+mod remedies;
 mod s3;
 mod snapshot;
 mod space_spec;

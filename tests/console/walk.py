@@ -298,7 +298,7 @@ page.find_element(By.NAME, "read.type").send_keys("zip=category\namount=float")
 seen("reading-options")
 page.execute_script(drop, "Sales\n\n;day;zip;amount\n0;01/02/2026;10115;1,5\n1;03/04/2026;80331;-\n")
 until(lambda: "How the file was read" in text() and "2026-02-01 to 2026-04-03" in text())
-assert "read as text, as --type says" in text(), text()
+assert "read as text, as “Column types” says" in text(), text()
 seen("notes")
 page.get(dropped)
 

@@ -22,6 +22,7 @@ use crate::common::{TestCluster, cluster, penguins, training, upload};
 
 const WAIT: Duration = Duration::from_secs(120);
 const JSON: (&str, &str) = ("content-type", "application/json");
+const CSV: (&str, &str) = ("content-type", "text/csv");
 const JSON_LENGTH: &str = "inference-header-content-length";
 
 const PREDICT: &str = "/v1/deployments/m/predict";
@@ -386,4 +387,40 @@ async fn a_version_in_the_path_selects_the_serving_version_or_the_canary() {
         assert_eq!(response["model_version"], version);
         assert_eq!(response["outputs"][1]["shape"], json!([2, classes]));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn warnings_reach_every_protocol_and_the_metrics() {
+    let server = Server::penguins().await;
+    let rows = json!([{ "island": "Ålesund", "bill_length_mm": 47.5 }]);
+    let notes = server.post(PREDICT, &rows).await.ok()["notes"].take();
+    assert_eq!((&notes[0]["code"], &notes[0]["columns"]), (&json!("unseen-categories"), &json!(["island"])));
+    let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap();
+
+    let table = "island,bill_length_mm\nÅlesund,47.5\n";
+    let reply = server.send("POST", PREDICT, &[CSV], table).await;
+    assert_eq!(parse(reply.headers["dml-notes"].to_str().unwrap()), notes);
+    assert_eq!(json!(server.0.client.query_file("m", "text/csv", table).await.unwrap().notes), notes);
+    assert_eq!(server.send("POST", INVOCATIONS, &[CSV], table).await.ok()["notes"], notes);
+    assert_eq!(server.post(INVOCATIONS, &json!({ "dataframe_records": rows })).await.ok()["notes"], notes);
+    let matrix = tensor("any", "BYTES", &[1, 2], json!(["Ålesund", "47.5"]));
+    let inferred = server.post(INFER, &json!({ "inputs": [matrix] })).await.ok();
+    assert_eq!(parse(inferred["parameters"]["notes"].as_str().unwrap()), notes);
+
+    let metrics = String::from_utf8(server.get("/metrics").await.body.into()).unwrap();
+    let series = r#"dml_deployment_warnings_total{deployment="m",version="m@1",code="unseen-categories"} 6"#;
+    assert!(metrics.contains(series), "{metrics}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_remedy_names_only_options_of_its_protocol() {
+    let server = Server::penguins().await;
+    let table = "Report\nisland,bill_length_mm\nDream,47.5\nBiscoe,40.5\n";
+    let own = server.send("POST", PREDICT, &[CSV], table).await;
+    assert!(own.headers["dml-warnings"].to_str().unwrap().contains("?skip_rows="), "{:?}", own.headers);
+    let followed = server.send("POST", &format!("{PREDICT}?skip_rows=1"), &[CSV], table).await;
+    assert_eq!((followed.headers.get("dml-warnings"), &followed.body), (None, &own.body));
+    let note = server.send("POST", INVOCATIONS, &[CSV], table).await.ok()["notes"][0].take();
+    assert_eq!(note["code"], "skipped-lines");
+    assert!(note["message"].as_str().unwrap().ends_with("one header line and only the rows"), "{note}");
 }

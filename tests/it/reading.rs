@@ -96,6 +96,24 @@ async fn train(cluster: &TestCluster, dataset: &str, target: &str, algorithm: &s
 const CUSTOMER: &str = "id,zip,member,day,size\nc7,01067,true,2024-03-18,1234.5\n";
 
 #[tokio::test(flavor = "multi_thread")]
+async fn stored_notes_and_errors_are_worded_for_each_client() {
+    let cluster = cluster(0, 1);
+    let table = "Report\nname,price\na,1.5\nb,2.5\n";
+    assert!(post(&cluster, "/v1/datasets?name=rows", "text/csv", table).await.text().contains("?skip_rows="));
+    for (client, remedy) in [
+        ("other", "?skip_rows="),
+        ("cli", "--skip-rows"),
+        ("python", "`skip_rows` in Cluster.upload()"),
+        ("console", "“Lines above the header” in the upload form"),
+    ] {
+        let shown = call(&cluster, "GET", "/v1/datasets/rows", &[("dml-interface", client)], "").await.json();
+        assert!(shown["notes"][0]["message"].as_str().unwrap().ends_with(remedy), "{shown}");
+    }
+    let refused = post(&cluster, "/v1/datasets?skip_rows=x", "text/csv", table).await;
+    assert!(String::from_utf8(refused.body).unwrap().contains("not a valid ?skip_rows="));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn notes_describe_the_latest_upload_and_do_not_change_the_id() {
     let cluster = cluster(0, 1);
     let messy = "Report\n;price\n0;1,5\n1;2,5\n";

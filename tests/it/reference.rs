@@ -1,6 +1,10 @@
-//! Generates the reference of routes and of error codes.
+//! Generates the reference of routes and of error codes, and checks that of notes.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use dml::core::error_code::TABLE;
 use serde_json::Value;
@@ -31,6 +35,23 @@ fn sources(path: &Path) -> String {
         return String::new();
     }
     fs::read_to_string(path).unwrap().split("mod tests {").next().unwrap().into()
+}
+
+#[test]
+fn the_reference_has_exactly_the_notes_in_use() {
+    let source = ["dml-core/src", "dml-compute/src", "dml-net", "bins/dml"]
+        .map(|path| sources(Path::new(path)))
+        .concat();
+    let page = fs::read_to_string("docs/reference/notes.md").unwrap();
+    let cells = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
+    let documented: BTreeSet<&str> = cells.flat_map(|(codes, _)| codes.split("`, `")).collect();
+    for code in &documented {
+        assert!(source.contains(&format!("\"{code}\"")), "{code} is not used");
+    }
+    let calls = ["Note::info(", "Note::warning("].into_iter().flat_map(|call| source.split(call).skip(1));
+    for (code, _) in calls.filter_map(|arguments| arguments.trim_start().strip_prefix('"')?.split_once('"')) {
+        assert!(documented.contains(code), "add {code} to docs/reference/notes.md");
+    }
 }
 
 #[test]

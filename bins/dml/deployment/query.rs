@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::{
     connect::Session,
-    console::{count, counted, size},
+    console::{count, counted, labeled_note, size},
     error::CliError,
     input, progress,
 };
@@ -53,6 +53,10 @@ pub(super) async fn run(session: &Session<'_>, name: &str, files: &[String]) -> 
         bar.inc(1);
     }
     bar.finish_and_clear();
+    for FileResult { file, response } in &results {
+        let origin = if files.len() > 1 { format!(" (in {file})") } else { String::new() };
+        response.notes.iter().for_each(|note| console.eprint(&format!("{}{origin}", labeled_note(note))));
+    }
     if console.json {
         let failures = failures.iter().map(|(file, error)| json!({ "file": file, "error": error.message() }));
         console

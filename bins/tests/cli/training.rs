@@ -105,6 +105,7 @@ fn following_the_notes_removes_them() {
     let train = format!("{train} --without written_off --time issued");
     let by_time = run(here, &train);
     once(&by_time.err, "add --threshold f1\n");
+    once(&run(here, "training show loans-status --json").json()["notes"].to_string(), "rare-class-missed");
     assert!(!by_time.err.contains("--without") && !by_time.err.contains("--time"), "{}", by_time.err);
     assert_contains(
         &by_time.done(),

@@ -7,6 +7,7 @@ from ._display import Listing, Plot
 from ._files import File
 from ._http import NoAnswer, Problem
 from ._local import LocalCluster, connect, local
+from ._notes import DMLWarning
 from ._program import ProgramError
 from ._registry import ModelVersion, RegisteredModel
 from ._runs import AppliedWorkflow, Run
@@ -15,6 +16,7 @@ from .workflow import Workflow
 __all__ = [
     "AppliedWorkflow",
     "Cluster",
+    "DMLWarning",
     "Dataset",
     "Deployment",
     "File",

@@ -18,6 +18,7 @@ from ._display import Listing, Plot
 from ._download import save
 from ._files import Files
 from ._http import Answer, Problem, Workers, left, segment, with_query
+from ._notes import warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict
 from ._progress import Progress
@@ -83,7 +84,7 @@ class Cluster:
         try:
             with Progress(f"uploading {name or 'a table'}") as bar:
                 with self._workers.send("POST", path, tracked(body, bar), kind, "application/json") as answer:
-                    return Dataset(self, json.loads(answer.read()))
+                    return Dataset(self, warned(json.loads(answer.read())))
         finally:
             if isinstance(body, io.IOBase):
                 body.close()
@@ -136,7 +137,9 @@ class Cluster:
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
-        return Training(self, self._workers.json("POST", "/v1/trainings", _given(new)))
+        training = Training(self, self._workers.json("POST", "/v1/trainings", _given(new)))
+        warn_once(training, training.notes)
+        return training
 
     def training(self, id: str) -> Training:
         """A training by id or name."""
@@ -183,7 +186,9 @@ class Cluster:
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name, "priority": priority, "requires": requires}
         new |= recipe_options(weight, time, threshold, positive, recipe)
-        return Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
+        study = Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
+        warn_once(study, study.view.get("notes"))
+        return study
 
     def study(self, id: str) -> Study:
         """A study by id or name."""
@@ -285,6 +290,7 @@ class _Thing(Annotated):
         )
         for view in views:
             self.view = view
+        warn_once(self, self.view.get("notes"))
 
     @property
     def _reference(self) -> str:
@@ -383,9 +389,9 @@ class Training(_Thing):
         if frame is not None:
             path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.read_options()])
             with self._cluster._workers.send("POST", path, frame.chunks, frame.media_type, "application/json") as answer:
-                return json.loads(answer.read())
+                return warned(json.loads(answer.read()))
         plain = json_rows(rows)
-        return self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain})
+        return warned(self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain}))
 
     def cancel(self) -> Training:
         """Cancels what is left of it."""
@@ -535,7 +541,18 @@ class Prediction(_Thing, Downloadable):
         self._until_over(timeout)
         if self.state != "succeeded":
             raise Problem(409, {"code": "prediction-failed", "detail": self.view.get("error") or "it failed"})
+        warn_once(self, self.notes)
         return self
+
+    @functools.cached_property
+    def notes(self) -> list[dict[str, Any]]:
+        """Notes on the input, such as unseen categories. Empty if the dataset or the model has been deleted."""
+        try:
+            return self._cluster._workers.json("GET", f"/v1/predictions/{self.id}/notes", timeout=330)["notes"]
+        except Problem as problem:
+            if problem.status != 404:
+                raise
+            return []
 
     def download(self, path: str | os.PathLike[str], timeout: float | None = None) -> None:
         """Waits like :meth:`wait`, and then writes all predictions into a CSV file."""

@@ -9,6 +9,7 @@ import pathlib
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
+from ._notes import describe
 from ._types import DataFrame, Scalar
 
 MAX_ROWS = 60
@@ -83,7 +84,7 @@ def summary(title: str, view: Mapping[str, Any], fields: Iterable[str]) -> str:
     """Renders a title, and those of the fields that have a value."""
     present = [name for name in fields if view.get(name) not in (None, "", [], {})]
     rows = "".join(f"<tr><th>{_label(name)}</th><td>{_cell(name, view[name])}</td></tr>" for name in present)
-    notes = "".join(f"<li>{html.escape(note['message'])}</li>" for note in view.get("notes", []))
+    notes = "".join(f"<li>{html.escape(describe(note))}</li>" for note in view.get("notes", []))
     return f"<p><b>{html.escape(title)}</b></p><table>{rows}</table>" + (notes and f"<ul>{notes}</ul>")
 
 

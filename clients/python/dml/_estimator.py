@@ -19,7 +19,7 @@ from . import _estimator_input, _local, _model_file, _program
 from ._cluster import Cluster, Training, TrainingFailed
 from ._estimator_input import Samples
 from ._frames import Frame
-from ._http import NoAnswer, Problem, segment
+from ._http import INTERFACE, NoAnswer, Problem, segment
 from ._types import ArrayLike, Scalar
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ class DMLEstimator(BaseEstimator):
     def _train_once(self, samples: Samples, target: str, options: dict[str, Any]) -> dict[str, Any]:
         table, column_options = samples.table(target)
         options = options | column_options | self._training_options()
-        with _as_value_error(), self._training(table, target, options) as training:
+        with _as_estimator(), self._training(table, target, options) as training:
             best = training.wait().best
             with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
                 self.model_file_ = answer.read()
@@ -199,7 +199,7 @@ class DMLEstimator(BaseEstimator):
         """Returns the named columns of the model's predictions."""
         rows = _estimator_input.features(self, X, reset=False)
         program = _program.find()
-        with _as_value_error():
+        with _as_estimator():
             if program is not None and hasattr(self, "model_file_"):
                 return _model_file.predict_with_program(program, self.model_file_, rows, outputs)
             return self._predict_on_cluster(rows, outputs)
@@ -254,10 +254,14 @@ def _delete(cluster: Cluster, path: str) -> None:
 
 
 @contextlib.contextmanager
-def _as_value_error() -> Iterator[None]:
+def _as_estimator() -> Iterator[None]:
+    """Asks for remedies without the options that an estimator lacks, and raises ValueError for bad input."""
+    previous = INTERFACE.set("scikit-learn")
     try:
         yield
     except Problem as problem:
         if problem.status not in (400, 422):
             raise
         raise InvalidInput(problem.status, vars(problem)) from None
+    finally:
+        INTERFACE.reset(previous)

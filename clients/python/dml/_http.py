@@ -5,6 +5,7 @@ Every request may be sent twice, since doing a thing twice does it once: so when
 
 from __future__ import annotations
 
+import contextvars
 import http.client
 import io
 import json
@@ -20,6 +21,9 @@ from ._failover import Candidates, Endpoint
 
 PIECE = 1 << 18
 """How much of a file is sent or read at a time."""
+
+INTERFACE = contextvars.ContextVar("interface", default="python")
+"""The interface in whose terms the cluster words remedies."""
 
 Body = bytes | BinaryIO | Callable[[], Iterable[bytes]]
 """A request's body. A function returns the chunks, and is called again for each worker that is tried."""
@@ -99,7 +103,7 @@ class Workers:
     ) -> Answer:
         """Asks the workers in turn until one answers. What one does not find another may: those of a split network know things of
         their own."""
-        headers = {"accept": accept, **(extra_headers or {})}
+        headers = {"accept": accept, "dml-interface": INTERFACE.get(), **(extra_headers or {})}
         if body is not None and content_type:
             headers["content-type"] = content_type
         timeout = timeout or self._timeout

@@ -16,6 +16,7 @@ from . import _program
 from ._cluster import Cluster
 from ._frames import ARROW_STREAM, Frame, has_pyarrow
 from ._http import Body, Problem, with_query
+from ._notes import read_warned, warn, without_flags
 from ._predict import batch_size
 from ._upload import in_batches, multipart
 
@@ -35,6 +36,8 @@ def predict_with_program(program: str, model: bytes, rows: Frame, outputs: Seque
         )
         if done.returncode != 0:
             raise _failure(program, done)
+        notes = json.loads(done.stdout).get("notes", [])
+        warn([note | {"message": without_flags(note["message"])} for note in notes])
         return _columns((directory / output).read_bytes(), outputs)
 
 
@@ -55,7 +58,7 @@ def predict_on_cluster(
             body, media_type = multipart([file, ("rows", batch.media_type, batch.chunks)])
         path = with_query(path, batch.read_options())
         with cluster._workers.send("POST", path, body, media_type, accept) as answer:
-            return _columns(answer.read(), outputs)
+            return _columns(read_warned(answer), outputs)
 
     return np.concatenate(in_batches(rows, batch_size(len(rows.names)), predict))
 
@@ -82,7 +85,7 @@ def _failure(program: str, done: subprocess.CompletedProcess[bytes]) -> Exceptio
     """Returns the same exception for invalid rows as a cluster would raise."""
     try:
         problem = json.loads(done.stderr.splitlines()[-1])
-        return Problem(problem["status"], problem)
+        return Problem(problem["status"], problem | {"detail": without_flags(problem["detail"])})
     except (ValueError, LookupError, TypeError):
         reason = _program.error_message(done.stderr) or f"it exited with status {done.returncode}"
         return _program.ProgramError(f"{program} cannot predict: {reason}")

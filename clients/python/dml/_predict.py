@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 
 from ._frames import Frame
 from ._http import Workers, with_query
+from ._notes import read_warned, warned
 from ._tables import as_frame, library_of, read_frame
 from ._types import DataFrame
 from ._upload import Table, encode_table, in_batches, json_rows
@@ -42,16 +43,16 @@ def predict(
     if isinstance(table, (str, bytes, os.PathLike)):
         body, media_type, _ = encode_table(table)
         with workers.send("POST", path, body, media_type, "application/json") as answer:
-            return json.loads(answer.read())["predictions"]
+            return warned(json.loads(answer.read()))["predictions"]
     rows = json_rows(table)
     size = batch_size(max(map(len, rows), default=0))
-    parts = in_batches(rows, size, lambda part: workers.json("POST", path, {"rows": part})["predictions"])
-    return [row for part in parts for row in part]
+    parts = in_batches(rows, size, lambda part: warned(workers.json("POST", path, {"rows": part})))
+    return [row for part in parts for row in part["predictions"]]
 
 
 def _send_frame(workers: Workers, path: str, frame: Frame, size: int, accept: str) -> list[bytes]:
     def send(part: Frame) -> bytes:
         with workers.send("POST", path, part.chunks, part.media_type, accept) as answer:
-            return answer.read()
+            return read_warned(answer)
 
     return in_batches(frame, size, send)

@@ -78,8 +78,8 @@ pub use import::{CsvTable, Importer, read_rows, read_rows_as, read_table};
 pub use json::{from_json_rows, to_json_rows, write_ndjson};
 pub(crate) use names::{NameIndex, loose_key, match_names};
 pub use ndjson::{NdJson, NdJsonAsCsv, is_ndjson};
-pub use notes::Note;
-pub(crate) use notes::{condense, counted};
+pub(crate) use notes::counted;
+pub use notes::{Note, condense, omission_note};
 pub use options::ReadOptions;
 pub(crate) use reader::ExpectedColumn;
 pub use reader::{

@@ -1,4 +1,6 @@
-//! Notes that tell the user what was inferred, skipped or changed while a table was read.
+//! Notes that tell the user what was inferred, skipped or changed, or is doubtful.
+
+use std::collections::BTreeSet;
 
 pub use dml_core::Note;
 
@@ -9,23 +11,36 @@ const MAX_NOTES: usize = 40;
 const MAX_LISTED_COLUMNS: usize = 8;
 
 /// Merges notes that differ only in their columns, and limits their number. Warnings come first.
-pub(crate) fn condense(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
+#[doc(hidden)]
+pub fn condense(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
     let mut notes: Vec<Note> = notes.into_iter().collect();
     notes.sort_by_key(|note| !note.warning);
     let mut merged: Vec<Note> = Vec::new();
-    let mut omitted = 0;
+    let mut omitted = Vec::new();
     for note in notes {
         let same = merged.iter().position(|other| other.code == note.code && other.message == note.message);
         match same {
             Some(at) => add_columns(&mut merged[at], note),
             None if merged.len() < MAX_NOTES => merged.push(note),
-            None => omitted += 1,
+            None => omitted.push(note),
         }
     }
-    if omitted > 0 {
-        merged.push(Note::info("more-notes", format!("{} omitted", counted(omitted, "further note"))));
+    if !omitted.is_empty() {
+        merged.push(omission_note(&omitted));
     }
     merged
+}
+
+/// Returns the note that replaces others for lack of space. It is a warning if one of them is, and lists their codes.
+#[doc(hidden)]
+pub fn omission_note(notes: &[Note]) -> Note {
+    let warnings = notes.iter().filter(|note| note.warning);
+    let codes: BTreeSet<&str> = warnings.map(|note| note.code.as_str()).collect();
+    let message = format!("{} omitted", counted(notes.len() as u64, "further note"));
+    if codes.is_empty() {
+        return Note::info("more-notes", message);
+    }
+    Note::warning("more-notes", format!("{message}, including {}", Vec::from_iter(codes).join(", ")))
 }
 
 fn add_columns(note: &mut Note, other: Note) {

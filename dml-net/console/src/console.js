@@ -134,6 +134,7 @@ function setUpUploadForm() {
   const send = (file) => {
     const request = new XMLHttpRequest();
     request.open("POST", "v1/datasets?" + uploadQuery(form, file));
+    request.setRequestHeader("dml-interface", "console");
     request.setRequestHeader("content-type", /\.(ndjson|jsonl)/.test(file.name) ? "application/x-ndjson" : "application/octet-stream");
     request.responseType = "json";
     showProgress(form, request, file);

@@ -8,7 +8,7 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
 };
 use dml_net_client::ClientError;
-use dml_net_protocol::problem::Problem;
+use dml_net_protocol::{problem::Problem, remedies::Interface};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::navigation;
@@ -108,7 +108,7 @@ pub(super) fn alert(problem: &Problem) -> Markup {
     html! {
         div.alert role="alert" {
             strong { (problem.title) }
-            p { (problem.detail) }
+            p { (Interface::console().error(&problem.detail)) }
             p.muted { "Error code " code { (problem.code) }
                 @if let Some(row) = problem.row { ", row " (row) }
                 @if let Some(column) = &problem.column { ", column " code { (column) } }

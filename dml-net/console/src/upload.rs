@@ -6,7 +6,11 @@ use axum::{
     http::{Request, header},
 };
 use dml_net_client::Client;
-use dml_net_protocol::{routes::OPTION_FIELD_PREFIX, view::Note};
+use dml_net_protocol::{
+    remedies::{Interface, form_label},
+    routes::OPTION_FIELD_PREFIX,
+    view::Note,
+};
 use maud::{Markup, html};
 
 use crate::{
@@ -14,28 +18,26 @@ use crate::{
     layout::{Layout, PageResult, redirect},
 };
 
-/// The options that take one line of text: name, label and example.
-const TEXT_OPTIONS: [(&str, &str, &str); 8] = [
-    ("delimiter", "Delimiter", "; or tab or space"),
-    ("decimal", "Decimal separator", ". or ,"),
-    ("encoding", "Encoding", "windows-1252"),
-    ("date_format", "Date format", "dmy, mdy or %Y%m%d"),
-    ("skip_rows", "Lines above the header", "2"),
-    ("skip_footer", "Lines below the table", "1"),
-    ("sheet", "Sheet", "name or number"),
-    ("member", "Files in the archive", "train*.csv"),
+/// The options that take one line of text: name and example.
+const TEXT_OPTIONS: [(&str, &str); 8] = [
+    ("delimiter", "; or tab or space"),
+    ("decimal", ". or ,"),
+    ("encoding", "windows-1252"),
+    ("date_format", "dmy, mdy or %Y%m%d"),
+    ("skip_rows", "2"),
+    ("skip_footer", "1"),
+    ("sheet", "name or number"),
+    ("member", "train*.csv"),
 ];
 
-/// The options that take one value per line.
-const LIST_OPTIONS: [(&str, &str, &str); 2] = [
-    ("type", "Column types, one per line", "zip=category"),
-    ("missing", "Missing values, one per line ('' for none)", "-999"),
-];
+/// The options that take one value per line: name, the end of the label, and example.
+const LIST_OPTIONS: [(&str, &str, &str); 2] =
+    [("type", ", one per line", "zip=category"), ("missing", ", one per line ('' for none)", "-999")];
 
 /// Renders the upload form, which is also a drop target. The options precede the file, because the file is streamed.
 pub(super) fn form() -> Markup {
     let field = |name: &str| format!("{OPTION_FIELD_PREFIX}{name}");
-    let label = |name: &str, text: &str| html! { (text) " " code { "--" (name.replace('_', "-")) } };
+    let label = |name: &str, suffix: &str| html! { (form_label(name)) (suffix) " " code { "--" (name.replace('_', "-")) } };
     html! {
         form #upload.drop method="post" action="datasets" enctype="multipart/form-data" data-upload {
             label for="file" { strong { "Upload a dataset." } " Drag and drop or choose a CSV, Excel, ODS, JSON, Parquet, Arrow or zip file." }
@@ -43,10 +45,10 @@ pub(super) fn form() -> Markup {
                 summary { "Reading options" }
                 p.muted { "Everything is detected from the file. Set an option before you choose the file if a note asks for it." }
                 div.fields {
-                    @for (name, text, example) in TEXT_OPTIONS {
-                        label { (label(name, text)) input type="text" name=(field(name)) placeholder=(example); }
+                    @for (name, example) in TEXT_OPTIONS {
+                        label { (label(name, "")) input type="text" name=(field(name)) placeholder=(example); }
                     }
-                    label { "First row " code { "--no-header" }
+                    label { (form_label("header")) " " code { "--no-header" }
                         select name=(field("header")) {
                             option value="" { "Detect" } option value="true" { "Column names" } option value="false" { "Data" }
                         }
@@ -84,7 +86,7 @@ pub(super) fn notes(heading: &str, notes: &[Note]) -> Markup {
             h2 { (heading) }
             ul.notes {
                 @for note in notes {
-                    li { @if note.warning { (format::badge("warning", "busy")) } @else { (format::badge("note", "")) } " " (note) }
+                    li { @if note.warning { (format::badge("warning", "busy")) } @else { (format::badge("note", "")) } " " (Interface::console().note(note)) }
                 }
             }
         }

@@ -90,8 +90,18 @@ pub struct InferResponse<D> {
     /// The request's identifier, if it had one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
+    /// Absent unless there are notes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parameters: Option<ResponseParameters>,
     /// The output tensors.
     pub outputs: Vec<OutputTensor<D>>,
+}
+
+/// The parameters of an inference response.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct ResponseParameters {
+    /// The notes as a JSON array. It is encoded as a string, because the protocol allows only scalar parameters.
+    pub notes: String,
 }
 
 /// A tensor in a response.

@@ -35,6 +35,9 @@ pub mod permission;
 pub mod problem;
 #[doc(hidden)]
 pub mod random;
+#[cfg(feature = "compute")]
+#[doc(hidden)]
+pub mod remedies;
 #[doc(hidden)]
 pub mod routes;
 #[doc(hidden)]

@@ -37,6 +37,12 @@ pub const VERSION_HEADER: &str = "dml-version";
 /// percent-encoded.
 pub const MODEL_HEADER: &str = "dml-model";
 
+/// The response header with the notes of a body that is not JSON, as a JSON array.
+pub const NOTES_HEADER: &str = "dml-notes";
+
+/// The request header that names the client, in whose terms remedies are worded.
+pub const INTERFACE_HEADER: &str = "dml-interface";
+
 /// Returns the value of [`MODEL_HEADER`] for `[OWNER:]NAME@NUMBER`.
 pub fn model_header(version: &str) -> HeaderValue {
     let (name, number) = version.rsplit_once('@').unwrap_or((version, ""));

@@ -18,7 +18,7 @@ use dml_net_transport::{
     server::{BodyBudget, MountPath},
 };
 
-use super::{access, call, online, range};
+use super::{access, call, online, range, remedies::Wording};
 
 /// Total memory for request bodies that are buffered in full.
 const MAX_BODY_MEMORY: usize = 256 << 20;
@@ -35,7 +35,7 @@ impl Gate {
     }
 }
 
-/// Applies authorization, preconditions, the body memory budget, ETags and compression to every request.
+/// Applies authorization, preconditions, the body memory budget, the wording of remedies, ETags and compression to every request.
 ///
 /// These share one middleware because axum clones each layer, with everything below it, for every request.
 pub(super) async fn handle(
@@ -66,7 +66,9 @@ pub(super) async fn handle(
         request.headers_mut().remove(header::RANGE);
     }
     let mount_path = MountPath::of(request.uri(), request.extensions());
+    let wording = Wording::of(&request);
     let response = call::run_as(requester.clone(), gate.body_budget.answer(request, next)).await;
+    let response = wording.apply(response).await;
     if is_inference_protocol && !response.status().is_success() {
         // Not compressed, because tritonclient decompresses only successful responses.
         return online::add_error_field(response).await;

@@ -31,6 +31,7 @@ use dml_core::{Digest, RecordKind};
 use dml_net_protocol::{
     literal,
     problem::Problem,
+    routes::INTERFACE_HEADER,
     secret::Secret,
     view::{
         DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit,
@@ -95,8 +96,10 @@ pub type UploadChunk = Result<Bytes, std::io::Error>;
 impl Client {
     /// Creates a client for the given workers.
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {
+        // Messages arrive as they are stored, because commands, pages and steps each reword them.
+        let as_stored = |peer: Peer| peer.with_header(INTERFACE_HEADER, HeaderValue::from_static("cli"));
         Self {
-            workers: workers.into_iter().map(WorkerEndpoint::new).collect(),
+            workers: workers.into_iter().map(as_stored).map(WorkerEndpoint::new).collect(),
             idempotency_key: None,
             outages: None,
         }

@@ -36,29 +36,68 @@ pub enum Remedy<'a> {
     UseCurrentRecipe,
 }
 
-/// Returns a note of the API with its remedy worded by `word`, which returns an imperative such as `pass --folds 5`.
-pub fn with_remedy(note: &Note, word: &dyn Fn(Remedy) -> String) -> Note {
-    let mut note = note.clone();
-    let (purpose, remedy) = match (note.code.as_str(), note.columns.first()) {
+/// The API's remedy for a missed class, which [`POSITIVE_REMEDY`] and the quoted class may follow.
+const THRESHOLD_REMEDY: &str = "; to find more, set the threshold option to f1";
+const POSITIVE_REMEDY: &str = " and the positive option to ";
+
+/// The API's remedy for a class without held-out rows.
+const FOLDS_REMEDY: &str = "; to evaluate on all rows, use 5-fold cross-validation";
+
+/// Splits a note of the API into its finding, the purpose of its remedy, and the remedy.
+fn parse(note: &Note) -> Option<(&str, &'static str, Remedy<'_>)> {
+    let message = note.message.as_str();
+    // The API puts the remedy after the last semicolon.
+    let finding = message.rsplit_once("; ").map_or(message, |(finding, _)| finding);
+    Some(match (note.code.as_str(), note.columns.first()) {
         ("target-leakage", Some(column)) => {
-            ("if it is not available at prediction time", Remedy::Exclude(column))
+            (finding, "if it is not available at prediction time", Remedy::Exclude(column))
         }
         ("time-suggested", Some(column)) => {
-            ("to validate on the latest rows", Remedy::ValidateByTime(column))
+            (finding, "to validate on the latest rows", Remedy::ValidateByTime(column))
         }
-        ("recipe-1-reused", _) => ("for the current procedure", Remedy::UseCurrentRecipe),
-        _ => return note,
-    };
-    // The API puts the remedy after the last semicolon.
-    let finding = note.message.rsplit_once("; ").map_or(note.message.as_str(), |(finding, _)| finding);
-    note.message = format!("{finding}; {purpose}, {}", word(remedy));
-    note
+        ("recipe-1-reused", _) => (finding, "for the current procedure", Remedy::UseCurrentRecipe),
+        ("untested-class", _) => {
+            (message.strip_suffix(FOLDS_REMEDY)?, "to evaluate on all rows", Remedy::CrossValidate)
+        }
+        ("rare-class-missed", _) => {
+            let (finding, rest) = message.split_once(THRESHOLD_REMEDY)?;
+            let quoted = rest.strip_prefix(POSITIVE_REMEDY);
+            let positive = quoted.and_then(|class| class.strip_prefix('\'')?.strip_suffix('\''));
+            (finding, "to find more", Remedy::TuneThreshold { positive })
+        }
+        _ => return None,
+    })
 }
 
-/// Returns the API's notes on a training, followed by advice on how to read or improve its metrics. `word` is as for
-/// [`with_remedy`].
+/// Returns a note of the API with its remedy worded by `word`, which returns an imperative such as `pass --folds 5`.
+pub fn with_remedy(note: &Note, word: &dyn Fn(Remedy) -> String) -> Note {
+    let mut worded = note.clone();
+    if let Some((finding, purpose, remedy)) = parse(note) {
+        worded.message = format!("{finding}; {purpose}, {}", word(remedy));
+    }
+    worded
+}
+
+/// Returns a note of the API without a remedy that needs an option of a training. Anyone can leave out a column.
+pub(crate) fn without_remedy(note: &Note) -> Note {
+    let mut worded = note.clone();
+    if let Some((finding, ..)) = parse(note).filter(|(.., remedy)| !matches!(remedy, Remedy::Exclude(_))) {
+        worded.message = finding.into();
+    }
+    worded
+}
+
+/// Returns the notes on a training. `word` is as for [`with_remedy`].
 pub fn training_notes(training: &TrainingDetails, word: &dyn Fn(Remedy) -> String) -> Vec<Note> {
-    let mut notes: Vec<Note> = training.notes.iter().map(|note| with_remedy(note, word)).collect();
+    // A worker of an earlier release does not send these.
+    let mut absent = metric_notes(training);
+    absent.retain(|note| training.notes.iter().all(|sent| sent.code != note.code));
+    training.notes.iter().chain(&absent).map(|note| with_remedy(note, word)).collect()
+}
+
+/// Returns advice on how to read or improve the metrics of a training.
+pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
+    let mut notes = Vec::new();
     for model in &training.models {
         if let Some(report) =
             validation_report(training, model).filter(|report| report.sample_fraction().is_some())
@@ -74,11 +113,11 @@ pub fn training_notes(training: &TrainingDetails, word: &dyn Fn(Remedy) -> Strin
         notes.extend(majority_class(&best));
     }
     if training.threshold.is_none() && training.ensemble.is_none() {
-        notes.extend(training.positive.as_deref().and_then(|positive| missed_class(&best, positive, word)));
+        notes.extend(training.positive.as_deref().and_then(|positive| missed_class(&best, positive)));
     }
     let is_random_holdout =
         matches!(training.validation, NewValidation::Holdout(_)) && training.time.is_none();
-    notes.extend(untested_classes(&best, is_random_holdout.then(|| word(Remedy::CrossValidate))));
+    notes.extend(untested_classes(&best, is_random_holdout));
     notes
 }
 
@@ -98,7 +137,7 @@ fn majority_class(best: &Report) -> Option<Note> {
 }
 
 /// Warns if a binary classifier hardly ever predicts its rare class.
-fn missed_class(best: &Report, positive: &str, word: &dyn Fn(Remedy) -> String) -> Option<Note> {
+fn missed_class(best: &Report, positive: &str) -> Option<Note> {
     let confusion = best.confusion.as_ref()?;
     let rows_of = |class: &usize| confusion.matrix[*class].iter().sum::<u64>();
     let rare = (0..confusion.matrix.len()).filter(|class| rows_of(class) > 0).min_by_key(rows_of)?;
@@ -109,24 +148,24 @@ fn missed_class(best: &Report, positive: &str, word: &dyn Fn(Remedy) -> String) 
     if !is_rare || found as f64 > LOW_RECALL * rows as f64 {
         return None;
     }
-    let remedy = word(Remedy::TuneThreshold { positive: (label != positive).then_some(label) });
-    let message = format!(
-        "the best model finds {} of the {} held-out rows of the rare class '{label}'; to find more, {remedy}",
+    let mut message = format!(
+        "the best model finds {} of the {} held-out rows of the rare class '{label}'{THRESHOLD_REMEDY}",
         count(found),
         count(rows)
     );
+    message.extend((label != positive).then(|| format!("{POSITIVE_REMEDY}'{label}'")));
     Some(Note::warning("rare-class-missed", message))
 }
 
 /// Warns if some classes have no held-out rows.
-fn untested_classes(best: &Report, remedy: Option<String>) -> Option<Note> {
+fn untested_classes(best: &Report, suggests_folds: bool) -> Option<Note> {
     let confusion = best.confusion.as_ref()?;
     let classes = confusion.labels.iter().zip(&confusion.matrix);
     let untested = classes.filter(|(_, row)| row.iter().all(|rows| *rows == 0));
     let untested: Vec<String> = untested.map(|(label, _)| format!("'{label}'")).collect();
     let mut message =
         format!("no held-out row is of {}, so the metrics do not cover every class", untested.join(", "));
-    message.extend(remedy.map(|remedy| format!("; to evaluate on all rows, {remedy}")));
+    message.extend(suggests_folds.then_some(FOLDS_REMEDY));
     (!untested.is_empty()).then(|| Note::warning("untested-class", message))
 }
 
@@ -167,7 +206,8 @@ mod tests {
 
     #[test]
     fn suggests_a_threshold_only_for_a_rare_class_that_is_missed() {
-        let advice = |matrix| missed_class(&report(matrix, 0.5), "yes", &word).map(|note| note.message);
+        let advice =
+            |matrix| missed_class(&report(matrix, 0.5), "yes").map(|note| with_remedy(&note, &word).message);
         let missed = advice([[180, 0], [19, 1]]).unwrap();
         assert!(missed.contains("1 of the 20") && missed.ends_with("{ positive: None }"), "{missed}");
         assert!(advice([[0, 20], [0, 180]]).unwrap().ends_with("{ positive: Some(\"no\") }"));
@@ -178,7 +218,7 @@ mod tests {
 
     #[test]
     fn warns_about_classes_without_held_out_rows() {
-        let warning = |matrix| untested_classes(&report(matrix, 0.5), None);
+        let warning = |matrix| untested_classes(&report(matrix, 0.5), false);
         assert!(warning([[3, 0], [0, 0]]).unwrap().message.contains("no held-out row is of 'yes'"));
         assert_eq!(warning([[2, 0], [1, 0]]), None);
     }

@@ -188,6 +188,9 @@ pub struct WithModelVersion<T> {
     /// The version as `NAME@NUMBER`. Absent unless the request named a registered model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model_version: Option<String>,
+    /// Notes on the input, such as categories that the model has not seen. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<dml_core::Note>,
 }
 
 impl<T> Deref for WithModelVersion<T> {

@@ -53,6 +53,16 @@ fn add_own_counters(page: &mut MetricsPage, ledger: &UserLedger) {
         "Online requests and queries of tasks that have failed on this worker",
         by_mode().map(|(labels, meter, mode)| (labels, meter.errors(mode))),
     );
+    let warnings: Vec<_> = meters.iter().map(|(names, meter)| (names, meter.warnings())).collect();
+    page.counters(
+        "dml_deployment_warnings_total",
+        "Online requests and parts of tasks that had a warning with this code on this worker",
+        warnings.iter().flat_map(|((deployment, version), counts)| {
+            counts.iter().map(move |(code, count)| {
+                ([("deployment", deployment.as_str()), ("version", version), ("code", code)], *count)
+            })
+        }),
+    );
     page.histograms(
         "dml_deployment_request_duration_seconds",
         "Latency of online requests on this worker",

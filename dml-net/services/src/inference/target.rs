@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use dml_compute::model::{CategoryReport, OutputOptions};
 use dml_core::ledger::Namespace;
-use dml_net_protocol::{ledger::Consistency, problem::Problem, random::random};
+use dml_net_protocol::{ledger::Consistency, problem::Problem, random::random, view::Note};
 use dml_net_worker::serving::{
     InferencePipeline, Invocation, Mode, ModelSignature, OnlineRoute, Predictions, Queries, ServedVersion,
 };
@@ -45,6 +45,13 @@ impl Target {
     /// Returns `NAME@NUMBER` for a registered version.
     pub fn label(&self) -> Option<&str> {
         self.label.as_deref()
+    }
+
+    /// Counts the warnings of a response in a deployment's metrics.
+    pub fn record_warnings(&self, notes: &[Note]) {
+        if let Some(version) = &self.served {
+            version.meter.record_warnings(notes);
+        }
     }
 
     /// Answers a request of any protocol. `decode` returns the queries, and the state that `encode` needs.

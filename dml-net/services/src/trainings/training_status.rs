@@ -14,6 +14,7 @@ use dml_core::{
     training::{ModelStatus, State, state_of},
 };
 use dml_net_protocol::{
+    leaderboard::metric_notes,
     literal,
     problem::Problem,
     view::{NewEnsemble, SelectionView, TrainedView, TrainingDetails, TrainingView},
@@ -267,7 +268,7 @@ impl LongRunning for TrainingSnapshot {
         let column_notes = column_notes(&cx.worker, &cx.reports, spec, recipe.as_ref(), survey).await?;
         let version = if recipe.is_some() { VERSION } else { 1 };
         let Recipe { effort, weight, time, positive, threshold, .. } = recipe.unwrap_or_default();
-        Ok(literal!(TrainingDetails {
+        let mut details = literal!(TrainingDetails {
             training: self.training_view(cx, leaderboard).await?,
             recipe: version,
             effort,
@@ -277,7 +278,10 @@ impl LongRunning for TrainingSnapshot {
             threshold,
             baseline: leaderboard.baseline().cloned(),
             selection: self.selection(cx, leaderboard, effort).await?,
-            notes: warnings_first(result_notes(spec, leaderboard).into_iter().chain(column_notes)),
-        }))
+            notes: Vec::new(),
+        });
+        let notes = [result_notes(spec, leaderboard), column_notes, metric_notes(&details)];
+        details.notes = warnings_first(notes.into_iter().flatten());
+        Ok(details)
     }
 }

@@ -92,6 +92,7 @@ pub(super) async fn predict_rows(
     let encode =
         move |target: &Target, mut rows: RequestRows, predicted: Predictions, unseen: CategoryReport| {
             rows.notes.extend(unseen.notes());
+            target.record_warnings(&rows.notes);
             rows.respond_as_version(&predicted.into_table()?, format, target.label())
         };
     target.predict(offload, PredictOptions { output, checks_categories: true }, decode, encode).await

@@ -4,7 +4,7 @@ use arrow_array::RecordBatch;
 use axum::{
     body::Bytes,
     extract::Request as HttpRequest,
-    http::{HeaderMap, HeaderValue, header},
+    http::{HeaderMap, header},
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
@@ -28,18 +28,13 @@ use super::{
     json::json_problem,
 };
 use crate::api::{
+    note_headers,
     table_query::TableQuery,
     upload::{check_media_type, is_ndjson, media_type},
 };
 
 /// Maximum size of the rows once they are decompressed or decoded.
 const MAX_DECODED_BYTES: usize = 256 << 20;
-
-/// Response header with the warnings of a response that is not JSON.
-const WARNINGS_HEADER: &str = "dml-warnings";
-
-/// Maximum size of [`WARNINGS_HEADER`]. Proxies commonly allow 4 KiB for all headers.
-const MAX_WARNINGS_BYTES: usize = 1_500;
 
 /// The shape of a JSON body, for error messages.
 pub(crate) const ROWS_SHAPE: &str = r#"{"rows": [{COLUMN: VALUE, …}, …]}"#;
@@ -179,8 +174,13 @@ impl RequestRows {
         model_version: Option<&str>,
     ) -> Result<HttpResponse, Problem> {
         let model_version = model_version.map(Into::into);
+        // `respond` adds the notes.
         let document = |predictions| {
-            literal!(WithModelVersion::<PredictedRows> { view: PredictedRows { predictions }, model_version })
+            literal!(WithModelVersion::<PredictedRows> {
+                view: PredictedRows { predictions },
+                model_version,
+                notes: Vec::new()
+            })
         };
         self.respond(predicted, format, document)
     }
@@ -193,28 +193,11 @@ impl RequestRows {
         document: impl FnOnce(Vec<Map<String, Value>>) -> T,
     ) -> Result<HttpResponse, Problem> {
         let rows = apply_options(&self.options, &[self.kept], predicted)?;
-        if format == OutputFormat::Json {
-            return Ok(Json(WithNotes::new(document(table::to_json_rows(&rows)), self.notes)).into_response());
-        }
-        let mut response =
-            ([(header::CONTENT_TYPE, format.media_type())], format.encode(&rows)?).into_response();
-        if let Some(warnings) = warnings_header(&self.notes) {
-            response.headers_mut().insert(WARNINGS_HEADER, warnings);
-        }
-        Ok(response)
+        let response = if format == OutputFormat::Json {
+            Json(WithNotes::new(document(table::to_json_rows(&rows)), self.notes.clone())).into_response()
+        } else {
+            ([(header::CONTENT_TYPE, format.media_type())], format.encode(&rows)?).into_response()
+        };
+        Ok(note_headers::attach(response, &self.notes))
     }
-}
-
-/// Returns the warnings as one line of ASCII, shortened to fit, or `None` if there are none.
-fn warnings_header(notes: &[Note]) -> Option<HeaderValue> {
-    let warnings: Vec<String> = notes.iter().filter(|note| note.warning).map(Note::to_string).collect();
-    let mut line = String::new();
-    for c in warnings.join(" | ").chars() {
-        if line.len() >= MAX_WARNINGS_BYTES {
-            line.push_str("...");
-            break;
-        }
-        if c == ' ' || c.is_ascii_graphic() { line.push(c) } else { line.extend(c.escape_unicode()) }
-    }
-    HeaderValue::try_from(line).ok().filter(|line| !line.is_empty())
 }

@@ -176,10 +176,13 @@ impl Operation<'_> {
         self.status_header(status, "DML-Model", description)
     }
 
-    /// Adds the `DML-Warnings` header to the 200 response.
+    /// Adds the `DML-Warnings` and `DML-Notes` headers to the 200 response.
     pub(crate) fn warnings_header(self) -> Self {
         let description = "The warnings that a JSON response has in `notes`. Set only for other formats.";
-        self.response_header("DML-Warnings", description)
+        self.response_header("DML-Warnings", description).response_header(
+            "DML-Notes",
+            "The `notes` as a JSON array. Set only for formats other than JSON.",
+        )
     }
 
     /// Adds the parameters and the `Link` header of a paged list.

@@ -3,7 +3,7 @@
 use dml_net_protocol::{
     inference::{InferRequest, InferResponse, InferenceError, ModelConfig, ModelMetadata, ServerMetadata},
     permission::Permission::{Online, Public, Read},
-    view::{PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+    view::{Note, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
 };
 use serde_json::{Value, json};
 
@@ -85,10 +85,15 @@ fn declare_mlflow(api: &mut Operations) {
             "params": { "type": ["object", "null"], "description": "May set `predict_method`." },
         },
     });
+    let (_, note) = api.json_body::<Note>();
     let predictions = json!({
         "type": "object",
         "required": ["predictions"],
-        "properties": { "predictions": { "type": ["array", "object"] }, "classes": { "type": "array" } },
+        "properties": {
+            "predictions": { "type": ["array", "object"] },
+            "classes": { "type": "array" },
+            "notes": { "type": "array", "items": note },
+        },
     });
     api.post(
         "/v1/deployments/{name}/invocations",

@@ -1,10 +1,12 @@
 //! The counters of one version in one deployment, for the next heartbeat and for Prometheus.
 
 use std::{
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard},
     time::Duration,
 };
 
+use dml_compute::table::Note;
 use dml_core::serving::{BinCounts, Usage};
 use dml_net_transport::telemetry::metrics::{Counter, DurationHistogram};
 
@@ -37,6 +39,8 @@ pub struct Meter {
     /// The totals, by [`Mode`].
     queries: [Counter; 2],
     errors: [Counter; 2],
+    /// The totals, by code.
+    warnings: Mutex<BTreeMap<String, u64>>,
     pub latency: DurationHistogram,
 }
 
@@ -57,6 +61,19 @@ impl Meter {
         usage.requests += 1;
         usage.errors += u64::from(has_failed);
         usage.latency.record(latency);
+    }
+
+    /// Counts each code among the warnings of one request, or of one part of a task.
+    pub fn record_warnings(&self, notes: &[Note]) {
+        let codes: BTreeSet<&String> =
+            notes.iter().filter(|note| note.warning).map(|note| &note.code).collect();
+        for code in codes {
+            *self.warnings.lock().expect("lock poisoned").entry(code.clone()).or_default() += 1;
+        }
+    }
+
+    pub fn warnings(&self) -> BTreeMap<String, u64> {
+        self.warnings.lock().expect("lock poisoned").clone()
     }
 
     /// Records slot time, in which `queries` got a result or failed.

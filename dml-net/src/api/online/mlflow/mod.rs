@@ -8,7 +8,10 @@ use axum::{
     http::{HeaderMap, header},
     response::Response,
 };
-use dml_compute::table::OutputFormat;
+use dml_compute::{
+    model::CategoryReport,
+    table::{Note, OutputFormat},
+};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::{PredictOptions, Target};
@@ -66,25 +69,30 @@ async fn invoke_on(
     query: &TableQuery,
     request: Request,
 ) -> Result<Response, Problem> {
-    let encode = |_: &Target, method, predicted, _| match predicted {
-        Predictions::Table(table) => response::from_table(&table, method),
-        Predictions::Tensors(tensors) => response::from_tensors(&tensors),
+    let encode = |target: &Target, (method, mut notes): (_, Vec<Note>), predicted, unseen: CategoryReport| {
+        notes.extend(unseen.notes());
+        target.record_warnings(&notes);
+        match predicted {
+            Predictions::Table(table) => response::from_table(&table, method, &notes),
+            Predictions::Tensors(tensors) => response::from_tensors(&tensors, &notes),
+        }
     };
+    let options = PredictOptions { checks_categories: true, ..Default::default() };
     let format = body_format(request.headers())?;
     if format == OutputFormat::Json {
         let (body, offload) = body::receive(request).await?;
         let decode = move |target: &Target| {
             let text = JsonText::new(&body)?;
             let (input, requested) = request::parse(&text)?;
-            Ok((input.into_queries(target.signature())?, requested.unwrap_or(method)))
+            Ok((input.into_queries(target.signature())?, (requested.unwrap_or(method), Vec::new())))
         };
-        return target.predict(offload, PredictOptions::default(), decode, encode).await;
+        return target.predict(offload, options, decode, encode).await;
     }
     let body = RowsBody::receive(format, query, request).await?;
     let offload = body.admit(false).await;
     let decode = move |target: &Target| {
         let rows = tables::read(target.signature(), body)?;
-        Ok((tables::limited(target.signature(), rows.batch)?, method))
+        Ok((tables::limited(target.signature(), rows.batch)?, (method, rows.notes)))
     };
-    target.predict(offload, PredictOptions::default(), decode, encode).await
+    target.predict(offload, options, decode, encode).await
 }

@@ -6,14 +6,17 @@ use arrow_array::{
     types::{Float64Type, Int64Type},
 };
 use axum::response::{IntoResponse, Response};
-use dml_net_protocol::{json::Json, problem::Problem, tensor::Tensor};
+use dml_net_protocol::{json::Json, problem::Problem, tensor::Tensor, view::Note};
 use serde::Serialize;
 
-use crate::api::online::{
-    frame::bad_field,
-    json::{Datum, quote},
-    labels::LabelType,
-    tensors,
+use crate::api::{
+    note_headers,
+    online::{
+        frame::bad_field,
+        json::{Datum, quote},
+        labels::LabelType,
+        tensors,
+    },
 };
 
 /// The scikit-learn method whose result a response has.
@@ -46,11 +49,23 @@ struct Predictions<'a> {
     /// The labels in the order of the probabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     classes: Option<Vec<Datum<'a>>>,
+    #[serde(skip_serializing_if = "<[Note]>::is_empty")]
+    notes: &'a [Note],
+}
+
+impl IntoResponse for Predictions<'_> {
+    fn into_response(self) -> Response {
+        note_headers::attach(Json(&self).into_response(), self.notes)
+    }
 }
 
 /// Responds with the column `prediction`, or with the columns `probability_<label>`. A model with other outputs
 /// gives one object per row, as a data frame does in MLflow.
-pub(crate) fn from_table(predicted: &RecordBatch, method: PredictMethod) -> Result<Response, Problem> {
+pub(crate) fn from_table(
+    predicted: &RecordBatch,
+    method: PredictMethod,
+    notes: &[Note],
+) -> Result<Response, Problem> {
     let names = predicted.schema_ref().fields().iter().map(|field| field.name().as_str());
     let columns: Vec<(&str, &ArrayRef)> = names.zip(predicted.columns()).collect();
     let (classes, probabilities): (Vec<&str>, Vec<&ArrayRef>) = columns
@@ -67,11 +82,11 @@ pub(crate) fn from_table(predicted: &RecordBatch, method: PredictMethod) -> Resu
             let row =
                 |row| Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect());
             let classes = classes.iter().map(|class| label_type.convert(class)).collect();
-            Predictions { predictions: Datum::Array(rows.map(row).collect()), classes: Some(classes) }
+            Predictions { predictions: Datum::Array(rows.map(row).collect()), classes: Some(classes), notes }
         }
         (PredictMethod::Predict, Some(prediction)) => {
             let values = rows.map(|row| cell(prediction, row, label_type));
-            Predictions { predictions: Datum::Array(values.collect()), classes: None }
+            Predictions { predictions: Datum::Array(values.collect()), classes: None, notes }
         }
         (PredictMethod::Predict, None) => {
             let record = |row| {
@@ -79,17 +94,17 @@ pub(crate) fn from_table(predicted: &RecordBatch, method: PredictMethod) -> Resu
                     columns.iter().map(|(name, column)| ((*name).into(), cell(column, row, LabelType::Text)));
                 Datum::Object(fields.collect())
             };
-            Predictions { predictions: Datum::Array(rows.map(record).collect()), classes: None }
+            Predictions { predictions: Datum::Array(rows.map(record).collect()), classes: None, notes }
         }
     };
-    Ok(Json(document).into_response())
+    Ok(document.into_response())
 }
 
 /// Responds with every output by name.
-pub(crate) fn from_tensors(outputs: &[Tensor]) -> Result<Response, Problem> {
+pub(crate) fn from_tensors(outputs: &[Tensor], notes: &[Note]) -> Result<Response, Problem> {
     let fields = outputs.iter().map(|output| Ok((output.name().into(), tensors::to_nested(output)?)));
     let predictions = Datum::Object(fields.collect::<Result<_, Problem>>()?);
-    Ok(Json(Predictions { predictions, classes: None }).into_response())
+    Ok(Predictions { predictions, classes: None, notes }.into_response())
 }
 
 /// Returns a value of an output column. Strings are converted to `label_type`.

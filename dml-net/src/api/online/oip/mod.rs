@@ -9,6 +9,7 @@ mod request;
 mod response;
 
 use axum::{extract::Request, response::Response};
+use dml_compute::model::CategoryReport;
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::{PredictOptions, Target};
 
@@ -43,9 +44,13 @@ async fn infer_on(
         form.check(&native::outputs(signature))?;
         Ok((native::to_queries(signature, inputs)?, form))
     };
-    let encode = move |target: &Target, form: ResponseForm, predicted, _| {
+    let encode = move |target: &Target, form: ResponseForm, predicted, unseen: CategoryReport| {
+        let notes = unseen.notes();
+        target.record_warnings(&notes);
         let classes = native::classes(target.signature());
-        form.respond(name, version, native::to_tensors(predicted, classes)?, classes)
+        form.respond(name, version, native::to_tensors(predicted, classes)?, classes, &notes)
     };
-    target.predict(offload, PredictOptions::default(), decode, encode).await
+    target
+        .predict(offload, PredictOptions { checks_categories: true, ..Default::default() }, decode, encode)
+        .await
 }

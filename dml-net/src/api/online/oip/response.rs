@@ -7,10 +7,15 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
-    inference::{InferResponse, JSON_LENGTH_HEADER, OutputTensor, RequestedOutput, TensorParameters},
+    inference::{
+        InferResponse, JSON_LENGTH_HEADER, OutputTensor, RequestedOutput, ResponseParameters,
+        TensorParameters,
+    },
     json::Json,
     problem::Problem,
+    remedies::{Interface, Syntax},
     tensor::{ElementType, Tensor, TensorSpec},
+    view::Note,
 };
 
 use crate::api::online::{
@@ -55,6 +60,7 @@ impl ResponseForm {
         version: u64,
         outputs: Vec<Tensor>,
         classes: &[String],
+        notes: &[Note],
     ) -> Result<Response, Problem> {
         let selected = self.select(outputs, classes)?;
         let mut outputs = Vec::with_capacity(selected.len());
@@ -68,7 +74,13 @@ impl ResponseForm {
                 data: if *is_binary { None } else { Some(tensors::elements(tensor)?) },
             });
         }
-        let document = InferResponse { model_name, model_version: version.to_string(), id: self.id, outputs };
+        let document = InferResponse {
+            model_name,
+            model_version: version.to_string(),
+            id: self.id,
+            parameters: parameters(notes),
+            outputs,
+        };
         if selected.iter().all(|(_, is_binary)| !is_binary) {
             return Ok(Json(document).into_response());
         }
@@ -98,6 +110,15 @@ impl ResponseForm {
         }
         Ok(selected)
     }
+}
+
+/// Returns the parameters of a response with these notes. The protocol has none of the options that remedies name.
+fn parameters(notes: &[Note]) -> Option<ResponseParameters> {
+    if notes.is_empty() {
+        return None;
+    }
+    let notes = Interface::new(Syntax::Json, &[]).notes(notes);
+    Some(ResponseParameters { notes: serde_json::to_string(&notes).expect("notes are plain data") })
 }
 
 fn class_count(output: &RequestedOutput) -> Option<usize> {

@@ -1,0 +1,82 @@
+"""The cluster's notes as Python warnings."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+import warnings
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TypeAlias
+
+from ._http import Answer
+
+Note: TypeAlias = Mapping[str, Any]
+
+_QUOTED = r"(?<![^ (])'.*?'(?![^ ,;:.)])"
+_CLAUSE = re.compile(rf"(?:^|[;:] )(?:{_QUOTED}|(?![;:] ).)*", re.DOTALL)
+
+
+class DMLWarning(UserWarning):
+    """A result that should be checked. ``code`` is stable, and ``columns`` lists those that it concerns."""
+
+    def __init__(self, message: str, code: str = "", columns: Sequence[str] = ()) -> None:
+        super().__init__(message)
+        self.code = code
+        self.columns = list(columns)
+
+
+def warn(notes: Iterable[Note] | None) -> None:
+    """Issues the warnings among the notes, at the line that called this package."""
+    for note in notes or ():
+        if note.get("warning"):
+            warning = DMLWarning(f"{describe(note)} [{note['code']}]", note["code"], note.get("columns", ()))
+            warnings.warn(warning, stacklevel=_caller_level())
+
+
+def warn_once(resource: object, notes: Iterable[Note] | None) -> None:
+    """Like `warn`, for a resource whose responses repeat the notes of earlier ones."""
+    issued = vars(resource).setdefault("_issued_notes", [])
+    for note in notes or ():
+        if note not in issued:
+            warn([note])
+            issued.append(note)
+
+
+def warned(document: dict[str, Any]) -> dict[str, Any]:
+    """Issues the warnings of a JSON response, and returns it."""
+    warn(document.get("notes"))
+    return document
+
+
+def read_warned(answer: Answer) -> bytes:
+    """Issues the warnings of a response that is not JSON, and returns its body."""
+    body = answer.read()
+    warn(json.loads(answer.headers.get("dml-notes", "[]")))
+    return body
+
+
+def describe(note: Note) -> str:
+    """Returns the columns and the message of a note."""
+    columns = note.get("columns")
+    if not columns:
+        return note["message"]
+    more = f" and {note['more_columns']} more" if note.get("more_columns") else ""
+    noun = "column" if len(columns) == 1 else "columns"
+    return f"{noun} {', '.join(map(repr, columns))}{more}: {note['message']}"
+
+
+def without_flags(message: str) -> str:
+    """Removes the remedies that name flags from a message of the `dml` program."""
+    finding, *others = _CLAUSE.findall(message)
+    return finding + "".join(clause for clause in others if " --" not in re.sub(_QUOTED, "", clause))
+
+
+def _caller_level() -> int:
+    """Returns the `stacklevel`, for the caller of this function, of the first frame outside the package."""
+    level = 0
+    frame = inspect.currentframe()
+    while frame and frame.f_globals.get("__name__", "").partition(".")[0] in (__package__, "contextlib"):
+        frame = frame.f_back
+        level += 1
+    return level

@@ -1,0 +1,171 @@
+//! Rewords the remedies in notes and errors for the interface that shows them.
+//!
+//! Messages are written and stored with command-line flags. An [`Interface`] spells each flag in its own syntax, and
+//! replaces a remedy whose option it does not accept.
+
+mod clauses;
+mod options;
+#[cfg(test)]
+mod tests;
+
+use self::clauses::{Clause, Flag};
+pub use self::options::form_label;
+use crate::{
+    leaderboard::{Remedy, with_remedy, without_remedy},
+    view::Note,
+};
+
+/// The way in which an interface spells options.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Syntax {
+    /// Command-line flags.
+    Flags,
+    /// Query parameters.
+    Query,
+    /// The fields of a JSON body.
+    Json,
+    /// Keyword arguments.
+    Python,
+    /// The arguments of a step, in TOML.
+    Workflow,
+    /// Form fields.
+    Console,
+}
+
+/// Options that an interface accepts together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OptionGroup {
+    /// The reading options.
+    Reading,
+    /// The reading options, but only in the upload of the dataset.
+    Upload,
+    /// The options of a training or study.
+    Training,
+    /// The `threshold` of a scikit-learn classifier.
+    Estimator,
+    MaxFailed,
+    StrictInputs,
+}
+
+/// A command, route, method, step or form: its syntax, and the options that it accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Interface {
+    syntax: Syntax,
+    /// One bit for each [`OptionGroup`].
+    groups: u8,
+}
+
+impl Interface {
+    pub fn new(syntax: Syntax, accepted: &[OptionGroup]) -> Self {
+        Self { syntax, groups: accepted.iter().fold(0, |bits, group| bits | (1 << *group as u8)) }
+    }
+
+    /// Returns the interface of a kind of workflow step.
+    pub fn of_step(kind: &str) -> Self {
+        let accepted: &[OptionGroup] = match kind {
+            "import" => &[OptionGroup::Reading],
+            "train" | "tune" => &[OptionGroup::Upload, OptionGroup::Training],
+            "predict" => &[OptionGroup::Upload, OptionGroup::MaxFailed],
+            "evaluate" => &[OptionGroup::Upload],
+            "deploy" => &[OptionGroup::StrictInputs],
+            _ => &[],
+        };
+        Self::new(Syntax::Workflow, accepted)
+    }
+
+    /// Returns the interface of the web console.
+    pub fn console() -> Self {
+        Self::new(Syntax::Console, &[OptionGroup::Upload])
+    }
+
+    /// Returns the notes with their remedies reworded.
+    pub fn notes(self, notes: &[Note]) -> Vec<Note> {
+        notes.iter().map(|note| self.note(note)).collect()
+    }
+
+    /// Returns the note with its remedies reworded.
+    pub fn note(self, note: &Note) -> Note {
+        let mut worded = note.clone();
+        let column = note.columns.first().filter(|_| note.columns.len() == 1);
+        worded.message = self.reword(&note.message, column.map(String::as_str));
+        if matches!(self.syntax, Syntax::Flags | Syntax::Console) {
+            // These two word a training's remedies with its leaderboard.
+            worded
+        } else if self.accepts(OptionGroup::Training) {
+            with_remedy(&worded, &|remedy| self.training_remedy(remedy))
+        } else if self.accepts(OptionGroup::Estimator) && note.code == "rare-class-missed" {
+            with_remedy(&worded, &|_| r#"use threshold="f1", with this class as classes_[1]"#.into())
+        } else {
+            without_remedy(&worded)
+        }
+    }
+
+    /// Returns an error message with its remedies reworded.
+    pub fn error(self, message: &str) -> String {
+        self.reword(message, None)
+    }
+
+    fn accepts(self, group: OptionGroup) -> bool {
+        self.groups & (1 << group as u8) != 0
+    }
+
+    fn reword(self, message: &str, column: Option<&str>) -> String {
+        let mut worded = String::with_capacity(message.len());
+        for clause in clauses::split(message) {
+            if let Some(text) = self.clause(&clause, column) {
+                worded.push_str(clause.separator);
+                worded.push_str(&text);
+            }
+        }
+        worded
+    }
+
+    /// Returns the text of a clause, or `None` if it is a remedy that the user cannot follow.
+    fn clause(self, clause: &Clause<'_>, column: Option<&str>) -> Option<String> {
+        let spelled = |syntax| clause.replace_flags(|flag| options::spell(flag, syntax, column));
+        let Some(Flag { option, .. }) = clause.flags.iter().find(|flag| !self.accepts(flag.option.group))
+        else {
+            return Some(spelled(self.syntax));
+        };
+        // The first clause is the finding. It can only mention options that were given.
+        let is_finding = clause.separator.is_empty();
+        if option.group == OptionGroup::Reading && self.accepts(OptionGroup::Upload) {
+            let (syntax, place) = self.upload();
+            let needs_no_place = is_finding || clause.text.ends_with(place);
+            return Some(if needs_no_place {
+                spelled(syntax)
+            } else {
+                format!("{} {place}", spelled(syntax))
+            });
+        }
+        if is_finding { Some(spelled(self.syntax)) } else { option.alternative.map(Into::into) }
+    }
+
+    /// Returns the syntax and the place in which the users of this interface upload a table.
+    fn upload(self) -> (Syntax, &'static str) {
+        match self.syntax {
+            Syntax::Flags => (Syntax::Flags, "in `dml dataset add`"),
+            Syntax::Query | Syntax::Json => (Syntax::Query, "in POST /v1/datasets"),
+            Syntax::Python => (Syntax::Python, "in Cluster.upload()"),
+            Syntax::Workflow => (Syntax::Workflow, "in the import step"),
+            Syntax::Console => (Syntax::Console, "in the upload form"),
+        }
+    }
+
+    fn training_remedy(self, remedy: Remedy) -> String {
+        let set = |name, value: &str| options::assignment(self.syntax, name, value);
+        let set_text = |name, text| set(name, &options::string(text));
+        let change = match remedy {
+            Remedy::Exclude(_) => return "list the other columns in features".into(),
+            Remedy::ValidateByTime(column) => set_text("time", column),
+            Remedy::TuneThreshold { positive: None } => set_text("threshold", "f1"),
+            Remedy::TuneThreshold { positive: Some(class) } => {
+                format!("{} and {}", set_text("threshold", "f1"), set_text("positive", class))
+            }
+            Remedy::CrossValidate if self.syntax == Syntax::Python => set("folds", "5"),
+            Remedy::CrossValidate => set("validation", &format!("{{ {} }}", set("folds", "5"))),
+            Remedy::UseCurrentRecipe => set("recipe", &dml_core::recipe::VERSION.to_string()),
+        };
+        format!("use {change}")
+    }
+}
