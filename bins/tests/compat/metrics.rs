@@ -24,11 +24,16 @@ fn scrape_until_complete() -> [String; 2] {
     let directory = tempfile::tempdir().unwrap();
     let db = Server::db(&V0_2.unpack("db", directory.path()));
     let worker = Server::worker(&db);
-    // Some series appear only after the first write, work unit, query or error.
+    // Some series appear only after the first write, work unit, query, error or warning.
     worker.train_new_model();
     ledger::wait_for_deployments(&V0_2, &worker);
     let rows = vec![&V0_2.expected().inputs.rows["orders"][0]; 300];
     worker.post("/v1/deployments/returns/predict", &json!({"rows": [{"items": "many"}]}));
+    for column in json!(rows[0]).as_object().unwrap().keys() {
+        let mut row = json!(rows[0]);
+        row[column] = json!("an unseen category");
+        worker.post("/v1/deployments/returns/predict", &json!({"rows": [row]}));
+    }
 
     [("db", &db), ("worker", &worker)].map(|(program, server)| {
         let lists = RELEASES.map(|release| release.text(&format!("metrics-{program}.txt"))).concat();
