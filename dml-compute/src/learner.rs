@@ -376,6 +376,10 @@ pub trait Predict: Send + Sync + 'static {
         None
     }
 
+    /// Calls `visit` with the encoded feature and the threshold of each split, if the model consists of trees.
+    #[doc(hidden)]
+    fn for_each_split(&self, _visit: &mut dyn FnMut(usize, f64)) {}
+
     /// Returns the statistics of the training rows that [`Predict::explainer`] needs, in any deterministic encoding.
     /// They are computed after the fit and stored with the model, so they must not contain rows.
     fn background(&self, _rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {

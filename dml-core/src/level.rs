@@ -61,6 +61,8 @@ pub enum Feature {
     Annotations,
     /// Restoring records and the ledger's items as they were stored.
     Restore,
+    /// Trainings and models that store the formats of their training file.
+    InputFormats,
 }
 
 impl Feature {
@@ -68,7 +70,7 @@ impl Feature {
     pub const fn level(self) -> FeatureLevel {
         match self {
             Self::Recipe2 | Self::ObjectStorage | Self::Annotations => FeatureLevel(2),
-            Self::Restore => FeatureLevel(3),
+            Self::Restore | Self::InputFormats => FeatureLevel(3),
         }
     }
 }
@@ -80,6 +82,7 @@ impl fmt::Display for Feature {
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",
+            Self::InputFormats => "models with input formats",
         })
     }
 }

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, sync::OnceLock};
 
 use arrow_array::StringArray;
+use serde::{Deserialize, Serialize};
 
+use super::ranges::RangeReport;
 use crate::{
     pipeline::Pipeline,
     table::{Note, Truncated, condense, counted, is_missing, loose_key},
@@ -39,18 +41,15 @@ impl CategoryMatcher {
         mut report: Option<&mut CategoryReport>,
     ) -> Option<StringArray> {
         // A model that pools rare categories does not store them. A new spelling may be one of those, and mapping it to
-        // a frequent category would differ from training. But a column of numbers alone may have lost its spelling.
+        // a frequent category would differ from training. But a number may have lost its spelling.
         let is_pooled = pipeline.is_pooled(self.feature);
-        let may_respell = !is_pooled || values.iter().flatten().all(is_unpadded_number);
-        if !may_respell && report.is_none() {
-            return None;
-        }
         let categories = pipeline.categories(self.feature);
         let mut respelled: Option<Vec<Option<&str>>> = None;
         for (row, value) in values.iter().enumerate() {
             let is_unknown =
                 |value: &&str| categories.binary_search_by(|known| known.as_str().cmp(value)).is_err();
             let Some(value) = value.filter(is_unknown).filter(|value| !is_missing(value)) else { continue };
+            let may_respell = !is_pooled || is_reformatted_number(value);
             let known = may_respell.then(|| self.find(categories, value)).flatten();
             let known = known.filter(|known| !is_pooled || is_unpadded_number(known));
             if known.is_some() {
@@ -75,6 +74,11 @@ impl CategoryMatcher {
     }
 }
 
+/// Returns true for a number as a program writes it after parsing, such as `250.1` and `-1.0`, but not `1.10`.
+fn is_reformatted_number(text: &str) -> bool {
+    is_unpadded_number(text) && (!text.contains('.') || !text.ends_with('0') || text.ends_with(".0"))
+}
+
 /// Returns true for a number that does not start with a padding zero.
 fn is_unpadded_number(text: &str) -> bool {
     !matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) && text.parse::<f64>().is_ok()
@@ -88,11 +92,12 @@ fn spelling_key(text: &str) -> String {
     key.parse::<f64>().ok().filter(|_| is_number).map_or(key, |number| number.to_string())
 }
 
-/// The values of a table that are not among a model's categories, counted by column. See
+/// The values of a table that are not among a model's categories or far outside its ranges, counted by column. See
 /// [`Predictor::check_categories`](super::Predictor::check_categories).
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct CategoryReport {
     counts: BTreeMap<String, [ValueCounts; 3]>,
+    pub(super) ranges: RangeReport,
 }
 
 /// The outcome of matching a value. The discriminant is its index in [`CategoryReport::counts`].
@@ -103,7 +108,7 @@ enum Treatment {
     Pooled,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct ValueCounts {
     rows: u64,
     /// The number of rows for each value, as it is displayed.
@@ -121,8 +126,17 @@ impl CategoryReport {
         };
         let counts = &mut self.counts.entry(column.into()).or_default()[treatment as usize];
         counts.rows += 1;
-        if counts.values.len() < MAX_COUNTED_VALUES || counts.values.contains_key(&shown) {
-            *counts.values.entry(shown).or_default() += 1;
+        counts.count(shown, 1);
+    }
+
+    /// Adds the counts of later rows.
+    pub fn merge(&mut self, later: Self) {
+        self.ranges.merge(later.ranges);
+        for (column, treatments) in later.counts {
+            for (own, later) in self.counts.entry(column).or_default().iter_mut().zip(treatments) {
+                own.rows += later.rows;
+                later.values.into_iter().for_each(|(shown, rows)| own.count(shown, rows));
+            }
         }
     }
 
@@ -153,11 +167,17 @@ impl CategoryReport {
                 notes.push(note.in_column(column));
             }
         }
-        condense(notes)
+        condense(notes.into_iter().chain(self.ranges.notes()))
     }
 }
 
 impl ValueCounts {
+    fn count(&mut self, shown: String, rows: u64) {
+        if self.values.len() < MAX_COUNTED_VALUES || self.values.contains_key(&shown) {
+            *self.values.entry(shown).or_default() += rows;
+        }
+    }
+
     fn most_frequent(&self) -> String {
         let mut values: Vec<_> = self.values.iter().collect();
         values.sort_by_key(|(_, rows)| std::cmp::Reverse(**rows));

@@ -30,7 +30,7 @@ impl Model {
     /// Combines `members`, each with its weight, into one self-contained model of the kind `ensemble`. Its scores are
     /// bit-identical to [`combine`](crate::ensemble::combine) over the members' scores, in this order.
     ///
-    /// Its `params` are `method` and the number of `members`. It has the first member's `seed`, and the largest of the
+    /// Its `params` are `method` and the number of `members`. It has the first member's `seed` and formats, and the largest of the
     /// members' `rows`. Its `pipeline` uses every feature and category that a member uses.
     ///
     /// Fails with [`WorkError::Input`] unless there are 1 to 100 members with the same task, target, classes and
@@ -48,12 +48,14 @@ impl Model {
             ("members".into(), Value::Int(members.len() as i64)),
         ];
         let (first, _) = members[0];
+        let mut params = Params(params.into());
+        params.copy_formats(&first.params);
         Ok(Model {
             task: first.task,
             target: first.target.clone(),
             classes: first.classes.clone(),
             kind: KIND.into(),
-            params: Params(params.into()),
+            params,
             seed: first.seed,
             rows: members.iter().map(|(model, _)| model.rows).max().unwrap_or(0),
             features: first.features.clone(),

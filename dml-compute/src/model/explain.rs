@@ -81,6 +81,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// probable class. A single model is explained on the scale of its raw scores, and an ensemble on that of its
     /// predicted values or probabilities.
     pub fn explain(&self, batch: &RecordBatch) -> Result<Explanation, PredictError> {
+        let batch = &*self.decoded(batch)?;
         self.explain_scores(batch, &self.scores(batch)?, None)
     }
 

@@ -1,21 +1,18 @@
 //! The columns that a model needs, and reading them from files and from JSON rows.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray};
 use arrow_schema::{Field, Schema};
 use dml_core::ColumnType;
 use serde_json::{Map, Value};
 
-use super::Model;
+use super::{Model, signature_of};
 use crate::{
     pipeline::EncodedFeature,
     table::{
-        self, ExpectedColumn, Location, MISSING_MARKERS, NameIndex, ReadOptions, TableError, TableReader,
-        canonical_texts, column_type, match_names,
+        self, CategoriesByValue, InputSignature, Location, ReadOptions, RowDecoder, TableError, TableReader,
+        column_type, match_names,
     },
 };
 
@@ -55,7 +52,7 @@ impl Model {
         match_names(&names, columns)[0]
     }
 
-    /// Returns a reader that parses each feature as the type it had in training, and leaves out no row.
+    /// Returns a reader that decodes rows by the model's [signature](Self::signature). To read many files, reuse it.
     pub fn reader(&self, options: ReadOptions) -> TableReader {
         reader_for(&[self], options)
     }
@@ -109,69 +106,22 @@ fn restore_spellings(
     values: &StringArray,
     found: ColumnType,
 ) -> Result<StringArray, TableError> {
-    let mut by_value: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for (category, canonical) in categories.iter().zip(canonical_texts(categories, found)) {
-        if let Some(canonical) = canonical {
-            by_value.entry(canonical).or_default().push(category);
-        }
-    }
-    let category = |(row, text): (u64, Option<&str>)| match text.and_then(|text| by_value.get(text)) {
-        None => Ok(text.map(String::from)),
-        Some(one) if one.len() == 1 => Ok(Some(one[0].into())),
-        // `1` and `true` both parse to 1, but only one of them is its spelling.
-        Some(several) if text.is_some_and(|text| is_sole_spelling(text, several)) => {
-            Ok(text.map(String::from))
-        }
-        Some(several) => Err(TableError::Ambiguous {
+    let by_value = CategoriesByValue::new(categories, found);
+    let mut restored = Vec::with_capacity(values.iter().len());
+    for (row, text) in (1..).zip(values) {
+        let category = text.map(|text| by_value.find(text)).transpose();
+        restored.push(category.map_err(|texts| TableError::Ambiguous {
             place: Location { row: Some(row), line: None, column: Some(name.into()) },
             value: text.unwrap_or_default().into(),
-            texts: several.iter().copied().map(Into::into).collect(),
-        }),
-    };
-    (1..).zip(values).map(category).collect()
-}
-
-/// Returns true if `text` is among `categories`, and no other is the same plain number or boolean.
-fn is_sole_spelling(text: &str, categories: &[&str]) -> bool {
-    let is_alike = |other: &&&str| {
-        other.eq_ignore_ascii_case(text)
-            || other.parse::<f64>().is_ok_and(|number| text.parse() == Ok(number))
-    };
-    categories.contains(&text) && categories.iter().filter(is_alike).count() == 1
+            texts,
+        })?);
+    }
+    Ok(restored.into())
 }
 
 /// Returns a reader for the features of all `models`, such as the members of an ensemble. See [`Model::reader`].
 pub fn reader_for(models: &[&Model], options: ReadOptions) -> TableReader {
-    let markers = |values: &[String]| -> Vec<&'static str> {
-        MISSING_MARKERS.iter().copied().filter(|marker| values.iter().any(|value| value == marker)).collect()
-    };
-    let features =
-        models.iter().flat_map(|model| model.used_features()).map(|(feature, categories)| ExpectedColumn {
-            name: feature.name.clone(),
-            required_type: Some(input_type(feature.r#type)),
-            was_integer: feature.r#type == ColumnType::Integer,
-            known_markers: markers(categories),
-        });
-    let targets = models.iter().map(|model| ExpectedColumn {
-        name: model.target.clone(),
-        required_type: None,
-        was_integer: false,
-        known_markers: markers(&model.classes),
-    });
-    // An evaluation uses the sample weights if the table has them.
-    let weights = models.iter().filter_map(|model| dml_core::Recipe::from_params(&model.params)?.weight);
-    let weights = weights.map(|name| ExpectedColumn {
-        name,
-        required_type: None,
-        was_integer: false,
-        known_markers: markers(&[]),
-    });
-    let mut seen = BTreeSet::new();
-    let expected =
-        features.chain(targets).chain(weights).filter(|column| seen.insert(column.name.clone())).collect();
-    let ignored =
-        models.iter().take(1).flat_map(|model| model.pipeline.ignored()).map(|(name, _)| name.into());
-    TableReader::new(options).expecting(expected, ignored.collect())
+    RowDecoder::new(signature_of(models), options).reader()
 }
 
 /// Converts JSON rows to a batch for `models`, which must have the same features. Also returns the columns `keep`,
@@ -181,51 +131,14 @@ pub fn reader_for(models: &[&Model], options: ReadOptions) -> TableReader {
 /// model uses are not parsed.
 pub fn rows_from_json(
     models: &[&Model],
-    mut rows: Vec<Map<String, Value>>,
+    rows: Vec<Map<String, Value>>,
     keep: &[String],
 ) -> Result<(RecordBatch, RecordBatch), TableError> {
-    let Some(first) = models.first() else { return Err(TableError::EmptyFile) };
-    let kept = kept_columns(&rows, keep)?;
-    let inputs = first.inputs();
-    let is_used = |at: usize| {
-        models
-            .iter()
-            .any(|model| model.pipeline.columns().get(at).is_some_and(|feature| feature.code.width() > 0))
-    };
-    let unused: Vec<&String> =
-        inputs.iter().enumerate().filter(|(at, _)| !is_used(*at)).map(|(_, (name, _))| name).collect();
-    let mut index = None;
-    for row in &mut rows {
-        if inputs.iter().filter(|(name, _)| row.contains_key(name)).count() < row.len() {
-            let index =
-                index.get_or_insert_with(|| NameIndex::new(inputs.iter().map(|(name, _)| name.as_str())));
-            for key in row.keys().cloned().collect::<Vec<_>>() {
-                match index.find(&key).map(|at| &inputs[at].0) {
-                    Some(name) if !row.contains_key(name) => {
-                        let value = row.remove(&key).unwrap_or_default();
-                        row.insert(name.clone(), value);
-                    }
-                    None if keep.contains(&key) => drop(row.remove(&key)),
-                    Some(_) | None => {}
-                }
-            }
-        }
-        for name in &unused {
-            row.get_mut(*name).map(Value::take);
-        }
+    if models.is_empty() {
+        return Err(TableError::EmptyFile);
     }
-    Ok((table::from_json_rows(&rows, &inputs)?, kept))
-}
-
-fn kept_columns(rows: &[Map<String, Value>], keep: &[String]) -> Result<RecordBatch, TableError> {
-    let is_absent = |name: &&String| !rows.is_empty() && rows.iter().all(|row| !row.contains_key(*name));
-    let missing: Vec<String> = keep.iter().filter(is_absent).cloned().collect();
-    if !missing.is_empty() {
-        return Err(TableError::MissingColumns { missing, found: rows[0].keys().cloned().collect() });
-    }
-    let kept = |row: &Map<String, Value>| {
-        keep.iter().map(|name| (name.clone(), row.get(name).cloned().unwrap_or_default())).collect()
-    };
-    let columns: Vec<_> = keep.iter().map(|name| (name.clone(), ColumnType::Text)).collect();
-    table::from_json_rows(&rows.iter().map(kept).collect::<Vec<_>>(), &columns)
+    let signatures: Vec<_> = models.iter().map(|model| model.pipeline_signature()).collect();
+    let decoded = RowDecoder::new(InputSignature::union(&signatures), ReadOptions::default())
+        .decode_json(&rows, keep)?;
+    Ok((decoded.rows, decoded.kept))
 }

@@ -12,7 +12,8 @@
 //! Version 2 differs from version 1 only in allowing compact trees in `learner`. Version 3 holds an
 //! [ensemble](Model::ensemble), whose members are in `learner`. Version 4 is any model or ensemble that was
 //! trained with a [`Recipe`]: its pipeline may have derived columns, and its `params` and `learner` may hold what
-//! earlier versions would ignore. Any other model is written as version 1.
+//! earlier versions would ignore. Version 5 also has [input formats](Model::formats) in `params`.
+//! Any other model is written as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
@@ -26,6 +27,8 @@ mod explain;
 mod inputs;
 mod json;
 mod onnx;
+mod ranges;
+mod signature;
 mod threshold;
 
 pub use categories::CategoryReport;
@@ -33,9 +36,14 @@ pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 pub use explain::OutputOptions;
 pub use inputs::{reader_for, rows_from_json};
+pub use signature::{FEATURE_SET_MARKER, signature_of};
 pub use threshold::class_index;
 
-use std::{collections::BTreeMap, ops::Deref, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    ops::Deref,
+    sync::{Arc, OnceLock},
+};
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema};
@@ -59,7 +67,7 @@ use crate::{
     pipeline::Pipeline,
     prepare::ColumnValues,
     registry::{AnyModel, Registry},
-    table::{ColumnView, TableError},
+    table::{ColumnView, InputFormats, InputSignature, TableError},
 };
 
 const MAGIC: &[u8; 8] = b"DMLMODEL";
@@ -70,6 +78,8 @@ const COMPACT_VERSION: u16 = 2;
 const ENSEMBLE_VERSION: u16 = 3;
 /// The version of a model or ensemble that was trained with a recipe.
 const RECIPE_VERSION: u16 = 4;
+/// The version of a model or ensemble with input formats.
+const FORMATS_VERSION: u16 = 5;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 const HEADER_LEN: usize = MAGIC.len() + 2;
@@ -147,7 +157,9 @@ impl Model {
             Recipe::from_params(&model.params).is_some()
                 || model.pipeline.derived().iter().any(|all| !all.is_empty())
         };
-        if members.chain([self]).any(has_recipe) {
+        if self.params.formats().is_some() {
+            FORMATS_VERSION
+        } else if members.chain([self]).any(has_recipe) {
             RECIPE_VERSION
         } else if self.is_ensemble() {
             ENSEMBLE_VERSION
@@ -174,9 +186,9 @@ impl Model {
             return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
-        if !(VERSION..=RECIPE_VERSION).contains(&version) {
+        if !(VERSION..=FORMATS_VERSION).contains(&version) {
             return Err(corrupt(format!(
-                "it has format version {version}, but this program supports versions {VERSION} to {RECIPE_VERSION}"
+                "it has format version {version}, but this program supports versions {VERSION} to {FORMATS_VERSION}"
             )));
         }
         let Some((content, checksum)) =
@@ -193,6 +205,9 @@ impl Model {
             Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
             Err(error) => Err(corrupt(error.to_string())),
         }?;
+        if model.params.formats().is_some_and(|json| InputFormats::from_json(json).is_none()) {
+            return Err(corrupt("its input formats are invalid".into()));
+        }
         let expected = model.format_version(model.decode_ensemble()?.as_ref());
         // Versions 1 and 2 are interchangeable, because the algorithm recognizes compact trees itself.
         if version.max(COMPACT_VERSION) != expected.max(COMPACT_VERSION) {
@@ -268,6 +283,7 @@ pub struct Predictor<M> {
     inputs: Vec<(String, ColumnType)>,
     /// One matcher for each text feature that has categories.
     matchers: Vec<CategoryMatcher>,
+    signature: OnceLock<Arc<InputSignature>>,
     loaded: Loaded,
     explainer: LazyExplainer,
     /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost). Each member of an ensemble has its own.
@@ -297,7 +313,15 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         });
         let matchers = categorical.map(|(at, _)| CategoryMatcher::new(at)).collect();
         let explainer = LazyExplainer::new(&model);
-        Ok(Self { inputs: model.inputs(), matchers, loaded, explainer, cost, model })
+        Ok(Self {
+            inputs: model.inputs(),
+            matchers,
+            signature: OnceLock::new(),
+            loaded,
+            explainer,
+            cost,
+            model,
+        })
     }
 
     /// Returns the underlying model.
@@ -315,12 +339,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// The table needs the columns in [`Model::required_inputs`], in any order. They are cast to those types, and
     /// other columns are ignored. A value that differs from a known category only in case, spacing, Unicode form or
     /// padding zeros counts as that category. Missing values and unseen categories are allowed; see
-    /// [`crate::pipeline`].
+    /// [`crate::pipeline`]. The model's [markers and formats](Model::formats) apply.
     pub fn predict(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
-        Ok(self.model.output(&self.scores(batch)?))
+        Ok(self.model.output(&self.scores(&*self.decoded(batch)?)?))
     }
 
-    /// Returns the predicted value or class probabilities of every row.
+    /// Returns the predicted value or class probabilities of every row. This applies no markers or formats, so the rows
+    /// should come from a [`RowDecoder`](crate::table::RowDecoder).
     pub fn scores(&self, batch: &RecordBatch) -> Result<Scores, PredictError> {
         self.scores_with_report(batch, None)
     }
@@ -351,13 +376,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         })
     }
 
-    /// Adds to `report` the values of `batch` that are not among the model's categories.
+    /// Adds to `report` the values of `batch` that are not among the model's categories, or far outside its ranges.
     pub fn check_categories(
         &self,
         batch: &RecordBatch,
         report: &mut CategoryReport,
     ) -> Result<(), PredictError> {
-        if self.has_categories() { self.with_columns(batch, Some(report), |_| Ok(())) } else { Ok(()) }
+        self.with_columns(batch, Some(report), |_| Ok(()))
     }
 
     /// Returns true if the model has a text feature with categories.
@@ -394,6 +419,15 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             if let Some(ColumnValues::Column(ColumnView::Text(values))) = columns[matcher.feature] {
                 let values = matcher.respell(pipeline, values, report.as_deref_mut());
                 respelled.extend(values.map(|values| (matcher.feature, values)));
+            }
+        }
+        if let Some(report) = report {
+            // Later rows are meant to lie beyond the time column's range.
+            let time = self.model.params.time_column();
+            for (column, values) in self.signature().columns.iter().zip(&columns) {
+                if let Some(values) = values.as_ref().filter(|_| time != Some(&column.name)) {
+                    report.ranges.check(column, values, batch.num_rows());
+                }
             }
         }
         for (feature, values) in &respelled {

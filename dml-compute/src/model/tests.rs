@@ -117,11 +117,11 @@ fn truncation_and_newer_versions_are_rejected() {
     }
     assert!(Model::from_bytes(&[bytes.as_slice(), b"x"].concat()).is_err());
     let mut newer = bytes.clone();
-    newer[MAGIC.len()] = 5;
+    newer[MAGIC.len()] = 6;
     let error = |bytes: &[u8]| Model::from_bytes(bytes).unwrap_err().to_string();
     assert_eq!(
         error(&newer),
-        "a model cannot be read: it has format version 5, but this program supports versions 1 to 4"
+        "a model cannot be read: it has format version 6, but this program supports versions 1 to 5"
     );
     assert_eq!(error(b"PK\x03\x04"), "a model cannot be read: it does not start with DMLMODEL");
     assert!(error(&bytes[..bytes.len() - 1]).contains("checksum"));
@@ -388,7 +388,7 @@ fn other_spellings_match_unless_they_may_be_pooled_categories() {
         predict_file(&with(false), "c,y\n-1.0,1\n7,1\nnew  york,1\nLima,1\n"),
         [1.0, 10.0, 100.0, 0.0]
     );
-    assert_eq!(predict_file(&with(true), "c,y\n-1.0,1\nnew york,1\n"), [1000.0, 1000.0]);
+    assert_eq!(predict_file(&with(true), "c,y\n-1.0,1\nnew york,1\n-1.00,1\n"), [1.0, 1000.0, 1000.0]);
     assert_eq!(predict_file(&with(true), "c,y\n-1.0,1\n7,1\n"), [1.0, 1000.0]);
 }
 
@@ -409,4 +409,19 @@ fn an_ignored_feature_is_not_needed_and_kept_columns_keep_their_spelling() {
         serde_json::json!([row["id"], row["phone"], row["n"]]),
         serde_json::json!(["1.10", "+4915", 7])
     );
+}
+
+#[test]
+fn the_format_with_input_formats_is_golden() {
+    let mut recipe = Recipe::default();
+    recipe.formats = Some(r#"{"missing":["-999"],"decimal":"comma"}"#.into());
+    let with_formats = Model { params: recipe.apply(&Params::default()), ..model() };
+    let golden = include_bytes!("../../tests/fixtures/formats-v5.dml");
+    std::fs::write("/tmp/sigr/v5.dml", with_formats.to_bytes()).unwrap();
+    assert_eq!(with_formats.to_bytes(), golden);
+    let read = Model::from_bytes(golden).unwrap();
+    let ensemble = Model::ensemble(dml_core::Method::Averaging, &[(&read, 1.0)]).unwrap();
+    for model in [read, Model::from_bytes(&ensemble.to_bytes()).unwrap()] {
+        assert_eq!(predict_file(&model, "x;colour\n1.003;red\n-999;red\n"), [4005.0, 5.0]);
+    }
 }

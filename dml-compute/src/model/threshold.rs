@@ -61,6 +61,7 @@ impl Model {
     pub fn with_threshold(mut self, probability: f64, positive: Option<&str>) -> Result<Self, WorkError> {
         let threshold = self.decision_threshold(probability, positive)?;
         let mut recipe = Recipe::from_params(&self.params).unwrap_or_default();
+        recipe.formats = self.params.formats().map(Into::into);
         recipe.threshold = Some(Threshold::Fixed(probability));
         recipe.positive = Some(self.classes[threshold.positive].clone());
         // Extending keeps the entries that belong to neither the recipe nor the algorithm, such as the test period.

@@ -31,6 +31,8 @@ pub fn train(
     let mut inputs = MemoryInputs::default();
     let dataset = inputs.put_table(&chunks, summary.columns);
     drop(chunks);
+    let mut request = request.clone();
+    request.options.default_formats = summary.formats;
     let mut training = LocalTraining::run(engine, request.plan(engine, &dataset)?, &mut inputs)?;
     training.notes = warnings_first(summary.notes.into_iter().chain(training.notes));
     Ok(training)

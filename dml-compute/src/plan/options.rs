@@ -1,5 +1,7 @@
 //! The options that trainings and studies share, and the recipe that follows from them.
 
+use std::collections::BTreeSet;
+
 use dml_core::{
     Column, ColumnType, Dataset, Effort, ErrorCode, Params, Recipe, Summary, Task, Threshold,
     dataset::Count,
@@ -9,7 +11,13 @@ use dml_core::{
 use serde::Serialize;
 
 use super::{NewRequirements, NewValidation, PlanError};
-use crate::{Engine, engine::missing_column_hint, metrics::THRESHOLD_METRICS, model::class_index};
+use crate::{
+    Engine,
+    engine::missing_column_hint,
+    metrics::THRESHOLD_METRICS,
+    model::{FEATURE_SET_MARKER, class_index},
+    table::InputFormats,
+};
 
 /// The options of a training or study that apply to all its models.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -62,6 +70,14 @@ pub struct FitOptions {
     #[serde(skip_serializing_if = "Option::is_none", default)]
     #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 2)))]
     pub recipe: Option<u32>,
+    /// The formats of the training file, as its upload reports them. The models read their input in these formats.
+    /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub formats: Option<InputFormats>,
+    /// The formats that apply unless `formats` or a recipe among the hyperparameters decides.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub default_formats: InputFormats,
     /// The resources that each work unit needs.
     #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
     pub requires: NewRequirements,
@@ -86,6 +102,8 @@ macro_rules! with_recipe_fields {
             positive: Option<String>,
             /// The version of the training procedure. Defaults to 2.
             recipe: Option<u32>,
+            /// The formats of the training file. Defaults to those of the dataset's latest upload.
+            formats: Option<$crate::table::InputFormats>,
             $($after)*
         }
 
@@ -104,6 +122,7 @@ macro_rules! with_recipe_fields {
                 options.threshold.clone_from(&self.threshold);
                 options.positive.clone_from(&self.positive);
                 options.recipe.clone_from(&self.recipe);
+                options.formats.clone_from(&self.formats);
                 options
             }
         }
@@ -180,7 +199,9 @@ impl RecipeRequest<'_> {
             }
             return Ok(RequestedRecipe::Current(recipe));
         }
-        let recipe = self.merge(Recipe::new(self.default_effort), target);
+        let mut recipe = Recipe::new(self.default_effort);
+        recipe.formats = stored_formats(&self.options.default_formats);
+        let recipe = self.merge(recipe, target);
         Ok(if self.options.recipe.is_some() || new_option.is_some() {
             RequestedRecipe::Current(recipe)
         } else if self.is_complete {
@@ -201,9 +222,35 @@ impl RecipeRequest<'_> {
         recipe.weight = options.weight.or(recipe.weight);
         recipe.time = options.time.or(recipe.time);
         recipe.threshold = options.threshold.or(recipe.threshold);
+        recipe.formats = options.formats.as_ref().map_or(recipe.formats, stored_formats);
         recipe.is_nested = false;
         recipe
     }
+}
+
+fn stored_formats(formats: &InputFormats) -> Option<String> {
+    (!formats.is_empty()).then(|| formats.to_json())
+}
+
+/// Validates a recipe's formats, and removes those of unused columns, which must not change the training's ID.
+fn used_formats(
+    recipe: &Recipe,
+    dataset: &Dataset,
+    problem: &LearningProblem,
+) -> Result<Option<String>, PlanError> {
+    /// Maximum size of the formats, which every job repeats, apart from an allowance for each column.
+    const MAX_BYTES: usize = 256 << 10;
+    const BYTES_PER_COLUMN: usize = 128;
+    let Some(json) = &recipe.formats else { return Ok(None) };
+    let formats = InputFormats::from_json(json).ok_or_else(|| reserved_name("dml.formats"))?;
+    let is_derived = dataset.columns.iter().any(|column| column.name.starts_with(FEATURE_SET_MARKER));
+    let used = problem.features.iter().chain([&problem.target]).chain(&recipe.weight);
+    let used: BTreeSet<&str> = used.map(String::as_str).collect();
+    let stored = stored_formats(&formats.restricted_to(|name| is_derived || used.contains(name)));
+    if stored.as_ref().is_some_and(|json| json.len() > MAX_BYTES + BYTES_PER_COLUMN * used.len()) {
+        return Err(bad_recipe("formats is too large: use the formats that the upload reported".into()));
+    }
+    Ok(stored)
 }
 
 fn bad_recipe(detail: String) -> PlanError {
@@ -284,6 +331,7 @@ pub(super) fn check_recipe(
         })?),
     };
     let mut recipe = recipe.clone();
+    recipe.formats = used_formats(&recipe, dataset, problem)?;
     recipe.positive = target.zip(positive).map(|(target, class)| class_label(target, class));
     Ok(recipe)
 }

@@ -130,6 +130,10 @@ impl RowSegment {
         Self { arrays, ends: block.rows.iter().map(|row| offset + row.end).collect() }
     }
 
+    pub(super) fn with_ends(arrays: Vec<ArrayRef>, ends: Vec<u64>) -> Self {
+        Self { arrays, ends }
+    }
+
     /// Removes and returns the rows after the first `rows`, if there are any.
     fn split_off(&mut self, rows: usize) -> Option<Self> {
         if rows == self.ends.len() {

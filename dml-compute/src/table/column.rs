@@ -62,7 +62,7 @@ impl Cell<'_> {
 
     /// Appends the value as a category label. Like [`Self::write`], but integral floats have no decimal
     /// point.
-    fn write_category(self, out: &mut String) {
+    pub(super) fn write_category(self, out: &mut String) {
         if let Self::Float(number) = self
             && number.abs() < 1e15
             && number.trunc() == number

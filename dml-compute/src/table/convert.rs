@@ -55,7 +55,7 @@ pub(crate) fn canonical_texts(texts: &[String], among: ColumnType) -> Vec<Option
     let format = format_of_strings("", texts.iter().map(String::as_str), among, &ReadOptions::default());
     let formatted = |text: &str| {
         let mut builder = ColumnBuilder::new(among);
-        let (format, _) = format.as_ref().ok().filter(|_| value::classify(text) == ValueType::Text)?;
+        let (format, ..) = format.as_ref().ok().filter(|_| value::classify(text) == ValueType::Text)?;
         format.push(&mut builder, text, true).ok()?;
         first_as_text(&builder.finish())
     };

@@ -3,7 +3,9 @@
 //! The types of the first rows usually hold for the whole file, so this pass also builds chunks
 //! speculatively.
 
+mod by_record;
 mod evidence;
+mod formats;
 mod resolve;
 mod rules;
 
@@ -13,13 +15,15 @@ use arrow_array::{ArrayRef, RecordBatch};
 use dml_core::ColumnType;
 use rayon::prelude::*;
 
+pub(super) use self::{
+    by_record::RecordInference,
+    evidence::Occurrences,
+    resolve::{PlannedColumn, format_of_strings, types},
+    rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
+};
 use self::{
     evidence::{ColumnEvidence, StringEvidence},
     resolve::plan,
-};
-pub(super) use self::{
-    resolve::{PlannedColumn, format_of_strings, types},
-    rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
 };
 use super::{
     Limits,
@@ -28,6 +32,7 @@ use super::{
     chunks::{Chunker, RowSegment},
     error::TableError,
     format::ColumnFormat,
+    formats::ValueFormat,
     notes::Note,
     number::NumberParser,
     records::RecordReader,
@@ -144,6 +149,8 @@ pub(super) struct InferredTable {
     pub(super) header_reader: RecordReader,
     pub(super) plan: Vec<PlannedColumn>,
     pub(super) notes: Vec<Note>,
+    /// The formats of the columns that are not canonical.
+    pub(super) formats: Vec<(String, ValueFormat)>,
     /// The blocks in the spool, in order.
     pub(super) blocks: Vec<BlockExtent>,
     pub(super) total: BlockExtent,
@@ -220,12 +227,14 @@ impl TypeInference {
             return Err(TableError::HeaderOnly { columns: names.len() });
         }
         let (plan, notes) = self.plan()?;
+        let formats =
+            formats::found_formats(&plan, &self.evidence, &self.rules, self.header_reader.delimiter());
         let chunks = match self.speculation {
             SpeculativeChunks::Active(_, chunks) => Some(*chunks),
             SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
         };
         let Self { header_reader, blocks, total, last_row_ends: [last_row_start, _], .. } = self;
-        Ok(InferredTable { header_reader, plan, notes, blocks, total, last_row_start, chunks })
+        Ok(InferredTable { header_reader, plan, notes, formats, blocks, total, last_row_start, chunks })
     }
 
     /// Parses all complete pending records. If several blocks have errors, returns that of the first.

@@ -34,7 +34,8 @@ pub fn from_json_rows(
         for ((name, wanted), builder) in columns.iter().zip(&mut builders) {
             let value = row.get(name);
             matched += usize::from(value.is_some());
-            push(builder, value.unwrap_or(&Value::Null))
+            to_cell(value.unwrap_or(&Value::Null))
+                .and_then(|cell| builder.push(cell))
                 .map_err(|error| error.error(location(i, name), describe(value), *wanted))?;
         }
         if matched < row.len() {
@@ -69,25 +70,21 @@ fn effective_type(rows: &[Map<String, Value>], name: &str, wanted: ColumnType) -
     }
 }
 
-fn push(builder: &mut ColumnBuilder, value: &Value) -> Result<(), ConversionError> {
+pub(super) fn to_cell(value: &Value) -> Result<Cell<'_>, ConversionError> {
     match value {
-        Value::Null => {
-            builder.push_missing();
-            Ok(())
-        }
-        Value::Bool(value) => builder.push(Cell::Boolean(*value)),
-        Value::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(integer), _) => builder.push(Cell::Integer(integer)),
-            (None, Some(number)) => builder.push(Cell::Float(number)),
-            (None, None) => Err(ConversionError::NotFinite),
+        Value::Null => Ok(Cell::Missing),
+        Value::Bool(value) => Ok(Cell::Boolean(*value)),
+        Value::Number(number) => match number.as_i64() {
+            Some(integer) => Ok(Cell::Integer(integer)),
+            None => number.as_f64().map(Cell::Float).ok_or(ConversionError::NotFinite),
         },
-        Value::String(text) => builder.push(Cell::Text(text)),
+        Value::String(text) => Ok(Cell::Text(text)),
         Value::Array(_) | Value::Object(_) => Err(ConversionError::WrongType),
     }
 }
 
 /// Formats a value for an error message. Arrays and objects are described by their type only.
-fn describe(value: Option<&Value>) -> String {
+pub(super) fn describe(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => "null".into(),
         Some(Value::Bool(value)) => value.to_string(),

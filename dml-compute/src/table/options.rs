@@ -18,7 +18,7 @@ use super::{
 const MAX_VALUE_BYTES: usize = 2 << 10;
 
 /// Maximum number of custom missing-value markers.
-const MAX_MARKERS: usize = 64;
+pub(super) const MAX_MARKERS: usize = 64;
 
 /// The type that the user chose for a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -90,6 +90,8 @@ pub struct Recipe {
     /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
     /// then evaluated on rows that did not select them.
     pub is_nested: bool,
+    /// The formats of the training file, as the JSON of `dml_compute::table::InputFormats`. They do not affect the fit.
+    pub formats: Option<String>,
 }
 
 impl Recipe {

@@ -88,6 +88,7 @@ fn a_recipe_round_trips_through_hyperparameters() {
         positive: Some("1".into()),
         threshold: Some(Threshold::Fixed(0.25)),
         is_nested: true,
+        formats: Some(r#"{"decimal":"comma"}"#.into()),
     };
     assert_eq!(Recipe::from_params(&full.apply(&own)).as_ref(), Some(&full));
     let replaced = Recipe::default().apply(&full.apply(&own));

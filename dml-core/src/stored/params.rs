@@ -19,6 +19,7 @@ const TIME_KEY: &str = "dml.time";
 const POSITIVE_KEY: &str = "dml.positive";
 const THRESHOLD_KEY: &str = "dml.threshold";
 const NESTED_KEY: &str = "dml.nested";
+const FORMATS_KEY: &str = "dml.formats";
 const STAGE_KEY: &str = "dml.stage";
 const TEST_FROM_KEY: &str = "dml.test_from";
 const TEST_UNTIL_KEY: &str = "dml.test_until";
@@ -48,6 +49,7 @@ impl Recipe {
             positive: text(POSITIVE_KEY),
             threshold,
             is_nested: params.bool(NESTED_KEY),
+            formats: text(FORMATS_KEY),
         })
     }
 
@@ -64,6 +66,7 @@ impl Recipe {
             (TIME_KEY, self.time.clone().map(Value::Text)),
             (POSITIVE_KEY, self.positive.clone().map(Value::Text)),
             (THRESHOLD_KEY, threshold),
+            (FORMATS_KEY, self.formats.clone().map(Value::Text)),
             (NESTED_KEY, self.is_nested.then_some(Value::Bool(true))),
         ];
         let mut params = params.hyperparameters();
@@ -111,7 +114,9 @@ impl Params {
     pub fn feature_level(&self) -> FeatureLevel {
         match self.0.get(VERSION_KEY) {
             None => FeatureLevel::FIRST,
-            Some(Value::Int(2)) if Stage::decode(self).is_ok() => Feature::Recipe2.level(),
+            Some(Value::Int(2)) if Stage::decode(self).is_ok() => {
+                self.formats().map_or(Feature::Recipe2, |_| Feature::InputFormats).level()
+            }
             Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
         }
     }
@@ -120,6 +125,24 @@ impl Params {
     pub fn hyperparameters(&self) -> Self {
         let own = self.0.iter().filter(|(name, _)| !name.starts_with(PREFIX));
         Self(own.map(|(name, value)| (name.clone(), value.clone())).collect())
+    }
+
+    /// Returns [`Recipe::formats`], which an ensemble may have without a recipe.
+    #[doc(hidden)]
+    pub fn formats(&self) -> Option<&str> {
+        self.0.contains_key(FORMATS_KEY).then(|| self.text(FORMATS_KEY))
+    }
+
+    /// Adds the [formats](Self::formats) of `other`.
+    #[doc(hidden)]
+    pub fn copy_formats(&mut self, other: &Self) {
+        self.0.extend(other.0.get(FORMATS_KEY).map(|formats| (FORMATS_KEY.into(), formats.clone())));
+    }
+
+    /// Returns [`Recipe::time`] without decoding the recipe.
+    #[doc(hidden)]
+    pub fn time_column(&self) -> Option<&str> {
+        self.0.contains_key(TIME_KEY).then(|| self.text(TIME_KEY))
     }
 
     /// Returns the start and the exclusive end of the test period of a model that is validated on later rows.

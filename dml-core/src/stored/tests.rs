@@ -50,6 +50,7 @@ fn a_recipe_and_a_stage_keep_their_encoding() {
         positive: Some("yes".into()),
         threshold: Some(Threshold::Tuned("f1".into())),
         is_nested: true,
+        formats: None,
     };
     let stage = Stage::Select { metric: Some("auc".into()), splits: vec![], candidates: vec![] };
     let own = params(r#"{"alpha":0.5}"#);

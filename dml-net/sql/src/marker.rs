@@ -14,7 +14,7 @@ use dml_core::{
 
 use crate::feature_set::FEATURE_SET_PREFIX;
 
-const MARKER_PREFIX: &str = "feature_set:";
+const MARKER_PREFIX: &str = dml_compute::model::FEATURE_SET_MARKER;
 
 /// The number of hexadecimal digits of the definition's digest in a marker. They cannot be guessed, so knowing them
 /// shows that someone with access to the feature set has applied it.

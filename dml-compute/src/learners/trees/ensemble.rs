@@ -348,6 +348,10 @@ impl Predict for TreeEnsemble {
         Some(importance)
     }
 
+    fn for_each_split(&self, visit: &mut dyn FnMut(usize, f64)) {
+        self.trees.iter().for_each(|tree| tree.for_each_split(visit));
+    }
+
     fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
         super::shap::background(self, rows).map(Some)
     }

@@ -130,6 +130,19 @@ pub(super) fn plain_bytes(leaves: u64, outputs: usize) -> u64 {
 }
 
 impl Tree {
+    /// Visits the feature and the threshold of each split, without expanding a compact tree.
+    pub(super) fn for_each_split(&self, visit: &mut dyn FnMut(usize, f64)) {
+        if let Some(compact) = &self.0.compact {
+            let tests = compact.nodes().iter().filter_map(|node| node.test());
+            return tests.for_each(|test| visit(test.feature as usize, test.threshold));
+        }
+        for node in self.nodes() {
+            if let TreeNode::Split { feature, threshold, .. } = *node {
+                visit(feature as usize, threshold);
+            }
+        }
+    }
+
     pub(super) fn from_plain(outputs: u32, gains: BTreeMap<u32, f64>, mut tree: PlainTree) -> Self {
         tree.nodes.shrink_to_fit();
         tree.values.shrink_to_fit();

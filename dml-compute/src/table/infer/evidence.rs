@@ -24,13 +24,13 @@ pub(super) const CATEGORY_MARKERS: [&str; 2] = ["NA", "None"];
 
 /// A number of values, and the first of them, shortened for display.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Occurrences {
-    pub(super) count: u64,
+pub(in crate::table) struct Occurrences {
+    pub(in crate::table) count: u64,
     pub(super) first: Option<Arc<str>>,
 }
 
 impl Occurrences {
-    fn add(&mut self, text: &str) {
+    pub(in crate::table) fn add(&mut self, text: &str) {
         self.count += 1;
         self.first.get_or_insert_with(|| Truncated(text).to_string().into());
     }
@@ -40,11 +40,11 @@ impl Occurrences {
         self.first = self.first.take().or(later.first);
     }
 
-    pub(super) fn any(&self) -> bool {
+    pub(in crate::table) fn any(&self) -> bool {
         self.first.is_some()
     }
 
-    pub(super) fn example(&self) -> &str {
+    pub(in crate::table) fn example(&self) -> &str {
         self.first.as_deref().unwrap_or_default()
     }
 }
@@ -74,6 +74,8 @@ pub(super) struct NumberEvidence {
     pub(super) has_plus_sign: bool,
     /// True if there is a plain number with a decimal point.
     pub(super) plain_decimal: bool,
+    /// True if some number has three or more digits after its last comma.
+    pub(super) has_thousandths: bool,
     /// Integers beyond 64 bits.
     pub(super) long_integers: Occurrences,
     /// Numbers that are not in plain syntax.
@@ -308,6 +310,7 @@ impl NumberEvidence {
             self.is_float[mark] |= reading == Some(true);
         }
         self.formatted.add(text);
+        self.has_thousandths |= number.mantissa.rsplit_once(',').is_some_and(|(_, digits)| digits.len() >= 3);
         if number.mantissa.contains(['.', ',']) {
             self.separated.add(text);
         }
@@ -328,6 +331,7 @@ impl NumberEvidence {
         self.plain_integer |= later.plain_integer;
         self.has_plus_sign |= later.has_plus_sign;
         self.plain_decimal |= later.plain_decimal;
+        self.has_thousandths |= later.has_thousandths;
         self.long_integers.merge(later.long_integers);
         self.formatted.merge(later.formatted);
         self.separated.merge(later.separated);

@@ -7,11 +7,13 @@ use dml_core::ColumnType;
 
 use super::{
     evidence::{CATEGORY_MARKERS, ColumnEvidence, DateEvidence, NumberEvidence},
+    formats::found_formats,
     rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
 };
 use crate::table::{
     error::TableError,
     format::ColumnFormat,
+    formats::ValueFormat,
     notes::{Note, counted},
     options::ReadOptions,
     value::{
@@ -71,19 +73,21 @@ pub(super) fn plan(
     Ok((plan, notes))
 }
 
-/// Returns the format in which `strings` hold values of a given type, and notes on it.
+/// Returns the format in which `strings` hold values of a given type, its stored form, and notes on it.
 pub(in crate::table) fn format_of_strings<'a>(
     name: &str,
     strings: impl Iterator<Item = &'a str>,
     r#type: ColumnType,
     options: &ReadOptions,
-) -> Result<(ColumnFormat, Vec<Note>), TableError> {
+) -> Result<(ColumnFormat, ValueFormat, Vec<Note>), TableError> {
     let rule = ColumnRule { r#type: TypeRule::Fixed(r#type), ..ColumnRule::default() };
     let rules = InferenceRules::new(TextSource::Csv, options, vec![rule]);
     let mut evidence = ColumnEvidence::default();
     let rows = strings.map(|text| evidence.observe(text, true, &rules, true)).count();
-    let (mut columns, notes) = plan(&[name.into()], &[evidence], &rules, (rows as u64, b','))?;
-    Ok((columns.remove(0).format, notes))
+    let evidence = [evidence];
+    let (mut columns, notes) = plan(&[name.into()], &evidence, &rules, (rows as u64, b','))?;
+    let (_, found) = found_formats(&columns, &evidence, &rules, b';').pop().unwrap_or_default();
+    Ok((columns.remove(0).format, found, notes))
 }
 
 /// The conventions that the unambiguous columns of a table follow.
@@ -112,11 +116,7 @@ impl<'a> TableEvidence<'a> {
             orders: [false; 3],
             markers: [false; 2],
         };
-        // Other columns must not change how a model's features are read: the model may have seen them as text.
-        let is_for_model = rules.columns.iter().any(|rule| matches!(rule.r#type, TypeRule::Compatible(_)));
-        let voters =
-            evidence.iter().zip(&rules.columns).filter(|(_, rule)| !is_for_model || rule.requires_parsing());
-        for (column, _) in voters {
+        for column in evidence {
             let Some(family) = family(column) else { continue };
             if family == ColumnType::Float && column.numbers.excluded[0] != column.numbers.excluded[1] {
                 table.marks[usize::from(column.numbers.excluded[0])] = true;
@@ -179,15 +179,6 @@ impl ColumnResolver<'_> {
                 self.notes.clear();
                 if self.is_lossless(inferred.r#type) { inferred } else { ColumnFormat::new(ColumnType::Text) }
             }
-            TypeRule::Compatible(needed) => {
-                let inferred = self.infer();
-                if self.is_compatible(inferred.r#type, needed) {
-                    inferred
-                } else {
-                    self.notes.clear();
-                    self.with_type(needed)?
-                }
-            }
         };
         let mut format = ColumnFormat { custom_markers: self.table.rules.custom_markers.clone(), ..format };
         if format.r#type == ColumnType::Text {
@@ -205,19 +196,6 @@ impl ColumnResolver<'_> {
         let are_plain_integers =
             inferred == ColumnType::Integer && !numbers.formatted.any() && !numbers.has_plus_sign;
         (has_no_strings || are_plain_integers) && !placeholders.any()
-    }
-
-    fn is_compatible(&self, inferred: ColumnType, needed: ColumnType) -> bool {
-        let strings = &self.evidence.strings;
-        let is_temporal = |r#type| matches!(r#type, ColumnType::Date | ColumnType::DateTime);
-        let is_empty = strings.missing() == self.table.rows;
-        // JSON numbers have lost their spelling, so the model matches them to its categories by value.
-        let has_no_strings = self.table.rules.source != TextSource::Csv && !strings.quoted;
-        inferred == needed
-            || is_empty
-            || inferred.is_numeric() && needed.is_numeric()
-            || is_temporal(inferred) && is_temporal(needed)
-            || needed == ColumnType::Text && has_no_strings && !self.evidence.placeholders.any()
     }
 
     /// Returns the format for a given type. Values that do not fit it become errors when they are parsed.

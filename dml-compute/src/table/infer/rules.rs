@@ -65,7 +65,7 @@ impl ColumnRule {
     pub(super) fn requires_parsing(&self) -> bool {
         match self.r#type {
             TypeRule::Inferred | TypeRule::Verbatim => false,
-            TypeRule::Fixed(r#type) | TypeRule::Compatible(r#type) => r#type != ColumnType::Text,
+            TypeRule::Fixed(r#type) => r#type != ColumnType::Text,
         }
     }
 }
@@ -89,7 +89,4 @@ pub(in crate::table) enum TypeRule {
     Verbatim,
     /// The user chose the type.
     Fixed(ColumnType),
-    /// A model needs this type. An inferred type that can be cast to it is kept, so that the model's training
-    /// file still yields the same dataset.
-    Compatible(ColumnType),
 }

@@ -39,6 +39,9 @@ use super::{
     temporary::TemporaryFile,
 };
 
+/// The unquoted CSV text for an array or an object in a column that must hold scalars.
+pub(super) const NESTED_FIELD: &str = "[]";
+
 /// Maximum ratio of the size of the filled-in values to the size of the JSON.
 const MAX_SPARSE_RATIO: u64 = 200;
 
@@ -122,6 +125,12 @@ impl NdJson {
             notes: Vec::new(),
             bytes: 0,
         }
+    }
+
+    /// Writes arrays and objects under these keys as [`NESTED_FIELD`], so that they fail only their own row.
+    pub(super) fn expecting_scalars(mut self, keys: ColumnSelection) -> Self {
+        self.writer.scalar_keys = keys;
+        self
     }
 
     /// Ends the previous file, to which any syntax error refers, and starts another file of the same table.

@@ -6,10 +6,11 @@
 use std::io::{self, BufWriter, Read, Write};
 
 use super::{
+    NESTED_FIELD,
     columns::KeyIndex,
     scanner::{JsonScalar, JsonScanner, SyntaxError},
 };
-use crate::table::{Limits, error::TableError, temporary::TemporaryFile, value};
+use crate::table::{Limits, error::TableError, names::ColumnSelection, temporary::TemporaryFile, value};
 
 /// The CSV text for null. An empty field would not work in a single-column table, where it is a blank line
 /// and is skipped.
@@ -43,6 +44,7 @@ impl From<TableError> for RecordError {
 pub(super) struct RowWriter {
     pub(super) limits: Limits,
     pub(super) index: KeyIndex,
+    pub(super) scalar_keys: ColumnSelection,
     pub(super) spool: BufWriter<Box<dyn TemporaryFile>>,
     /// The number of complete rows in all files.
     pub(super) count: u64,
@@ -58,6 +60,7 @@ impl RowWriter {
         Self {
             limits,
             index: KeyIndex::default(),
+            scalar_keys: ColumnSelection::default(),
             spool: BufWriter::new(spool),
             count: 0,
             file_start: 0,
@@ -120,6 +123,13 @@ impl RowWriter {
         }
         key.last_row = self.count + 1;
         match value.peek() {
+            Some(b'{' | b'[') if self.scalar_keys.contains(&self.path) => {
+                key.has_value = true;
+                value.skip_value()?;
+                self.fields.extend_from_slice(&encode_number(id)?);
+                self.fields.extend_from_slice(&encode_number(NESTED_FIELD.len())?);
+                self.fields.extend_from_slice(NESTED_FIELD.as_bytes());
+            }
             Some(b'{') if depth < MAX_PATH_KEYS => {
                 let parent_length = self.path.len();
                 value.enter();

@@ -1,36 +1,42 @@
 //! Matching a file's columns with those that the options and a model name.
 
+use std::collections::BTreeSet;
+
 use dml_core::ColumnType;
 
 use super::ReadContext;
 use crate::table::{
+    MISSING_MARKERS,
     error::{NameList, TableError, Truncated},
     infer::{ColumnRule, TypeRule},
     names::{ColumnSelection, match_names},
     options::TypeOverride,
 };
 
-/// A column that a model uses.
-#[derive(Debug, Clone)]
-pub(crate) struct ExpectedColumn {
-    pub(crate) name: String,
-    /// The type of a feature. `None` for the target, which is optional and must not cause an error.
-    pub(crate) required_type: Option<ColumnType>,
-    /// True if the column held integers in training.
-    pub(crate) was_integer: bool,
-    /// The missing-value markers that are among the column's categories or classes.
-    pub(crate) known_markers: Vec<&'static str>,
-}
-
 impl ReadContext<'_> {
     /// Returns the columns that are asked for by name.
     pub(super) fn selection(&self) -> ColumnSelection {
-        let expected = self.reader.expected.iter().map(|column| &column.name);
+        let expected = self.reader.expected().map(|column| &column.name);
         let names =
             expected.chain(self.options.types.keys()).chain(&self.options.keep).chain(&self.options.target);
-        let integers = self.reader.expected.iter().filter(|column| column.was_integer);
+        let integers = self.reader.features().filter(|column| column.r#type == ColumnType::Integer);
         ColumnSelection::new(names.map(String::as_str), self.reader.only_expected)
             .with_integers(integers.map(|column| column.name.as_str()))
+    }
+
+    /// Returns the features that a JSON row must not nest, because no other feature is flattened from them.
+    pub(super) fn scalar_features(&self) -> ColumnSelection {
+        let names = || self.reader.features().map(|column| column.name.as_str());
+        let parents: BTreeSet<&str> =
+            names().flat_map(|name| name.match_indices('.').map(|(at, _)| &name[..at])).collect();
+        ColumnSelection::new(names().filter(|name| !parents.contains(name)), false)
+    }
+
+    /// Returns true if a record names every feature of a model. It is then the header, whatever the rows below it hold.
+    pub(super) fn names_all_features(&self, fields: &[String]) -> bool {
+        let features: Vec<&str> = self.reader.features().map(|column| column.name.as_str()).collect();
+        (1..=fields.len()).contains(&features.len())
+            && !match_names(&features, &as_strs(fields)).contains(&None)
     }
 
     /// Fails unless `names` has every feature and every column to keep.
@@ -39,10 +45,11 @@ impl ReadContext<'_> {
     /// unknown keys too, the feature's name is probably misspelled.
     pub(super) fn check_required(&self, names: &[String], is_json: bool) -> Result<(), TableError> {
         let selection = self.selection();
-        let is_known = |name: &String| selection.contains(name) || self.reader.ignored.contains(name);
+        let inputs = || self.reader.decoder.iter().flat_map(|decoder| &decoder.signature.columns);
+        let is_known =
+            |name: &String| selection.contains(name) || inputs().any(|column| column.name == *name);
         let may_omit = is_json && self.reader.fills_absent_features && names.iter().all(is_known);
-        let features =
-            self.reader.expected.iter().filter(|column| column.required_type.is_some() && !may_omit);
+        let features = self.reader.features().filter(|_| !may_omit);
         let features: Vec<&str> = features.map(|column| column.name.as_str()).collect();
         for wanted in [features, as_strs(&self.options.keep)] {
             let found = match_names(&wanted, &as_strs(names));
@@ -81,12 +88,12 @@ impl ReadContext<'_> {
             let kept = match_names(&as_strs(&self.options.keep), &as_strs(names));
             kept.into_iter().flatten().for_each(|at| rules[at].r#type = TypeRule::Verbatim);
         }
-        let expected = &self.reader.expected;
-        let wanted: Vec<&str> = expected.iter().map(|column| column.name.as_str()).collect();
-        for (column, found) in expected.iter().zip(match_names(&wanted, &as_strs(names))) {
-            let Some(at) = found else { continue };
-            rules[at].r#type = column.required_type.map_or(TypeRule::Inferred, TypeRule::Compatible);
-            rules[at].known_markers = Some(column.known_markers.clone());
+        let outcomes = self.reader.decoder.iter().flat_map(|decoder| &decoder.signature.outcomes);
+        for outcome in outcomes {
+            let Some(at) = match_names(&[&outcome.name], &as_strs(names))[0] else { continue };
+            let is_class = |marker: &&str| outcome.categories.iter().any(|class| class == marker);
+            rules[at].r#type = TypeRule::Inferred;
+            rules[at].known_markers = Some(MISSING_MARKERS.iter().copied().filter(is_class).collect());
         }
         for (rule, chosen) in rules.iter_mut().zip(self.type_overrides(names)?) {
             if let Some(chosen) = chosen {

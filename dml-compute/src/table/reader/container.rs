@@ -141,6 +141,7 @@ fn spool(context: &ReadContext, mut input: Lookahead) -> io::Result<Box<dyn Temp
 
 pub(super) fn json_rows(context: &ReadContext) -> NdJson {
     NdJson::with_spool(context.temporary_file(), context.limits.clone(), context.selection())
+        .expecting_scalars(context.scalar_features())
 }
 
 pub(super) fn push_json(rows: &mut NdJson, mut input: Lookahead) -> Result<(), TableError> {

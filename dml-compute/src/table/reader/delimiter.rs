@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
+use dml_core::ColumnType;
+
 use super::{
     ReadContext,
     lookahead::Lookahead,
@@ -74,6 +76,12 @@ fn choose(context: &ReadContext, first_guess: Sample, text: &[u8], is_whole_file
     let split =
         |text: &[u8], delimiter| Sample::new(text, is_whole_file, Some(delimiter), context.limits).ok();
     let first = &first_guess.records[0];
+    if context.names_all_features(&first.fields) {
+        // Bad rows must not change how the others are split. A single column of numbers may have decimal commas.
+        let is_one_number =
+            first.width() == 1 && context.reader.features().all(|column| column.r#type != ColumnType::Text);
+        return is_one_number.then(|| split(text, b';')).flatten().unwrap_or(first_guess);
+    }
     let fits_first_line = first.width() == first_guess.width && first_guess.is_regular();
     if fits_first_line && first_guess.width > 1 {
         // In a file without a header, decimal commas can outnumber the delimiters of the first line.

@@ -4,8 +4,10 @@ use arrow_array::{Array, cast::AsArray};
 use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};
 
-use super::{ExpectedColumn, TableReader};
-use crate::table::{MISSING_MARKERS, ReadOptions, column_type};
+use super::TableReader;
+use crate::table::{
+    InputFormats, InputSignature, MISSING_MARKERS, ReadOptions, RowDecoder, SignatureColumn, column_type,
+};
 
 /// A column of an example table, with what is needed to read later files in the same way.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,16 +45,11 @@ impl TableReader {
     /// Like [`Model::reader`](crate::Model::reader), for a table that must have the columns `required` and may have
     /// those named in `optional`.
     pub fn for_columns(options: ReadOptions, required: &[InputColumn], optional: Vec<String>) -> Self {
-        let expected = required.iter().map(|column| ExpectedColumn {
-            name: column.name.clone(),
-            required_type: Some(column.accepted_type()),
-            was_integer: column.r#type == ColumnType::Integer,
-            known_markers: MISSING_MARKERS
-                .iter()
-                .copied()
-                .filter(|marker| column.literals.iter().any(|literal| literal == marker))
-                .collect(),
-        });
-        Self::new(options).expecting(expected.collect(), optional)
+        let formats = InputFormats::default();
+        let mut signature = InputSignature::of_columns(required, |_| true, &formats);
+        let optional =
+            optional.iter().map(|name| SignatureColumn::new(name, ColumnType::Text, false, &formats));
+        signature.columns.extend(optional);
+        RowDecoder::new(signature, options).reader()
     }
 }

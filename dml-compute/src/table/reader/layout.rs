@@ -124,6 +124,16 @@ fn roles(cells: &[String]) -> Vec<ColumnRole> {
     names().enumerate().map(role).collect()
 }
 
+/// Returns true for a common unit of measurement, such as `kg`, `[m/s]` or `°C`.
+fn is_unit(field: &str) -> bool {
+    const UNITS: &str = "mm cm m km in ft mi mg g kg t lb lbs oz ml l ms s sec min h hours days years pa hpa kpa bar psi \
+                         v mv a ma w kw mw kwh hz rpm k c f ppm mph usd eur gbp";
+    let text = field.trim().trim_matches(['(', ')', '[', ']']);
+    let base = text.split(['/', '²', '³', '^']).next().unwrap_or_default();
+    text.starts_with(['°', '%', 'µ', '$', '€', '£'])
+        || UNITS.split(' ').any(|unit| unit.eq_ignore_ascii_case(base))
+}
+
 struct Header {
     /// One cell per field of a row, or `None` if the file has no header.
     cells: Option<Vec<String>>,
@@ -190,6 +200,11 @@ impl<'a> HeaderSearch<'a> {
             self.context.note(Note::warning("units-row", message));
         }
         let cells = self.cells(at).unwrap_or_else(|| record.fields.clone());
+        if self.context.reader.is_for_prediction() && cells[1..] == record.fields {
+            let message =
+                "the rows have one more value than the header, so their first was taken for a row name";
+            self.context.note(Note::warning("index-column", message));
+        }
         Header { cells: Some(cells), rows_start: self.records[at + usize::from(has_units)].end }
     }
 
@@ -210,7 +225,10 @@ impl<'a> HeaderSearch<'a> {
                 ValueClass::Missing => true,
                 ValueClass::Text if is_typed(*class) => {
                     units += 1;
-                    values.all(|value| ValueClass::of(value) != ValueClass::Text)
+                    let reader = self.context.reader;
+                    // Words such as `pending` are a bad row, and skipping it would shift all predictions.
+                    (!reader.is_for_prediction() || !reader.marks_bad_rows() && is_unit(field))
+                        && values.all(|value| ValueClass::of(value) != ValueClass::Text)
                 }
                 ValueClass::Text => values.all(|value| value != field),
                 ValueClass::Number | ValueClass::Date | ValueClass::Boolean => false,
@@ -245,6 +263,10 @@ impl<'a> HeaderSearch<'a> {
     /// Returns true if the rows after a header that is one field short start with row names, as R writes them.
     fn has_row_names(&self, header: usize) -> bool {
         let rows = &self.records[header + 1..];
+        let fits_header = |row: &SampledRecord| row.width() == self.records[header].width();
+        if self.context.reader.is_for_prediction() && rows.iter().any(fits_header) {
+            return false;
+        }
         let names: Vec<&str> = rows.iter().map(|row| row.fields[0].as_str()).collect();
         let numbers: Option<Vec<u64>> = names.iter().map(|name| name.parse().ok()).collect();
         let is_counter = numbers.is_some_and(|numbers| {
@@ -274,6 +296,11 @@ impl<'a> HeaderSearch<'a> {
 
     /// Returns the index of the header or, if there is none, of the first row.
     fn table_start(&self) -> usize {
+        if let Some(at) =
+            self.records.iter().position(|record| self.context.names_all_features(&record.fields))
+        {
+            return at;
+        }
         let last = self.records.len() - 1;
         let Some(first) = (0..=last).find(|at| self.may_start_table(*at)) else { return 0 };
         let later = (first + 1..last).take(MAX_METADATA_RECORDS).find(|at| self.is_better_header(*at, first));

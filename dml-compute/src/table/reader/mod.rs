@@ -4,12 +4,14 @@
 //!
 //! 1. [`container`]: decompression, and the choice of format. [`archive`] and [`parts`] read several files as one table.
 //! 2. Arrow and Parquet have their own readers. Spreadsheets and JSON are converted to CSV.
-//! 3. [`text`]: for CSV, the [`encoding`], the [`layout`] of the header, the [`footer`] and type inference.
+//! 3. [`text`]: for CSV, the [`encoding`], the [`layout`] of the header, the [`footer`] and type inference. Rows for
+//!    prediction go to [`decode`] instead of inference.
 //! 4. [`output`]: type overrides that the earlier stages did not apply, and checks on the finished table.
 
 mod archive;
 mod columns;
 mod container;
+mod decode;
 mod decompress;
 mod delimiter;
 mod encoding;
@@ -37,7 +39,6 @@ use std::{
 use arrow_array::{RecordBatch, new_null_array};
 use dml_core::{Column, ColumnType};
 
-pub(crate) use self::columns::ExpectedColumn;
 use self::lookahead::{Counted, Lookahead};
 pub use self::{
     archive::{MAX_FILES, PartsWriter, choose_files, pack_directory},
@@ -45,7 +46,7 @@ pub use self::{
     input_column::InputColumn,
 };
 use super::{
-    Limits,
+    BadRows, ERROR_COLUMN, InputFormats, Limits, RowDecoder, SignatureColumn,
     chunks::{batch, concat},
     column::data_type,
     error::TableError,
@@ -87,6 +88,8 @@ pub struct TableSummary {
     pub columns: Vec<Column>,
     /// Notes on how the file was read, with warnings first.
     pub notes: Vec<Note>,
+    /// The formats that were given or inferred, for a model that is trained on the table.
+    pub formats: InputFormats,
 }
 
 /// Reads a table in any supported format, which it detects from the content.
@@ -112,10 +115,8 @@ pub struct TableReader {
     limits: Limits,
     max_expanded_bytes: u64,
     is_json: bool,
-    /// The columns that a model uses. Empty unless the rows are for prediction.
-    expected: Vec<ExpectedColumn>,
-    /// The features that the model has but does not use.
-    ignored: Vec<String>,
+    /// Set if the rows are for prediction.
+    decoder: Option<RowDecoder>,
     only_expected: bool,
     /// True if the caller adds the features that JSON rows omit.
     fills_absent_features: bool,
@@ -130,8 +131,7 @@ impl TableReader {
             limits: Limits::default(),
             max_expanded_bytes: u64::MAX,
             is_json: false,
-            expected: Vec::new(),
-            ignored: Vec::new(),
+            decoder: None,
             only_expected: false,
             fills_absent_features: false,
             temporary_storage: Arc::new(LocalStorage),
@@ -166,11 +166,32 @@ impl TableReader {
     /// option names, without parsing them.
     #[must_use]
     pub fn skipping_unused_columns(self) -> Self {
-        Self { only_expected: !self.expected.is_empty(), ..self }
+        Self { only_expected: self.expected().count() > 0, ..self }
     }
 
-    pub(crate) fn expecting(self, expected: Vec<ExpectedColumn>, ignored: Vec<String>) -> Self {
-        Self { expected, ignored, ..self }
+    /// Sets the treatment of rows that cannot be decoded. It has no effect unless the rows are for prediction.
+    #[must_use]
+    pub fn with_bad_rows(self, bad_rows: BadRows) -> Self {
+        Self { decoder: self.decoder.map(|decoder| decoder.with_bad_rows(bad_rows)), ..self }
+    }
+
+    pub(super) fn decoding(decoder: RowDecoder) -> Self {
+        let options = decoder.options.clone();
+        Self { decoder: Some(decoder), ..Self::new(options) }
+    }
+
+    /// Returns the columns that a model cannot do without.
+    fn features(&self) -> impl Iterator<Item = &SignatureColumn> {
+        self.decoder.iter().flat_map(|decoder| &decoder.signature.columns).filter(|column| column.required)
+    }
+
+    /// Returns the columns that a prediction or an evaluation uses.
+    fn expected(&self) -> impl Iterator<Item = &SignatureColumn> {
+        self.features().chain(self.decoder.iter().flat_map(|decoder| &decoder.signature.outcomes))
+    }
+
+    fn marks_bad_rows(&self) -> bool {
+        self.decoder.as_ref().is_some_and(|decoder| decoder.bad_rows == BadRows::Mark)
     }
 
     /// Reads a table, and passes its chunks to `sink`. A table without rows is an error.
@@ -216,26 +237,30 @@ impl TableReader {
 
     /// Returns true if each row must yield a prediction, so that none may be left out on a guess.
     fn is_for_prediction(&self) -> bool {
-        !self.expected.is_empty()
+        self.decoder.is_some()
     }
 
     /// Returns a batch without rows that has the columns which a reader for prediction yields.
     pub fn no_rows(&self) -> RecordBatch {
         let kept = self.options.keep.iter().map(|name| (name.clone(), ColumnType::Text));
+        let kept = kept.chain(self.marks_bad_rows().then(|| (ERROR_COLUMN.into(), ColumnType::Text)));
         self.with_absent_features(&RecordBatch::new_empty(schema_of(&kept.collect::<Vec<_>>())))
     }
 
     /// Appends a column of missing values for each feature that `rows` lacks.
     fn with_absent_features(&self, rows: &RecordBatch) -> RecordBatch {
+        let Some(decoder) = &self.decoder else { return rows.clone() };
         let schema = rows.schema();
         let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-        let wanted: Vec<&str> = self.expected.iter().map(|column| column.name.as_str()).collect();
+        let wanted: Vec<&str> = self.expected().map(|column| column.name.as_str()).collect();
         let mut fields = schema.fields().to_vec();
         let mut arrays = rows.columns().to_vec();
-        for (column, found) in self.expected.iter().zip(match_names(&wanted, &names)) {
-            if let (Some(r#type), None) = (column.required_type, found) {
-                fields.push(arrow_schema::Field::new(&column.name, data_type(r#type), true).into());
-                arrays.push(new_null_array(&data_type(r#type), rows.num_rows()));
+        for (column, found) in self.expected().zip(match_names(&wanted, &names)) {
+            if column.required && found.is_none() {
+                let r#type = data_type(decoder.signature.accepted_type(column));
+                let at = fields.len() - usize::from(self.marks_bad_rows());
+                arrays.insert(at, new_null_array(&r#type, rows.num_rows()));
+                fields.insert(at, arrow_schema::Field::new(&column.name, r#type, true).into());
             }
         }
         batch(&arrow_schema::Schema::new(fields).into(), arrays, rows.num_rows())

@@ -8,7 +8,10 @@ use super::{
     spellings,
     totals::{self, LastRow},
 };
-use crate::table::{columnar::TypedTable, error::TableError, notes::Note, statistics::Statistics};
+use crate::table::{
+    InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, notes::Note,
+    statistics::Statistics,
+};
 
 pub(super) fn read_typed(
     context: &ReadContext,
@@ -16,18 +19,49 @@ pub(super) fn read_typed(
     sink: &mut dyn ChunkSink,
 ) -> Result<TableSummary, TableError> {
     context.check_required(table.source_names(), false)?;
+    if let Some(decoder) = &context.reader.decoder {
+        return decode_typed(context, decoder, table, sink);
+    }
     let mut output = Output { is_typed: true, ..Output::for_text(context, sink) };
     for chunk in &mut *table {
         output.push(chunk?)?;
     }
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
     output.warn_about(last_row, summary.rows, false);
+    let formats = InputFormats::new(context.options, output.retyper.iter().flat_map(Retyper::formats));
+    Ok(TableSummary { formats, ..summary })
+}
+
+fn decode_typed(
+    context: &ReadContext,
+    decoder: &RowDecoder,
+    table: &mut dyn TypedTable,
+    sink: &mut dyn ChunkSink,
+) -> Result<TableSummary, TableError> {
+    let mut output = Output { is_typed: true, ..Output::for_text(context, sink) };
+    let mut statistics = None;
+    let mut notes: Vec<Note> = Vec::new();
+    for chunk in &mut *table {
+        let decoded = decoder.decode_batch(&chunk?, output.rows)?;
+        let fields = decoded.rows.schema_ref().fields().iter();
+        let types = fields.filter_map(|field| Some((field.name().clone(), column_type(field.data_type())?)));
+        statistics.get_or_insert_with(|| Statistics::new(&types.collect::<Vec<_>>())).update(&decoded.rows);
+        for note in decoded.notes {
+            if !notes.iter().any(|earlier| earlier.code == note.code && earlier.columns == note.columns) {
+                notes.push(note);
+            }
+        }
+        output.push(decoded.rows)?;
+    }
+    notes.extend(table.notes());
+    let (summary, last_row) = output.summarize(statistics.as_ref().unwrap_or(table.statistics()), notes);
+    output.warn_about(last_row, summary.rows, false);
     Ok(summary)
 }
 
 /// A sink with the overrides in front of it.
 pub(super) struct Output<'a> {
-    context: &'a ReadContext<'a>,
+    pub(super) context: &'a ReadContext<'a>,
     sink: &'a mut dyn ChunkSink,
     /// True if no earlier stage has applied `--type` and `--missing`.
     is_typed: bool,
@@ -81,7 +115,7 @@ impl<'a> Output<'a> {
         if last_row == LastRow::Ordinary {
             notes.extend(totals::labeled_rows(statistics, self.rows));
         }
-        (TableSummary { rows: self.rows, columns, notes }, last_row)
+        (TableSummary { rows: self.rows, columns, notes, formats: InputFormats::default() }, last_row)
     }
 
     /// Adds a warning for a last row that was kept although it may hold totals. `can_skip` is set if the format

@@ -13,6 +13,7 @@ use crate::table::{
     convert::cast_column,
     error::TableError,
     format::ColumnFormat,
+    formats::ValueFormat,
     import::location,
     infer::format_of_strings,
     notes::Note,
@@ -36,6 +37,7 @@ pub(super) struct Retyper {
 struct ColumnState {
     /// The format of the column's strings, decided from the first chunk that has any.
     format: Option<ColumnFormat>,
+    found: ValueFormat,
     merger: Option<SpellingMerger>,
 }
 
@@ -60,7 +62,7 @@ impl Retyper {
             let declared = column_type(array.data_type()).expect("chunks have supported types");
             types.push((name.clone(), chosen.map_or(declared, |chosen| chosen.r#type)));
             let merger = chosen.filter(|chosen| chosen.merge_spellings).map(|_| SpellingMerger::default());
-            columns.push(ColumnState { format: None, merger });
+            columns.push(ColumnState { merger, ..ColumnState::default() });
         }
         let statistics = Statistics::new(&types);
         Ok(Some(Self { options: options.clone(), markers, types, columns, statistics, notes: Vec::new() }))
@@ -78,9 +80,10 @@ impl Retyper {
             if column_type(array.data_type()) != Some(*wanted) {
                 let strings = array.as_string::<i32>();
                 if state.format.is_none() && strings.null_count() < strings.len() {
-                    let (format, notes) =
+                    let (format, found, notes) =
                         format_of_strings(name, strings.iter().flatten(), *wanted, &self.options)?;
                     state.format = Some(format);
+                    state.found = found;
                     self.notes.extend(notes);
                 }
                 let format = state.format.clone().unwrap_or_else(|| ColumnFormat::new(*wanted));
@@ -98,6 +101,11 @@ impl Retyper {
 
     pub(super) fn statistics(&self) -> &Statistics {
         &self.statistics
+    }
+
+    /// Returns the formats in which strings were parsed.
+    pub(super) fn formats(&self) -> impl Iterator<Item = (String, ValueFormat)> {
+        self.types.iter().zip(&self.columns).map(|((name, _), state)| (name.clone(), state.found.clone()))
     }
 
     pub(super) fn notes(&self) -> Vec<Note> {

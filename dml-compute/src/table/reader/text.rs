@@ -1,15 +1,18 @@
 //! Reading the rows of a text table whose layout is known.
 
-use std::io::{self, Read, Seek};
+use std::io::{self, Read, Seek, Write};
 
 use super::{
-    ChunkSink, ReadContext, TableSummary, footer,
+    ChunkSink, ReadContext, TableSummary,
+    decode::SpooledRows,
+    footer,
     layout::{ColumnRole, Layout},
     output::Output,
     totals::LastRow,
 };
 use crate::table::{
     error::TableError,
+    formats::InputFormats,
     import::CsvTable,
     infer::{ColumnRule, InferenceRules, InferredTable, Presence, TextSource, TypeInference},
     names::index_note,
@@ -38,6 +41,12 @@ pub(super) fn read_from(
     produce: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<(), TableError>) -> Result<(), TableError>,
 ) -> Result<TableSummary, TableError> {
     context.check_required(&layout.source_names, layout.source == TextSource::Json)?;
+    if let Some(decoder) = &context.reader.decoder {
+        let rules = column_rules(context, layout)?;
+        let mut spool = context.temporary_file();
+        produce(&mut |bytes| Ok(spool.write_all(bytes)?))?;
+        return SpooledRows { context, layout, decoder, spool }.decode(rules, sink);
+    }
     let rules = InferenceRules::new(layout.source, context.options, column_rules(context, layout)?);
     let new_inference = || TypeInference::new(layout.record_reader(context.limits), rules.clone());
     let mut spool = context.temporary_file();
@@ -51,9 +60,7 @@ pub(super) fn read_from(
     let last_row_start = inferred.last_row_start;
     let (summary, last_row) = finish(inferred, &mut spool, &mut output)?;
 
-    let may_drop_rows = context.options.skip_footer.is_none()
-        && !context.reader.is_for_prediction()
-        && layout.source != TextSource::Json;
+    let may_drop_rows = context.options.skip_footer.is_none() && layout.source != TextSource::Json;
     if last_row != LastRow::Totals || !may_drop_rows {
         output.warn_about(last_row, summary.rows, layout.source != TextSource::Json);
         return Ok(summary);
@@ -106,10 +113,12 @@ fn finish(
     output: &mut Output,
 ) -> Result<(TableSummary, LastRow), TableError> {
     spool.rewind()?;
+    let formats = InputFormats::new(output.context.options, inferred.formats.clone());
     let mut table = CsvTable::new(spool, inferred);
     if table.reusable_chunks() == 0 {
         output.restart();
     }
     table.by_ref().try_for_each(|chunk| output.push(chunk?))?;
-    Ok(output.summarize(table.statistics(), table.notes()))
+    let (summary, last_row) = output.summarize(table.statistics(), table.notes());
+    Ok((TableSummary { formats, ..summary }, last_row))
 }

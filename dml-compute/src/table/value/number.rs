@@ -5,11 +5,22 @@ use std::borrow::Cow;
 use unicode_normalization::UnicodeNormalization;
 
 /// The decimal separator. The other of the two characters may separate thousands.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
 pub(in crate::table) enum DecimalMark {
     #[default]
     Point,
     Comma,
+}
+
+impl DecimalMark {
+    pub(in crate::table) fn description(self) -> &'static str {
+        match self {
+            Self::Point => "decimal point",
+            Self::Comma => "decimal comma",
+        }
+    }
 }
 
 /// Thousands separators that are never decimal separators: spaces of several widths, and apostrophes.

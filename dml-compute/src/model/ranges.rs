@@ -1,0 +1,118 @@
+//! The training range of numeric features, and the values that lie far outside it.
+//!
+//! A model file stores no minimum or maximum, so the range is estimated unless the training dataset is at hand.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Model;
+use crate::{
+    pipeline::FeatureEncoding,
+    prepare::ColumnValues,
+    registry::AnyModel,
+    table::{Note, SignatureColumn, ValueRange, counted},
+};
+
+/// Distance from an exact range, in multiples of its width, from which a value is far outside it.
+const EXACT_MARGIN: f64 = 3.0;
+
+/// The same for the range of a feature's split thresholds, which leaves out the tails of the distribution.
+const SPLIT_MARGIN: f64 = 20.0;
+
+/// Number of distinct thresholds below which they say too little about a feature's range.
+const MIN_THRESHOLDS: usize = 8;
+
+/// Estimates the ranges of standardized features.
+pub(super) fn estimate_from_moments(model: &Model, columns: &mut [SignatureColumn]) {
+    // None of n values is more than sqrt(n) standard deviations from their mean (Samuelson 1968, "How deviant can you be?").
+    let deviations = (model.rows as f64).sqrt().clamp(10.0, 100.0);
+    for (feature, column) in model.pipeline.columns().iter().zip(columns) {
+        // Counts are encoded with a mean of 0 and a standard deviation of 1, whatever their values.
+        if let FeatureEncoding::Standard { mean, std } = feature.code
+            && (mean, std) != (0.0, 1.0)
+        {
+            add_estimate(column, (mean - 2.0 * std, mean + 2.0 * std), (deviations - 2.0) * std);
+        }
+    }
+}
+
+/// Estimates the ranges of the features that trees split.
+pub(super) fn estimate_from_splits(model: &Model, fitted: &dyn AnyModel, columns: &mut [SignatureColumn]) {
+    let mut thresholds = vec![(f64::INFINITY, f64::NEG_INFINITY, Vec::new()); model.pipeline.width()];
+    fitted.for_each_split(&mut |encoded, threshold| {
+        // The largest threshold separates missing values from all others.
+        if let Some((min, max, distinct)) =
+            thresholds.get_mut(encoded).filter(|_| threshold.abs() < f64::from(f32::MAX))
+        {
+            *min = min.min(threshold);
+            *max = max.max(threshold);
+            if distinct.len() < MIN_THRESHOLDS && !distinct.contains(&threshold) {
+                distinct.push(threshold);
+            }
+        }
+    });
+    let mut encoded = 0;
+    for (at, (feature, column)) in model.pipeline.columns().iter().zip(columns).enumerate() {
+        if let Some((min, max, distinct)) = thresholds.get(encoded)
+            && feature.code == FeatureEncoding::Number
+            && distinct.len() == MIN_THRESHOLDS
+        {
+            add_estimate(column, (*min, *max), SPLIT_MARGIN * (max - min));
+        }
+        encoded += model.pipeline.feature_width(at);
+    }
+}
+
+fn add_estimate(column: &mut SignatureColumn, (min, max): (f64, f64), margin: f64) {
+    let rounded = |value: f64| format!("{value:.3e}").parse().unwrap_or(value);
+    let range = ValueRange { min: rounded(min), max: rounded(max), estimated: true };
+    if column.r#type.is_numeric() && (range.max - range.min).is_finite() {
+        column.widen(Some(range), Some((min - margin, max + margin)));
+    }
+}
+
+/// The values that lie far outside the training range, by column.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct RangeReport(BTreeMap<String, Outliers>);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Outliers {
+    rows: u64,
+    first: f64,
+    range: ValueRange,
+}
+
+impl RangeReport {
+    pub(super) fn check(&mut self, column: &SignatureColumn, values: &ColumnValues, rows: usize) {
+        let Some(range) = column.range else { return };
+        let margin = EXACT_MARGIN * (range.max - range.min);
+        let bounds =
+            if range.estimated { column.plausible } else { Some((range.min - margin, range.max + margin)) };
+        let Some((low, high)) = bounds.filter(|(low, high)| low < high) else { return };
+        let mut outliers =
+            (0..rows).filter_map(|row| values.number(row)).filter(|value| !(low..=high).contains(value));
+        if let Some(first) = outliers.next() {
+            self.add(column.name.clone(), Outliers { rows: 1 + outliers.count() as u64, first, range });
+        }
+    }
+
+    fn add(&mut self, column: String, outliers: Outliers) {
+        self.0.entry(column).and_modify(|own| own.rows += outliers.rows).or_insert(outliers);
+    }
+
+    pub(super) fn merge(&mut self, later: Self) {
+        later.0.into_iter().for_each(|(column, outliers)| self.add(column, outliers));
+    }
+
+    pub(super) fn notes(&self) -> impl Iterator<Item = Note> {
+        self.0.iter().map(|(column, Outliers { rows, first, range })| {
+            let rows = counted(*rows, "row");
+            let example = if first.abs() < 1e15 { first.to_string() } else { format!("{first:e}") };
+            let message = format!(
+                "{rows} with a value far outside the training range ({range}), such as {example}; check the unit and the format"
+            );
+            Note::warning("outside-training-range", message).in_column(column)
+        })
+    }
+}

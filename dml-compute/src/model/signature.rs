@@ -1,0 +1,102 @@
+//! The input signature of a model.
+
+use std::{
+    borrow::Cow,
+    ops::Deref,
+    sync::{Arc, OnceLock},
+};
+
+use arrow_array::RecordBatch;
+use dml_core::{Column, ColumnType, Recipe, Task};
+
+use super::{Loaded, Model, Predictor, ranges};
+use crate::{
+    registry::Registry,
+    table::{InputFormats, InputSignature, ReadOptions, RowDecoder, SignatureColumn, TableError},
+};
+
+/// The prefix of the column that marks the output of a feature set. The formats of a model with such a column describe
+/// the raw columns, not its features.
+#[doc(hidden)]
+pub const FEATURE_SET_MARKER: &str = "feature_set:";
+
+impl Model {
+    /// Returns the formats of the training file. They are empty if it was canonical, or if the model does not record them.
+    pub fn formats(&self) -> InputFormats {
+        self.params.formats().and_then(InputFormats::from_json).unwrap_or_default()
+    }
+
+    /// Returns the input signature. This loads the model, so prefer [`Predictor::signature`].
+    pub fn signature(&self) -> InputSignature {
+        match self.predictor(&Registry::default()) {
+            Ok(predictor) => predictor.build_signature(),
+            Err(_) => self.pipeline_signature(),
+        }
+    }
+
+    /// Returns the signature without the ranges that only the fitted parameters show.
+    pub(super) fn pipeline_signature(&self) -> InputSignature {
+        let is_derived = self.features.iter().any(|(name, _)| name.starts_with(FEATURE_SET_MARKER));
+        let formats = if is_derived { InputFormats::default() } else { self.formats() };
+        let features = self.pipeline.columns().iter().enumerate().map(|(at, feature)| SignatureColumn {
+            categories: self.pipeline.categories(at).to_vec(),
+            ..SignatureColumn::new(&feature.name, feature.r#type, feature.code.width() > 0, &formats)
+        });
+        let mut signature = InputSignature::trained(features.collect(), &formats);
+        // A column of integers accepts any number.
+        let target_type = if self.task == Task::Regression { ColumnType::Integer } else { ColumnType::Text };
+        let outcome = |name: &str, r#type| SignatureColumn::new(name, r#type, false, &formats);
+        signature
+            .outcomes
+            .push(SignatureColumn { categories: self.classes.clone(), ..outcome(&self.target, target_type) });
+        let weight = Recipe::from_params(&self.params).and_then(|recipe| recipe.weight);
+        signature.outcomes.extend(weight.map(|name| outcome(&name, ColumnType::Integer)));
+        ranges::estimate_from_moments(self, &mut signature.columns);
+        signature
+    }
+}
+
+/// Returns the signature of several models of one training, such as the members of an ensemble. This loads them.
+pub fn signature_of(models: &[&Model]) -> InputSignature {
+    InputSignature::union(&models.iter().map(|model| model.signature()).collect::<Vec<_>>())
+}
+
+impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    /// Returns the input signature, from which to create a [`RowDecoder`].
+    pub fn signature(&self) -> &Arc<InputSignature> {
+        self.signature.get_or_init(|| Arc::new(self.build_signature()))
+    }
+
+    /// Takes the ranges from the columns of the training dataset, which makes the warnings about them more sensitive.
+    #[must_use]
+    pub fn with_statistics(self, statistics: &[Column]) -> Self {
+        let signature = self.build_signature().with_statistics(statistics);
+        Self { signature: OnceLock::from(Arc::new(signature)), ..self }
+    }
+
+    fn build_signature(&self) -> InputSignature {
+        let mut signature = self.model.pipeline_signature();
+        let members: Vec<(&Model, &Loaded)> = match &self.loaded {
+            Loaded::Single(_) => vec![(self.model(), &self.loaded)],
+            Loaded::Ensemble(ensemble) => {
+                ensemble.members.iter().map(|(member, _)| (member.model(), &member.loaded)).collect()
+            }
+        };
+        for (model, loaded) in members {
+            ranges::estimate_from_moments(model, &mut signature.columns);
+            if let Loaded::Single(fitted) = loaded {
+                ranges::estimate_from_splits(model, &**fitted, &mut signature.columns);
+            }
+        }
+        signature
+    }
+
+    /// Applies the model's markers and formats to a batch, if it has any.
+    pub(super) fn decoded<'a>(&self, batch: &'a RecordBatch) -> Result<Cow<'a, RecordBatch>, TableError> {
+        if self.model.params.formats().is_none() {
+            return Ok(Cow::Borrowed(batch));
+        }
+        let decoder = RowDecoder::new(Arc::clone(self.signature()), ReadOptions::default());
+        Ok(Cow::Owned(decoder.decode_batch(batch, 0)?.rows))
+    }
+}

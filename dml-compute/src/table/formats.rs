@@ -1,0 +1,144 @@
+//! The conventions in which a training file wrote its values.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use super::{
+    options::{MAX_MARKERS, ReadOptions},
+    value::{date::DateFormat, number::DecimalMark},
+};
+
+/// The number formats, date formats and missing-value markers of a file. Empty if all its values are canonical.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct InputFormats {
+    /// The values that were declared to mean missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "markers")]
+    #[cfg_attr(feature = "schema", schemars(length(max = 64)))]
+    pub missing: Vec<String>,
+    /// The decimal separator of the columns that state none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) decimal: Option<DecimalMark>,
+    /// The formats of single columns, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) columns: BTreeMap<String, ValueFormat>,
+}
+
+/// The way in which the values of one column are written.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ValueFormat {
+    /// The decimal separator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) decimal: Option<DecimalMark>,
+    /// True if `1.125` has a thousands point even in comma-separated text, where it could be canonical.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) thousands_point: bool,
+    /// A currency, or `%`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) unit: Option<String>,
+    /// `dmy`, `mdy`, `ymd` or a strftime pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub(super) date_format: Option<DateFormat>,
+    /// True if a marker such as `NA` is a category in quotes, and missing without them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) quoted_markers: bool,
+}
+
+impl InputFormats {
+    /// Returns true for the formats of a file with canonical values.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the JSON that a training and its models store.
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("formats are plain data")
+    }
+
+    /// Parses the result of [`Self::to_json`].
+    pub fn from_json(json: &str) -> Option<Self> {
+        serde_json::from_str(json).ok()
+    }
+
+    /// Returns the formats without the entries of the columns that `keep` rejects.
+    #[must_use]
+    pub fn restricted_to(&self, keep: impl Fn(&str) -> bool) -> Self {
+        let mut formats = self.clone();
+        formats.columns.retain(|name, _| keep(name));
+        formats
+    }
+
+    /// Returns the format of a column.
+    pub fn column(&self, name: &str) -> ValueFormat {
+        let own = self.columns.get(name).cloned().unwrap_or_default();
+        ValueFormat { decimal: own.decimal.or(self.decimal), ..own }
+    }
+
+    /// Combines the options of an upload with the formats that its columns turned out to have.
+    pub(super) fn new(options: &ReadOptions, found: impl IntoIterator<Item = (String, ValueFormat)>) -> Self {
+        let mut columns: BTreeMap<String, ValueFormat> = found.into_iter().collect();
+        // A column whose numbers happen to have no separator follows the others.
+        let is_used = |mark: &DecimalMark| columns.values().any(|format| format.decimal == Some(*mark));
+        let decimal = options.decimal.or([DecimalMark::Comma, DecimalMark::Point].into_iter().find(is_used));
+        for format in columns.values_mut() {
+            format.decimal.take_if(|mark| Some(*mark) == decimal);
+        }
+        columns.retain(|_, format| !format.is_empty());
+        let mut missing = options.missing.clone().unwrap_or_default();
+        missing.sort_unstable();
+        missing.dedup();
+        Self { missing, decimal, columns }
+    }
+}
+
+impl ValueFormat {
+    /// Returns true if nothing is stated about the column.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl fmt::Display for ValueFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let decimal = self.decimal.map(|mark| mark.description().to_owned());
+        let unit = self.unit.as_ref().map(|unit| format!("unit {unit}"));
+        let dates = self.date_format.as_ref().map(|format| match format {
+            DateFormat::Order(order) => order.description().to_owned(),
+            DateFormat::Pattern(pattern) => pattern.to_string(),
+        });
+        let markers = self.quoted_markers.then(|| "unquoted markers are missing".to_owned());
+        let parts: Vec<String> = [decimal, unit, dates, markers].into_iter().flatten().collect();
+        f.write_str(&parts.join(", "))
+    }
+}
+
+fn markers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let markers = Vec::<String>::deserialize(deserializer)?;
+    if markers.len() > MAX_MARKERS {
+        return Err(D::Error::custom(format!("use at most {MAX_MARKERS} markers")));
+    }
+    Ok(markers)
+}
+
+impl Serialize for DateFormat {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(match self {
+            Self::Order(order) => order.name(),
+            Self::Pattern(pattern) => pattern,
+        })
+    }
+}
+
+impl<'de> Deserialize<'de> for DateFormat {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let options = ReadOptions::from_pairs([("date_format", String::deserialize(deserializer)?)]);
+        let format = options.ok().and_then(|options| options.date_format);
+        format.ok_or_else(|| D::Error::custom("use dmy, mdy, ymd or a pattern with a year and a month"))
+    }
+}

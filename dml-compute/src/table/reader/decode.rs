@@ -1,0 +1,328 @@
+//! Reading the rows of a text table by a signature.
+//!
+//! One pass usually suffices. The spooled rows are read again if a column of integers has a float, or if a model without
+//! formats meets ambiguous cells. Columns outside the signature get their types from an earlier pass.
+
+use std::io::{BufRead, BufReader, Seek};
+
+use dml_core::ColumnType;
+
+use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
+use crate::table::{
+    BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError,
+    chunks::{Chunker, RowSegment},
+    column::{Cell, ColumnBuilder},
+    counted,
+    decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
+    format::ColumnFormat,
+    infer::{ColumnRule, InferenceRules, Presence, RecordInference, TextSource, TypeRule},
+    records::{CsvRecord, RecordReader},
+    temporary::TemporaryFile,
+    value::number::DecimalMark,
+};
+
+/// Numbers of cells and of input bytes after which decoded rows are passed on.
+const SEGMENT_CELLS: usize = 64 << 10;
+const SEGMENT_BYTES: u64 = 1 << 20;
+
+/// The spooled rows of a table.
+pub(super) struct SpooledRows<'a> {
+    pub(super) context: &'a ReadContext<'a>,
+    pub(super) layout: &'a Layout,
+    pub(super) decoder: &'a RowDecoder,
+    pub(super) spool: Box<dyn TemporaryFile>,
+}
+
+/// The way in which a column of the file is read in one pass.
+struct ColumnPlan<'a> {
+    source: usize,
+    /// The column's entry in the signature. Without one, `format` applies; with one, only its type does.
+    entry: Option<&'a SignatureColumn>,
+    format: ColumnFormat,
+    assumed: Conventions,
+}
+
+impl<'a> SpooledRows<'a> {
+    pub(super) fn decode(
+        mut self,
+        rules: Vec<ColumnRule>,
+        sink: &mut dyn ChunkSink,
+    ) -> Result<TableSummary, TableError> {
+        let (mut plan, mut notes) = self.plan(rules)?;
+        let mut output = Output::for_text(self.context, sink);
+        let mut pass = loop {
+            let mut pass = Pass::new(self.decoder, self.layout, &plan);
+            self.for_each_record(|reader, record| pass.push(reader, record, &plan, &mut output))?;
+            if !pass.revise(&mut plan) {
+                break pass;
+            }
+            output.restart();
+        };
+        if let Some(error) = pass.first_error {
+            return Err(error);
+        }
+        pass.flush(&mut output)?;
+        pass.chunks.last_chunk().map_or(Ok(()), |chunk| output.push(chunk))?;
+        if pass.chunks.count() == 0 {
+            return Err(TableError::HeaderOnly { columns: self.layout.names.len() });
+        }
+        let table = TableFindings::new(pass.decoders());
+        notes.extend(pass.decoders().flat_map(|cells| cells.notes(&table)));
+        if pass.blank_lines > 0 {
+            let message = format!("skipped {} between the rows", counted(pass.blank_lines, "blank line"));
+            notes.push(match self.layout.names.len() {
+                1 => Note::warning("skipped-lines", format!("{message}; write a missing value as NA")),
+                _ => Note::info("empty-rows", message),
+            });
+        }
+        let (summary, last_row) = output.summarize(pass.chunks.statistics(), notes);
+        output.warn_about(last_row, summary.rows, self.layout.source != TextSource::Json);
+        Ok(summary)
+    }
+
+    /// Plans the first pass, and infers the columns that the signature does not decode.
+    fn plan(&mut self, mut rules: Vec<ColumnRule>) -> Result<(Vec<ColumnPlan<'a>>, Vec<Note>), TableError> {
+        let Self { context, layout, decoder, .. } = *self;
+        let names: Vec<&str> = layout.names.iter().map(String::as_str).collect();
+        let skipped = ColumnRule { presence: Presence::Skipped, ..ColumnRule::default() };
+        let mut copied = vec![skipped.clone(); rules.len()];
+        let mut plan = Vec::new();
+        for (source, (rule, entry)) in rules.iter_mut().zip(decoder.signature.identify(&names)).enumerate() {
+            let is_inferred = rule.presence != Presence::Skipped && rule.r#type == TypeRule::Inferred;
+            let entry =
+                entry.filter(|entry| entry.required || is_inferred && entry.r#type != ColumnType::Text);
+            if let Some(SignatureColumn { r#type, .. }) = entry {
+                plan.push(ColumnPlan {
+                    source,
+                    entry,
+                    format: ColumnFormat::new(*r#type),
+                    assumed: Conventions::default(),
+                });
+                *rule = skipped.clone();
+            } else if names[source] == ERROR_COLUMN && decoder.bad_rows == BadRows::Mark {
+                *rule = skipped.clone();
+            } else if rule.r#type == TypeRule::Verbatim {
+                std::mem::swap(rule, &mut copied[source]);
+            }
+        }
+        // The model's markers apply to a target of classes, but must not erase an identifier that is copied.
+        let mut with_markers = context.options.clone();
+        with_markers.missing = Some(decoder.markers().to_vec());
+        let inference = |options: &ReadOptions, rules| {
+            RecordInference::new(InferenceRules::new(layout.source, options, rules))
+        };
+        let mut inferences: Vec<_> =
+            inference(&with_markers, rules).into_iter().chain(inference(context.options, copied)).collect();
+        if !inferences.is_empty() {
+            self.for_each_record(|_, record| {
+                if let Ok(record) = record {
+                    inferences.iter_mut().for_each(|inference| inference.observe(&record));
+                }
+                Ok(())
+            })?;
+        }
+        let mut notes = Vec::new();
+        for inference in inferences {
+            let (columns, found) = inference.finish(&layout.names, layout.delimiter)?;
+            notes.extend(found);
+            plan.extend(columns.into_iter().map(|column| ColumnPlan {
+                source: column.source,
+                entry: None,
+                format: column.format,
+                assumed: Conventions::default(),
+            }));
+        }
+        plan.sort_by_key(|column| column.source);
+        if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
+    }
+
+    /// Visits each record, or the error of a row with the wrong number of fields.
+    fn for_each_record(
+        &mut self,
+        mut visit: impl FnMut(&RecordReader, Result<CsvRecord, TableError>) -> Result<(), TableError>,
+    ) -> Result<(), TableError> {
+        self.spool.rewind()?;
+        let mut input = BufReader::new(&mut self.spool);
+        let mut reader = self.layout.record_reader(self.context.limits);
+        loop {
+            let mut bytes = input.fill_buf()?;
+            let available = bytes.len();
+            let found = if available == 0 { reader.finish() } else { reader.advance(&mut bytes) };
+            match found {
+                Ok(Some(found)) => visit(&reader, Ok(reader.record(found)))?,
+                Ok(None) if available == 0 => return Ok(()),
+                Ok(None) => {}
+                Err(error @ TableError::RaggedRow { .. }) => visit(&reader, Err(error))?,
+                Err(error) => return Err(error),
+            }
+            let consumed = available - bytes.len();
+            input.consume(consumed);
+        }
+    }
+}
+
+struct ColumnState<'a> {
+    cells: Option<CellDecoder<'a>>,
+    builder: ColumnBuilder,
+    /// True if an optional column has a value that does not fit its type.
+    has_strays: bool,
+}
+
+/// One pass over the rows.
+struct Pass<'a> {
+    columns: Vec<ColumnState<'a>>,
+    /// The fields that show whether a row has decimal commas, or comes from a download.
+    comma_fields: Vec<usize>,
+    /// The error column, if bad rows are marked.
+    errors: Option<ColumnBuilder>,
+    /// The first error if bad rows are not marked. It is held back, because a later pass may not have it.
+    first_error: Option<TableError>,
+    /// The file offset of the end of each row in the builders.
+    ends: Vec<u64>,
+    chunks: Chunker,
+    lines: u64,
+    blank_lines: u64,
+}
+
+impl<'a> Pass<'a> {
+    fn new(decoder: &'a RowDecoder, layout: &Layout, plan: &[ColumnPlan<'a>]) -> Self {
+        let dialect = match layout.source {
+            TextSource::Csv => Dialect::Delimited((layout.names.len() > 1).then_some(layout.delimiter)),
+            TextSource::Spreadsheet => Dialect::Spreadsheet,
+            TextSource::Json => Dialect::Json,
+        };
+        let mut columns = Vec::with_capacity(plan.len());
+        let mut types = Vec::with_capacity(plan.len() + 1);
+        let mut comma_fields = Vec::new();
+        for ColumnPlan { source, entry, format, assumed } in plan {
+            let mut cells = entry.map(|entry| CellDecoder::new(decoder, entry, dialect));
+            if let Some(cells) = &mut cells {
+                cells.assumed = *assumed;
+                let is_required = entry.is_some_and(|entry| entry.required);
+                if is_required && layout.delimiter == b',' && cells.stated_mark() == Some(DecimalMark::Comma)
+                {
+                    comma_fields.push(*source);
+                }
+            }
+            columns.push(ColumnState {
+                cells,
+                builder: ColumnBuilder::new(format.r#type),
+                has_strays: false,
+            });
+            types.push((layout.names[*source].clone(), format.r#type));
+        }
+        let is_marked = decoder.bad_rows == BadRows::Mark;
+        types.extend(is_marked.then(|| (ERROR_COLUMN.into(), ColumnType::Text)));
+        Self {
+            columns,
+            comma_fields,
+            errors: is_marked.then(|| ColumnBuilder::new(ColumnType::Text)),
+            first_error: None,
+            ends: Vec::new(),
+            chunks: Chunker::new(types),
+            lines: layout.start.lines,
+            blank_lines: 0,
+        }
+    }
+
+    fn decoders(&self) -> impl Iterator<Item = &CellDecoder<'a>> {
+        self.columns.iter().filter_map(|column| column.cells.as_ref())
+    }
+
+    fn push(
+        &mut self,
+        reader: &RecordReader,
+        record: Result<CsvRecord, TableError>,
+        plan: &[ColumnPlan],
+        output: &mut Output,
+    ) -> Result<(), TableError> {
+        self.blank_lines += reader.line().saturating_sub(self.lines + 1);
+        self.lines = reader.lines();
+        let error = match record {
+            Ok(record) => self.push_cells(reader, &record, plan),
+            Err(error) => {
+                self.columns.iter_mut().for_each(|column| column.builder.push_missing());
+                Some(error)
+            }
+        };
+        match (&mut self.errors, error) {
+            (Some(errors), Some(error)) => {
+                errors.push(Cell::Text(&error.to_string())).expect("any text is valid")
+            }
+            (Some(errors), None) => errors.push_missing(),
+            (None, error @ Some(_)) if self.first_error.is_none() => self.first_error = error,
+            (None, _) => {}
+        }
+        self.ends.push(reader.consumed());
+        let is_full = self.ends.len() * plan.len() >= SEGMENT_CELLS
+            || reader.consumed() - self.ends[0] >= SEGMENT_BYTES;
+        if is_full { self.flush(output) } else { Ok(()) }
+    }
+
+    /// Appends one value to every column, and returns the row's first error.
+    fn push_cells(
+        &mut self,
+        reader: &RecordReader,
+        record: &CsvRecord,
+        plan: &[ColumnPlan],
+    ) -> Option<TableError> {
+        let marks = self.comma_fields.iter().filter_map(|source| evident_mark(record.field(*source).0));
+        let row_mark = marks.max_by_key(|mark| *mark == DecimalMark::Comma);
+        let mut first_error = None;
+        for (column, ColumnPlan { source, entry, format, .. }) in self.columns.iter_mut().zip(plan) {
+            let (field, quoted) = record.field(*source);
+            let pushed = match &mut column.cells {
+                Some(cells) => {
+                    cells.row_mark = row_mark;
+                    cells.push_field(&mut column.builder, field, quoted)
+                }
+                None => format.push(&mut column.builder, field, quoted).map_err(CellError::from),
+            };
+            let Err(error) = pushed else { continue };
+            column.builder.push_missing();
+            if entry.is_some_and(|entry| !entry.required) {
+                column.has_strays = true;
+            } else if first_error.is_none() {
+                let wanted = column.cells.as_ref().map_or(format.r#type, CellDecoder::accepted_type);
+                first_error = Some(error.at(reader.location(*source), field.into(), wanted));
+            }
+        }
+        first_error
+    }
+
+    fn flush(&mut self, output: &mut Output) -> Result<(), TableError> {
+        let builders = self.columns.iter_mut().map(|column| &mut column.builder).chain(&mut self.errors);
+        let segment = RowSegment::with_ends(
+            builders.map(ColumnBuilder::finish).collect(),
+            std::mem::take(&mut self.ends),
+        );
+        if self.first_error.is_none() {
+            self.chunks.push(segment);
+        }
+        std::iter::from_fn(|| self.chunks.next_chunk()).try_for_each(|chunk| output.push(chunk))
+    }
+
+    /// Updates the plan with what this pass has found, and returns true if it changed. Each of the three changes
+    /// happens at most once per column.
+    fn revise(&self, plan: &mut [ColumnPlan]) -> bool {
+        let table = TableFindings::new(self.decoders());
+        let mut is_changed = false;
+        for (column, plan) in self.columns.iter().zip(plan) {
+            let Some(cells) = &column.cells else { continue };
+            let conventions = cells.conventions(&table);
+            if plan.assumed == Conventions::default() && conventions != plan.assumed {
+                plan.assumed = conventions;
+            } else if cells.has_floats() && plan.format.r#type != cells.accepted_type() {
+                plan.format = ColumnFormat::new(cells.accepted_type());
+            } else if column.has_strays {
+                // It must not fail a prediction. An evaluation reports the value.
+                plan.entry = None;
+                plan.format = ColumnFormat::new(ColumnType::Text);
+            } else {
+                continue;
+            }
+            is_changed = true;
+        }
+        is_changed
+    }
+}
