@@ -425,7 +425,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             // Later rows are meant to lie beyond the time column's range.
             let time = self.model.params.time_column();
             for (column, values) in self.signature().columns.iter().zip(&columns) {
-                if let Some(values) = values.as_ref().filter(|_| time != Some(&column.name)) {
+                if let Some(values) = values.as_ref().filter(|_| time != Some(column.name.as_str())) {
                     report.ranges.check(column, values, batch.num_rows());
                 }
             }

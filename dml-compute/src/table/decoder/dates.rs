@@ -28,8 +28,8 @@ impl CellDecoder<'_> {
     }
 
     pub(super) fn push_date(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {
-        let patterns = self.stated_formats().take_while(|format| matches!(format, DateFormat::Pattern(_)));
-        let by_pattern = patterns.into_iter().find_map(|pattern| pattern.parse(text));
+        let is_pattern = |format: &&DateFormat| matches!(format, DateFormat::Pattern(_));
+        let by_pattern = self.stated_formats().take_while(is_pattern).find_map(|pattern| pattern.parse(text));
         if let Some(ms) = by_pattern.or_else(|| parse_iso(text)) {
             return self.push_value(builder, Cell::DateTime(ms));
         }
