@@ -10,6 +10,7 @@ const MARKER: &str = "!@";
 
 // The latest value of these keys is current.
 const NOTES: &str = "notes";
+const FORMATS: &str = "formats";
 const REQUIREMENTS: &str = "requires";
 const INPUTS: &str = "inputs";
 const OWNER: &str = "owner";
@@ -21,7 +22,7 @@ const PREFIX: &str = "prefix";
 /// The data about a resource that is not part of its ID, as returned by [`Names::metadata`].
 ///
 /// To store a value, assign the resource the hidden name that one of the `*_name` functions returns. A value that is
-/// absent or unreadable reads as its default. Notes and inputs are generic because higher layers define their types.
+/// absent or unreadable reads as its default. Some values are generic because higher layers define their types.
 #[derive(Debug, Clone, Copy)]
 pub struct Metadata<'a>(&'a Names);
 
@@ -34,6 +35,16 @@ impl<'a> Metadata<'a> {
     /// Returns the name that stores [notes](Self::notes). Panics if they have no JSON form.
     pub fn notes_name(notes: &[impl Serialize]) -> String {
         Self::encode(NOTES, &notes)
+    }
+
+    /// Returns the number formats, date formats and missing markers of a dataset's latest upload.
+    pub fn formats<T: DeserializeOwned + Default>(self) -> T {
+        self.decode(FORMATS)
+    }
+
+    /// Returns the name that stores [formats](Self::formats). Panics if they have no JSON form.
+    pub fn formats_name(formats: &impl Serialize) -> String {
+        Self::encode(FORMATS, formats)
     }
 
     /// Returns the requirements of the resource's jobs.

@@ -13,6 +13,7 @@ mod ledger;
 mod level;
 #[cfg(feature = "compute")]
 mod lineage;
+mod max_failed;
 #[cfg(feature = "compute")]
 mod model;
 #[cfg(feature = "compute")]
@@ -74,6 +75,7 @@ pub use ledger::{
 pub use level::{LevelView, NodeLevel};
 #[cfg(feature = "compute")]
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
+pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};
 #[cfg(feature = "compute")]
