@@ -426,6 +426,11 @@ pub(crate) struct PredictArgs {
     /// The class that --threshold applies to [default: the model's positive class]
     #[arg(long, value_name = "CLASS", requires = "threshold")]
     pub(crate) positive: Option<String>,
+    /// Let up to this share of the rows fail, such as 0.01 or 1% [default: an invalid row fails the table]
+    ///
+    /// A failed row gets its reason in the column `error`. At least one row must succeed.
+    #[arg(long, value_name = "SHARE")]
+    pub(crate) max_failed: Option<dml_net::view::MaxFailed>,
     /// Name the prediction [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,

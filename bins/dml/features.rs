@@ -57,13 +57,11 @@ pub(crate) async fn training_dataset(
     session: &Session<'_>,
     fit: &FitArgs,
 ) -> Result<DatasetDetails, CliError> {
-    let raw = input::dataset(session, &fit.table, fit.read_options()?).await?;
-    match &fit.feature_set {
-        Some(feature_set) => {
-            Ok(DatasetDetails::new(apply(session, feature_set, &raw, None).await?, raw.notes))
-        }
-        None => Ok(raw),
+    let mut dataset = input::dataset(session, &fit.table, fit.read_options()?).await?;
+    if let Some(feature_set) = &fit.feature_set {
+        dataset.view = apply(session, feature_set, &dataset, None).await?;
     }
+    Ok(dataset)
 }
 
 async fn apply(

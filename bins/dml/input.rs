@@ -18,7 +18,7 @@ use dml_net::{
     client::FILE_PREFIX,
     protocol::format::{MAX_NAME_LEN, is_name_char},
     transport::source::TableUrl,
-    view::{DatasetDetails, DatasetView, ReadOptions, UploadOptions},
+    view::{DatasetDetails, DatasetView, MaxFailed, ReadOptions, UploadOptions},
 };
 use futures_util::stream;
 
@@ -73,6 +73,7 @@ pub(crate) async fn prediction_dataset(
     session: &Session<'_>,
     table: &str,
     model: String,
+    max_failed: Option<MaxFailed>,
     read: ReadOptions,
 ) -> Result<DatasetDetails, CliError> {
     if !is_file(table) {
@@ -81,8 +82,9 @@ pub(crate) async fn prediction_dataset(
     let name = dataset_name(Path::new(table));
     let is_taken = table != "-" && session.client.dataset(&name).await.is_ok();
     let mut options = UploadOptions::default();
-    options.name = Some(name).filter(|_| !is_taken);
+    options.name = Some(name).filter(|_| !is_taken && max_failed.is_none());
     options.model = Some(model);
+    options.max_failed = max_failed;
     options.read = read;
     send(session, table, &options).await
 }

@@ -6,11 +6,15 @@ use dml_compute::{
     Model, Registry,
     metrics::Report,
     model::{CategoryReport, OutputOptions, PredictError, Predictor},
-    table::{self, ChunkSpool, TableWriter},
+    table::{
+        self, BadRows, ChunkSink, ChunkSpool, ReadOptions, RowDecoder, RowErrors, TableError, TableWriter,
+        condense,
+    },
 };
 use dml_net::{
     Problem,
-    view::{DownloadOptions, Note},
+    sql::FeatureSetVersion,
+    view::{DownloadOptions, MaxFailed, Note},
 };
 
 use crate::{args::PredictArgs, console::Console, error::CliError, prediction_output::RowWriter, progress};
@@ -27,6 +31,7 @@ pub(crate) struct LocalPredictor {
     output: OutputOptions,
     download: DownloadOptions,
     slice_rows: usize,
+    max_failed: Option<MaxFailed>,
 }
 
 impl LocalPredictor {
@@ -47,18 +52,65 @@ impl LocalPredictor {
             let by_size = SLICE_CELLS / predictor.model().features.len().max(1);
             slice_rows = by_size.min(by_cost as usize).max(MIN_SLICE_ROWS);
         }
-        Ok(Self { predictor, output, download: options.output.options(), slice_rows })
+        Ok(Self {
+            predictor,
+            output,
+            download: options.output.options(),
+            slice_rows,
+            max_failed: options.max_failed,
+        })
     }
 
     pub(crate) fn model(&self) -> &Model {
         self.predictor.model()
     }
 
+    pub(crate) fn has_feature_set(&self) -> bool {
+        FeatureSetVersion::of_model(self.model()).is_some()
+    }
+
+    /// Returns the decoder for rows that have been through the model's feature set, if it has one.
+    pub(crate) fn decoder(&self, options: ReadOptions) -> RowDecoder {
+        let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
+        RowDecoder::new(self.predictor.signature().clone(), options).with_bad_rows(bad_rows)
+    }
+
+    /// Decodes the rows of a dataset that was uploaded with these missing markers. Also returns the warnings.
+    pub(crate) fn decode(
+        &self,
+        mut rows: ChunkSpool,
+        markers: &[String],
+    ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+        let decoder =
+            self.decoder(ReadOptions::from_pairs(markers.iter().map(|marker| ("missing", marker)))?);
+        let mut spool = ChunkSpool::default();
+        let mut notes = Vec::new();
+        for chunk in rows.chunks() {
+            let decoded = decoder.decode_batch(&chunk?, spool.rows())?;
+            notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
+            spool.push(decoded.rows).map_err(TableError::from)?;
+        }
+        Ok((spool, condense(notes)))
+    }
+
+    /// Returns the number of failed rows, unless they are too many.
+    pub(crate) fn count_failures(&self, rows: &mut ChunkSpool) -> Result<u64, Problem> {
+        let mut failed = 0;
+        let mut example = None;
+        for chunk in rows.chunks() {
+            let (_, errors) = RowErrors::split(&chunk?);
+            failed += errors.failed() as u64;
+            example = example.or_else(|| errors.first().map(String::from));
+        }
+        self.max_failed.unwrap_or(MaxFailed::ANY).check(failed, rows.rows(), &example.unwrap_or_default())?;
+        Ok(failed)
+    }
+
     /// Checks that the rows have the model's features, and returns notes on their unseen categories.
     pub(crate) fn check(&self, rows: &mut ChunkSpool) -> Result<Vec<Note>, Problem> {
         let mut categories = CategoryReport::default();
         for chunk in rows.chunks() {
-            let chunk = chunk?;
+            let (chunk, _) = RowErrors::split(&chunk?);
             let columns: Vec<&str> =
                 chunk.schema_ref().fields().iter().map(|field| field.name().as_str()).collect();
             self.model().find_inputs(&columns)?;
@@ -69,7 +121,7 @@ impl LocalPredictor {
 
     /// Evaluates the model, with its threshold, on rows that contain the target.
     pub(crate) fn evaluate(&self, rows: &mut ChunkSpool) -> Result<Report, PredictError> {
-        self.predictor.evaluate(rows.chunks().map(|chunk| Ok(chunk?)))
+        self.predictor.evaluate(rows.chunks().map(|chunk| Ok(RowErrors::split(&chunk?).0)))
     }
 
     /// Predicts the rows and streams the results to `out`.
@@ -81,6 +133,7 @@ impl LocalPredictor {
     ) -> Result<(), CliError> {
         let bar = progress::prediction(console, 0);
         bar.set_length(rows.rows());
+        let has_failures = self.count_failures(rows)? > 0;
         let mut writer = TableWriter::new(out.format());
         for chunk in rows.chunks() {
             let chunk = chunk.map_err(Problem::from)?;
@@ -88,8 +141,10 @@ impl LocalPredictor {
             for first in (0..chunk.num_rows().max(1)).step_by(self.slice_rows) {
                 let slice = chunk.slice(first, self.slice_rows.min(chunk.num_rows() - first));
                 let mut encode = || -> Result<Vec<u8>, Problem> {
-                    let scores = self.predictor.scores(&slice)?;
-                    let output = self.predictor.output_with(&slice, &scores, self.output)?;
+                    let (valid, errors) = RowErrors::split(&slice);
+                    let scores = self.predictor.scores(&valid)?;
+                    let output = self.predictor.output_with(&valid, &scores, self.output)?;
+                    let output = if has_failures { errors.merge(&output) } else { output };
                     let mut output =
                         table::prepend_columns(std::slice::from_ref(&slice), &self.download.keep, &output)?;
                     if self.download.escape_formulas {

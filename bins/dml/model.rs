@@ -8,7 +8,7 @@ use dml_core::{Params, Task};
 use dml_net::{
     Problem,
     sql::FeatureSetVersion,
-    view::{Lineage, ModelDetails, ModelVersionView},
+    view::{InputSignature, Lineage, ModelDetails, ModelVersionView},
 };
 use serde_json::{Value as Json, json};
 
@@ -24,6 +24,10 @@ use crate::{
 
 /// Maximum number of features in an importance chart.
 const MAX_SHOWN_FEATURES: usize = 20;
+
+/// Maximum number of columns in a signature, and of categories for each.
+const MAX_SHOWN_COLUMNS: usize = 100;
+const MAX_SHOWN_CATEGORIES: usize = 6;
 
 /// Maximum number of classes for which the confusion matrix is shown.
 const MAX_SHOWN_CLASSES: usize = 12;
@@ -141,6 +145,10 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
     let fields = fields.into_iter().chain(version.map(registry::version_fields).unwrap_or_default());
     let fields = fields.filter(|(_, value)| !value.is_empty());
     text.push_str(&borderless_table(fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)])));
+    if let Some(signature) = &model.signature {
+        text.push_str("\n\nInput signature\n");
+        text.push_str(&signature_table(signature));
+    }
     if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
         text.push_str(&format!("\n\nMetrics on {}\n", leaderboard::evaluated_rows(&report)));
         text.push_str(&metrics_table(&report));
@@ -169,6 +177,36 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
             counted(permutation.rows, "row")
         ));
         text.push_str(&permutation_chart(&permutation));
+    }
+    text
+}
+
+/// Lists the columns in training order, each with its type, its format and its values in training.
+fn signature_table(signature: &InputSignature) -> String {
+    let rows = signature.columns.iter().take(MAX_SHOWN_COLUMNS).map(|column| {
+        let values = match (&column.range, &column.categories[..]) {
+            _ if !column.required => "unused".into(),
+            (Some(range), _) => range.to_string(),
+            (None, all) if all.len() <= MAX_SHOWN_CATEGORIES => all.join(", "),
+            (None, all) => format!(
+                "{} and {} more",
+                all[..MAX_SHOWN_CATEGORIES].join(", "),
+                all.len() - MAX_SHOWN_CATEGORIES
+            ),
+        };
+        vec![
+            Cell::new(&column.name),
+            Cell::new(column.r#type.name()),
+            Cell::new(values),
+            Cell::new(&column.format),
+        ]
+    });
+    let mut text = borderless_table(rows);
+    if signature.columns.len() > MAX_SHOWN_COLUMNS {
+        text.push_str(&format!("\n  and {} more", signature.columns.len() - MAX_SHOWN_COLUMNS));
+    }
+    if !signature.missing.is_empty() {
+        text.push_str(&format!("\n  missing markers: '{}'", signature.missing.join("', '")));
     }
     text
 }

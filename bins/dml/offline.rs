@@ -11,12 +11,12 @@ use serde_json::json;
 
 use crate::{
     args::PredictArgs,
-    console::{Console, counted},
+    console::Console,
     error::CliError,
     input, leaderboard,
     local_prediction::LocalPredictor,
     output::TableFile,
-    prediction_output::deliver,
+    prediction_output::{deliver, predicted_rows},
 };
 
 /// Returns `true` if `model` is the path of an existing `.dml` file.
@@ -51,8 +51,11 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
             ),
             false => error,
         })?;
-    let reader =
-        model.reader(read_options).skipping_unused_columns().assuming_json(input::is_json(&options.table));
+    let reader = predictor
+        .decoder(read_options)
+        .reader()
+        .skipping_unused_columns()
+        .assuming_json(input::is_json(&options.table));
     let mut chunks = ChunkSpool::default();
     let (rows, mut notes) = match reader.read(input, &mut chunks) {
         Ok(table) => (table.rows, table.notes),
@@ -75,10 +78,12 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
         }
     };
 
+    let failed = predictor.count_failures(&mut chunks)?;
     notes.extend(predictor.check(&mut chunks)?);
     console.notes(&notes);
 
-    let mut metadata = json!({ "model": options.model, "target": model.target, "rows": rows });
+    let mut metadata =
+        json!({ "model": options.model, "target": model.target, "rows": rows, "rows_failed": failed });
     if let Some(output) = options.output.file() {
         metadata["file"] = json!(output);
     }
@@ -87,7 +92,7 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     }
     deliver(console, file, &metadata, async |out| predictor.write(console, &mut chunks, out).await).await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
-    let row_count = counted(rows, "row");
+    let row_count = predicted_rows(rows, failed, options.max_failed);
     console
         .eprint(&format!("predicted {} for {row_count} with {}{destination}", model.target, options.model));
     // The target column is optional. If present, it is used for evaluation.

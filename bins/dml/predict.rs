@@ -7,13 +7,12 @@ use dml_compute::{
     Model,
     table::{ChunkSpool, OutputFormat, find_columns},
 };
-use dml_core::{Digest, training::State};
+use dml_core::{Digest, Recipe, training::State};
 use dml_net::{
     ClientError, Problem,
-    sql::FeatureSetVersion,
     view::{
         DatasetView, DownloadOptions, Lineage, ModelView, Note, PredictionRequest, PredictionView,
-        ReadOptions,
+        ReadOptions, failed_rows,
     },
 };
 use http_body_util::BodyExt;
@@ -27,7 +26,7 @@ use crate::{
     input, leaderboard, listing,
     local_prediction::LocalPredictor,
     output::TableFile,
-    prediction_output::{Encoding, RowWriter, deliver},
+    prediction_output::{Encoding, RowWriter, deliver, predicted_rows},
     progress,
 };
 
@@ -46,27 +45,41 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         false => None,
     };
     let read = options.read.options(&options.output.keep)?;
-    let dataset = input::prediction_dataset(session, &options.table, model.reference(), read).await?;
+    let reader = if is_ensemble { model.training.to_string() } else { model.reference() };
+    let dataset =
+        input::prediction_dataset(session, &options.table, reader.clone(), options.max_failed, read).await?;
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     find_columns(&options.output.keep, &columns).map_err(Problem::from)?;
-    // The dataset that the model sees, which its feature set may have derived.
-    let mut predicted = dataset.id;
+    // The dataset that the model sees, after decoding and any feature set. A stored prediction prepares it itself.
+    let has_feature_set = local.as_ref().is_some_and(|(local, _)| local.has_feature_set());
+    let prepared = match has_feature_set || is_ensemble && options.max_failed.is_some() {
+        true => session.client.prepare_inputs(&reader, &dataset.id.to_string(), options.max_failed).await?,
+        false => dataset.clone(),
+    };
+    let mut predicted = prepared.id;
+    let mut failed = failed_rows(&prepared);
+    let mut input_notes: Vec<Note> = prepared.notes.iter().filter(|note| note.warning).cloned().collect();
     let (mut results, mut metadata, predictor) = if let Some((local, name)) = &local {
-        let (id, rows) = download_rows(session, local, &dataset).await?;
-        predicted = id;
-        let metadata =
-            json!({ "model": model.digest, "dataset": id, "target": model.target, "rows": dataset.rows });
+        let mut rows = download_rows(session, &prepared).await?;
+        if !input::is_file(&options.table) && !has_feature_set {
+            (rows, input_notes) = local.decode(rows, &dataset.formats.missing)?;
+        }
+        failed = local.count_failures(&mut rows)?;
+        let metadata = json!({ "model": model.digest, "dataset": predicted, "target": model.target, "rows": dataset.rows });
         (ResultSource::Local { predictor: local, rows }, metadata, name.clone())
     } else if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
-        (ResultSource::Ensemble { ensemble: &options.model, dataset: &dataset }, json!(ensemble), predictor)
+        (ResultSource::Ensemble { ensemble: &options.model, dataset: &prepared }, json!(ensemble), predictor)
     } else {
         let mut request = PredictionRequest::new(model.reference(), dataset.id.to_string());
         request.name.clone_from(&options.name);
         request.requires = options.requires.requirements();
-        let prediction = session.client.create_prediction(&request).await?.prediction;
-        let prediction = wait_until_finished(session, prediction).await?;
+        request.max_failed = options.max_failed;
+        let created = session.client.create_prediction(&request).await?;
+        failed = created.inputs.rows_failed;
+        input_notes = created.inputs.notes;
+        let prediction = wait_until_finished(session, created.prediction).await?;
         predicted = prediction.dataset;
         (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
     };
@@ -76,13 +89,10 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     // Rare categories are no surprise in the training dataset.
     let is_training_dataset = predicted == model.dataset;
     let mut notes = dataset.notes.clone();
-    if !is_training_dataset
-        && let Some(note) = forgotten_options(session, &model.dataset, &dataset.notes).await
-    {
-        session.console.notes(std::slice::from_ref(&note));
-        notes.push(note);
-    }
     if !is_training_dataset {
+        if Recipe::from_params(&model.params).is_none_or(|recipe| recipe.formats.is_none()) {
+            input_notes.extend(forgotten_options(session, &model.dataset, &dataset.notes).await);
+        }
         let categories = match &mut results {
             ResultSource::Local { predictor, rows } => Ok(predictor.check(rows)?),
             ResultSource::Stored(_) | ResultSource::Ensemble { .. } => {
@@ -91,13 +101,17 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         };
         // A failed request does not invalidate the predictions.
         match categories {
-            Ok(categories) => {
-                session.console.notes(&categories);
-                notes.extend(categories);
-            }
+            Ok(categories) => input_notes.extend(categories),
             Err(error) => session.console.eprint(&format!("cannot check for unseen categories: {error}")),
         }
     }
+    for note in input_notes {
+        if !notes.contains(&note) {
+            session.console.notes(std::slice::from_ref(&note));
+            notes.push(note);
+        }
+    }
+    metadata["rows_failed"] = json!(failed);
     if !notes.is_empty() {
         metadata["notes"] = json!(notes);
     }
@@ -129,7 +143,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     })
     .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
-    let rows = counted(dataset.rows, "row");
+    let rows = predicted_rows(dataset.rows, failed, options.max_failed);
     session.console.eprint(&format!("predicted {} for {rows} with {predictor}{destination}", model.target));
     if let Some(evaluation) = evaluation {
         session.console.eprint(&evaluation);
@@ -171,21 +185,10 @@ async fn download_model(
     Ok((LocalPredictor::new(combined, options)?, name))
 }
 
-/// Downloads the rows that a model predicts: the dataset, or the output of the model's feature set for it. Also
-/// returns the ID of their dataset.
-async fn download_rows(
-    session: &Session<'_>,
-    predictor: &LocalPredictor,
-    dataset: &DatasetView,
-) -> Result<(Digest, ChunkSpool), CliError> {
+async fn download_rows(session: &Session<'_>, dataset: &DatasetView) -> Result<ChunkSpool, CliError> {
     let spinner = progress::spinner(session.console, "downloading the rows".into());
-    let mut dataset = dataset.clone();
-    if let Some(version) = FeatureSetVersion::of_model(predictor.model()) {
-        let raw = dataset.id.to_string();
-        (_, dataset) = session.client.apply_feature_set(&version.to_string(), &raw, "", |_| {}).await?;
-    }
     let on_progress = move |rows| spinner.set_message(format!("downloaded {}", counted(rows, "row")));
-    Ok((dataset.id, session.client.spool_dataset(&dataset, on_progress).await?))
+    Ok(session.client.spool_dataset(dataset, on_progress).await?)
 }
 
 /// Returns `true` if `text`, which resolves to `model`, names a whole training that is an ensemble.
@@ -200,7 +203,7 @@ async fn names_an_ensemble(session: &Session<'_>, text: &str, model: &ModelView)
 }
 
 /// Returns a warning if the training file was read with options that change values, and the input, whose notes are
-/// `input_notes`, was read without any.
+/// `input_notes`, was read without any. Only a model without formats needs it.
 async fn forgotten_options(
     session: &Session<'_>,
     training_dataset: &Digest,

@@ -3,9 +3,14 @@
 use std::io::{self, BufWriter, Write, stdout};
 
 use dml_compute::table::OutputFormat;
+use dml_net::view::MaxFailed;
 use serde_json::Value as Json;
 
-use crate::{console::Console, error::CliError, output::TableFile};
+use crate::{
+    console::{Console, count, counted},
+    error::CliError,
+    output::TableFile,
+};
 
 /// The encoding of predicted rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -13,6 +18,16 @@ pub(crate) enum Encoding {
     File(OutputFormat),
     /// A JSON array with one row per line, for `--json`.
     JsonArray,
+}
+
+/// Formats the number of predicted rows, with the number of failed ones if any could fail.
+pub(crate) fn predicted_rows(rows: u64, failed: u64, max_failed: Option<MaxFailed>) -> String {
+    let predicted = counted(rows - failed, "row");
+    if failed == 0 && max_failed.is_none() {
+        predicted
+    } else {
+        format!("{predicted} ({} failed)", count(failed))
+    }
 }
 
 /// Calls `write` with a writer for `file` or stdout. With `--json`, also prints `metadata`, which must be an object

@@ -7,7 +7,7 @@ use dml_compute::{plot, search::Trial};
 use dml_core::{record::RecordKind, training::State};
 use dml_net::{
     protocol::leaderboard::{SELECTION_SCORES, hyperparameters, study_result, study_score},
-    view::{DatasetView, NewSpace, StudyDetails, StudyRequest, StudyView, TrainingDetails},
+    view::{DatasetDetails, NewSpace, StudyDetails, StudyRequest, StudyView, TrainingDetails},
 };
 
 use crate::{
@@ -71,7 +71,7 @@ pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(),
     outcome(&study)
 }
 
-fn study_request(options: &TuneArgs, dataset: &DatasetView) -> Result<StudyRequest, CliError> {
+fn study_request(options: &TuneArgs, dataset: &DatasetDetails) -> Result<StudyRequest, CliError> {
     let mut request = StudyRequest::new(dataset.id.to_string(), &options.fit.target);
     request.models = search_spaces(&options.models, &options.kinds, &options.params)?;
     request.strategy = Some(options.strategy.into());

@@ -110,7 +110,7 @@ fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Op
 /// Maximum number of distinct values at which a numeric target may really be class labels.
 const MAX_LIKELY_CLASSES: u64 = 10;
 
-fn training_request(options: &TrainArgs, dataset: &DatasetView) -> Result<TrainingRequest, CliError> {
+fn training_request(options: &TrainArgs, dataset: &DatasetDetails) -> Result<TrainingRequest, CliError> {
     let mut request = TrainingRequest::new(dataset.id.to_string(), &options.fit.target);
     request.models.clone_from(&options.models);
     request.ensemble =

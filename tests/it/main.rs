@@ -41,6 +41,7 @@ mod rollouts;
 mod same_bytes;
 mod scaling_policy;
 mod scheduling;
+mod signatures;
 mod snapshots;
 mod storage;
 mod studies;

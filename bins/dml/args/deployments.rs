@@ -64,6 +64,13 @@ pub(crate) enum DeploymentCommand {
         /// Table files, JPEG or PNG images, or - for stdin
         #[arg(value_name = "FILE", required = true)]
         files: Vec<String>,
+        /// Let up to this share of the rows fail, such as 0.01 or 1% [default: an invalid row fails the table]
+        ///
+        /// A failed row gets its reason in the column `error`. At least one row must succeed.
+        #[arg(long, value_name = "SHARE")]
+        max_failed: Option<dml_net::view::MaxFailed>,
+        #[command(flatten)]
+        read: Box<super::table::ReadArgs>,
     },
     /// Compare a deployment's recent queries and predictions with its training data
     #[command(after_help = "Examples:

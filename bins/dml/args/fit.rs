@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use dml_core::{Task, Threshold};
 use dml_net::{
     protocol::format::parse_threshold,
-    view::{DatasetView, FitOptions, NewValidation, ReadOptions},
+    view::{DatasetDetails, FitOptions, NewValidation, ReadOptions},
 };
 
 use super::{ColumnArgs, ReadArgs, RequirementArgs};
@@ -95,7 +95,7 @@ pub(crate) struct FitArgs {
 
 impl FitArgs {
     /// Returns the options that apply to all models, except the effort.
-    pub(crate) fn fit_options(&self, dataset: &DatasetView) -> Result<FitOptions, CliError> {
+    pub(crate) fn fit_options(&self, dataset: &DatasetDetails) -> Result<FitOptions, CliError> {
         let mut options = FitOptions::default();
         options.task = self.task.map(Into::into);
         options.features = self.columns.features(dataset, &self.target)?;
@@ -111,6 +111,8 @@ impl FitArgs {
         options.threshold.clone_from(&self.threshold);
         options.positive.clone_from(&self.positive);
         options.recipe = self.recipe;
+        // Another upload of the same table may have replaced the dataset's formats by now.
+        options.formats = Some(dataset.formats.clone()).filter(|formats| !formats.is_empty());
         Ok(options)
     }
 

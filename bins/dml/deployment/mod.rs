@@ -54,7 +54,9 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
             let deployment = client.deployment(&name, Duration::ZERO).await?;
             console.show(&deployment, || describe(console, &deployment))
         }
-        DeploymentCommand::Query { name, files } => query::run(session, &name, &files).await,
+        DeploymentCommand::Query { name, files, max_failed, read } => {
+            query::run(session, &name, &files, max_failed, &read.options(&[])?).await
+        }
         DeploymentCommand::Drift { name, feature } => drift::run(session, &name, feature.as_deref()).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {

@@ -6,7 +6,7 @@ use dml_compute::table::{OutputFormat, from_json_rows};
 use dml_core::ColumnType;
 use dml_net::{
     Problem,
-    view::{OnlinePredictions, ReadOptions},
+    view::{MaxFailed, OnlinePredictions, PredictOptions, ReadOptions},
 };
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -28,7 +28,15 @@ struct FileResult<'a> {
     response: OnlinePredictions,
 }
 
-pub(super) async fn run(session: &Session<'_>, name: &str, files: &[String]) -> Result<(), CliError> {
+pub(super) async fn run(
+    session: &Session<'_>,
+    name: &str,
+    files: &[String],
+    max_failed: Option<MaxFailed>,
+    reading: &ReadOptions,
+) -> Result<(), CliError> {
+    let mut options = PredictOptions::default();
+    options.max_failed = max_failed;
     let console = session.console;
     let mut results = Vec::new();
     let mut failures = Vec::new();
@@ -36,7 +44,10 @@ pub(super) async fn run(session: &Session<'_>, name: &str, files: &[String]) -> 
     for file in files {
         let outcome = match read(session, file) {
             Ok(content) => {
-                let response = session.client.query_file(name, media_type(file, &content), content).await;
+                let response = session
+                    .client
+                    .query_table(name, media_type(file, &content), content, &options, reading)
+                    .await;
                 match response.map_err(CliError::from) {
                     // The other files would fail in the same way.
                     Err(error) if error.is_fatal() || error.is_not_found() => return Err(error),
@@ -122,7 +133,7 @@ fn to_csv(results: &[FileResult<'_>], with_file: bool) -> Result<String, CliErro
     if names.is_empty() {
         return Ok("prediction".into());
     }
-    names.sort_by_key(|name| (*name != "file", *name != "prediction"));
+    names.sort_by_key(|name| (*name != "file", *name != "prediction", *name == "error"));
     let columns: Vec<_> = names.into_iter().map(|name| (name.clone(), ColumnType::Text)).collect();
     let table = from_json_rows(&rows, &columns).map_err(Problem::from)?;
     Ok(String::from_utf8_lossy(&OutputFormat::Csv.encode(&table).map_err(Problem::from)?).into_owned())
@@ -133,7 +144,8 @@ fn to_text(value: &Value) -> Value {
 }
 
 fn summary(results: &[FileResult<'_>]) -> String {
-    let queries: usize = results.iter().map(|result| result.response.predictions.len()).sum();
+    let rows = results.iter().flat_map(|result| &result.response.predictions);
+    let queries = rows.filter(|row| !row.get("error").is_some_and(Value::is_string)).count();
     let versions: BTreeSet<&str> =
         results.iter().filter_map(|result| result.response.model_version.as_deref()).collect();
     format!("predicted {} with {}", counted(queries as u64, "query"), Vec::from_iter(versions).join(" and "))

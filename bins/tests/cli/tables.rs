@@ -126,12 +126,13 @@ fn a_model_file_and_a_cluster_read_and_write_the_same_formats() {
 }
 
 #[test]
-fn a_prediction_warns_about_options_that_only_the_training_had() {
+fn a_model_without_formats_warns_about_the_options_of_its_training() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     fs::write(here.join("sales.csv"), sales(0..60)).unwrap();
     fs::write(here.join("new.csv"), "price,region\n-999,north\n").unwrap();
-    dml(here, &["train", "sales.csv", "-t", "sold", "-m", "ridge", "--missing", "-999"]).done();
+    dml(here, &["train", "sales.csv", "-t", "sold", "-m", "ridge", "--missing", "-999", "--recipe", "1"])
+        .done();
     let without = dml(here, &["predict", "sales-sold", "new.csv"]);
     assert!(
         without.err.contains("warning: the training file was read with --missing '-999'"),
@@ -141,4 +142,29 @@ fn a_prediction_warns_about_options_that_only_the_training_had() {
     let with = dml(here, &["predict", "sales-sold", "new.csv", "--missing", "-999"]);
     assert!(!with.err.contains("warning"), "{}", with.err);
     assert_ne!(with.done(), without.done());
+}
+
+#[test]
+fn a_model_remembers_its_formats_and_counts_failed_rows() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    fs::write(here.join("sales.csv"), sales(0..60)).unwrap();
+    fs::write(here.join("plain.csv"), "price,region\n,north\n1250,south\n").unwrap();
+    fs::write(here.join("new.csv"), "price;region\n-999;north\n1.250;south\nopen;north\n").unwrap();
+    dml(here, &["train", "sales.csv", "-t", "sold", "-m", "ridge", "--missing", "-999", "--name", "m"])
+        .done();
+    dml(here, &["model", "download", "m", "-o", "m.dml"]).done();
+    let shown = dml(here, &["model", "show", "m"]).done();
+    assert!(shown.contains("decimal comma") && shown.contains("missing markers: '-999'"), "{shown}");
+    let first_column =
+        |csv: &str| Vec::from_iter(csv.lines().map(|line| line.split(',').next().unwrap().to_owned()));
+    let expected = first_column(&(dml(here, &["predict", "m", "plain.csv"]).done() + "\n"));
+    for model in [&["m"][..], &["m.dml"], &["m", "--explain"]] {
+        let predict = |options: &[&str]| dml(here, &[&["predict"], model, &["new.csv"], options].concat());
+        assert!(predict(&[]).failed(4).contains("open"));
+        assert!(predict(&["--max-failed", "10%"]).failed(4).contains("1 of 3 rows failed"));
+        let run = predict(&["--max-failed", "0.5"]);
+        assert!(run.err.contains("2 rows (1 failed)") && !run.err.contains("same options"), "{}", run.err);
+        assert_eq!(first_column(&run.done()), expected, "{model:?}");
+    }
 }

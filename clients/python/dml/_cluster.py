@@ -24,7 +24,7 @@ from ._predict import batch_size as _most_rows, predict
 from ._progress import Progress
 from ._registry import Registry
 from ._runs import Runs, Workflows
-from ._tables import Downloadable, Library, as_frame, infer_type, read_frame
+from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
 from ._training_request import read_options, recipe_options, with_task
 from ._upload import Table, encode_frame, encode_table, json_rows, tracked
 
@@ -76,11 +76,15 @@ class Cluster:
         """Uploads a table. The same table is the same dataset.
 
         ``reading`` has options for a file, such as ``delimiter=";"``, ``sheet="2026"`` or ``type={"zip": "category"}``."""
+        return self._upload("/v1/datasets", table, name or None, reading)
+
+    def _upload(self, route: str, table: Table, name: str | None, reading: Mapping[str, Any]) -> Dataset:
+        """Sends a table to a route that stores it. An empty ``name`` leaves it unnamed."""
         frame = as_frame(table)
         body, kind, called = encode_table(table) if frame is None else encode_frame(frame)
-        name = name or called
+        name = called if name is None else name or None
         options = [] if frame is None else frame.read_options()
-        path = with_query("/v1/datasets", [("name", name), *options, *read_options(reading)])
+        path = with_query(route, [("name", name), *options, *read_options(reading)])
         try:
             with Progress(f"uploading {name or 'a table'}") as bar:
                 with self._workers.send("POST", path, tracked(body, bar), kind, "application/json") as answer:
@@ -233,6 +237,11 @@ class Cluster:
 
     def _reference(self, dataset: Dataset | Table) -> str:
         """Returns the name or ID of a dataset, and uploads a table first. A name takes precedence over a file."""
+        stored = self._stored(dataset)
+        return self.upload(dataset).id if stored is None else stored
+
+    def _stored(self, dataset: Dataset | Table) -> str | None:
+        """Returns the name or ID of a dataset, or None for a table that needs uploading."""
         if isinstance(dataset, Dataset):
             return dataset.id
         if isinstance(dataset, str):
@@ -243,7 +252,7 @@ class Cluster:
             except Problem as problem:
                 if problem.status not in (400, 404):
                     raise
-        return self.upload(dataset).id
+        return None
 
     def _all(self, things: str, search: str) -> Iterator[dict[str, Any]]:
         cursor, searched = "", f"&search={segment(search)}" if search else ""
@@ -387,7 +396,7 @@ class Training(_Thing):
         those members that took part. ``rows`` may be a data frame."""
         frame = as_frame(rows)
         if frame is not None:
-            path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.read_options()])
+            path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.prediction_options()])
             with self._cluster._workers.send("POST", path, frame.chunks, frame.media_type, "application/json") as answer:
                 return warned(json.loads(answer.read()))
         plain = json_rows(rows)
@@ -464,6 +473,8 @@ class Model(_Thing):
         explain: bool = False,
         threshold: float | None = None,
         positive: str | None = None,
+        max_failed: float | None = None,
+        **reading: Any,
     ) -> Any:
         """Returns the predictions in the order of the rows: a data frame of the same library for a data frame, and
         otherwise a list of dicts.
@@ -471,18 +482,42 @@ class Model(_Thing):
         ``explain`` adds ``base_value`` and one ``contribution_COLUMN`` per feature, which add up to the model's output on
         the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
         class) if its probability is at least that.
+
+        With ``max_failed``, that share of the rows in each request may be invalid, and the column ``error`` has the reasons.
+        ``reading`` has options as in :meth:`Cluster.upload`, which override the formats in :attr:`signature`.
         """
         options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
-        path = with_query(f"/v1/models/{segment(self._reference)}/predict", options.items())
+        pairs = [*options.items(), ("max_failed", max_failed), *read_options(reading)]
+        path = with_query(f"/v1/models/{segment(self._reference)}/predict", pairs)
         return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
+
+    @property
+    def signature(self) -> dict[str, Any] | None:
+        """The ``columns`` that the model reads, with their types, formats, ranges and categories, and the ``missing`` markers."""
+        return self.view.get("signature") or self._cluster.model(self._reference).view.get("signature")
+
+    def _input(self, dataset: Dataset | Table, reading: Mapping[str, Any], max_failed: float | None = None) -> str:
+        """Returns the name or ID of a dataset. A file or a list of rows is first stored as the model reads it."""
+        stored = self._cluster._stored(dataset)
+        if stored is not None:
+            if reading:
+                raise ValueError("reading options apply to a file, but this is a dataset")
+            return stored
+        if library_of(dataset):
+            # A frame has its own types, so nothing is inferred.
+            return self._cluster.upload(dataset, **reading).id
+        if max_failed is None:
+            return self._cluster.upload(dataset, model=self._reference, **reading).id
+        route = f"/v1/models/{segment(self._reference)}/inputs"
+        return self._cluster._upload(route, dataset, "", {"max_failed": max_failed, **reading}).id
 
     def explain(self, table: Table) -> Any:
         """Returns the predictions with each feature's contribution: see :meth:`predict`."""
         return self.predict(table, explain=True)
 
-    def evaluate(self, dataset: Dataset | Table) -> dict[str, Any]:
+    def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target."""
-        body = {"dataset": self._cluster._reference(dataset)}
+        body = {"dataset": self._input(dataset, reading)}
         return self._cluster._workers.json("POST", f"/v1/models/{segment(self._reference)}/evaluate", body)
 
     def plot(self) -> Plot:
@@ -509,9 +544,11 @@ class Model(_Thing):
             self.view = self._cluster.model(self._reference).view
         return self.view.get("classes") or []
 
-    def predict_dataset(self, dataset: Dataset | Table, name: str | None = None) -> Prediction:
-        """Predicts a whole dataset, as a job of the cluster."""
-        new = {"model": self._reference, "dataset": self._cluster._reference(dataset)}
+    def predict_dataset(
+        self, dataset: Dataset | Table, name: str | None = None, *, max_failed: float | None = None, **reading: Any
+    ) -> Prediction:
+        """Predicts a whole dataset, as a job of the cluster. ``max_failed`` and ``reading`` are as in :meth:`predict`."""
+        new = _given({"model": self._reference, "dataset": self._input(dataset, reading, max_failed), "max_failed": max_failed})
         view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
         return Prediction(self._cluster, view, self)
 
@@ -593,13 +630,27 @@ def _asked(
         models = [models]
     validation = {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
     return {
-        "dataset": cluster._reference(dataset),
+        **_training_table(cluster, dataset),
         "target": str(target),
         "models": [{"kind": model} if isinstance(model, str) else dict(model) for model in models],
         "features": None if features is None else list(features),
         "group": group,
         "validation": validation,
     }
+
+
+def _training_table(cluster: Cluster, table: Dataset | Table) -> dict[str, Any]:
+    """Returns the dataset of a request, and the formats of its own upload if another upload has replaced them."""
+    stored = cluster._stored(table)
+    if stored is None:
+        uploaded = cluster.upload(table)
+        return {"dataset": uploaded.id, "formats": uploaded.view.get("formats")}
+    # Only the response to an upload has `replicas`.
+    if isinstance(table, Dataset) and table.view.get("replicas"):
+        formats = table.view.get("formats", {})
+        if formats != cluster.dataset(stored).view.get("formats", {}):
+            return {"dataset": stored, "formats": formats}
+    return {"dataset": stored}
 
 
 def _given(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -74,6 +74,10 @@ class CsvFrame(Frame):
     def read_options(self) -> list[tuple[str, str]]:
         return [("delimiter", ","), ("header", "true"), ("skip_rows", "0"), ("skip_footer", "0")]
 
+    def prediction_options(self) -> list[tuple[str, str]]:
+        # Otherwise a model that was trained with decimal commas would read 1.125 as 1125.
+        return [*self.read_options(), ("decimal", ".")]
+
     def declared_types(self) -> dict[str, str]:
         text = [column for column in self._columns if column.is_categorical or column.write is _write_text]
         return {column.name: "text" for column in text}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import warnings
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ._api import Annotated, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
@@ -13,6 +13,7 @@ from ._http import Problem, segment, with_query
 from ._predict import predict
 from ._registry import ModelVersion
 from ._tables import Downloadable, Library
+from ._training_request import read_options
 from ._types import DataFrame
 from ._upload import Table
 
@@ -99,9 +100,12 @@ class Deployment(Resource, Annotated):
             raise OperationFailed(f"cannot deploy {failure['model']}: {failure['reason']}")
         return self
 
-    def predict(self, table: Table) -> DataFrame:
-        """Predicts online. Returns a frame for a frame, and otherwise a list of dicts."""
-        return predict(self._cluster._workers, f"{_path(self.name)}/predict", table, self._output_types)
+    def predict(self, table: Table, *, max_failed: float | None = None, **reading: Any) -> DataFrame:
+        """Predicts online. Returns a frame for a frame, and otherwise a list of dicts.
+
+        ``max_failed`` and ``reading`` are as in :meth:`Model.predict`."""
+        path = with_query(f"{_path(self.name)}/predict", [("max_failed", max_failed), *read_options(reading)])
+        return predict(self._cluster._workers, path, table, self._output_types)
 
     def submit(
         self,

@@ -51,6 +51,10 @@ class Frame(ABC):
         """Returns the query parameters with which the cluster reads the chunks exactly."""
         return []
 
+    def prediction_options(self) -> list[tuple[str, str]]:
+        """Like `read_options`, for a model, which reads text in the formats of its training file."""
+        return []
+
     def declared_types(self) -> dict[str, str]:
         """Returns the column types that the chunks do not state. Only an upload needs them."""
         return {}

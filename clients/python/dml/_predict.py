@@ -34,9 +34,9 @@ def predict(
     library = library_of(table)
     frame = as_frame(table)
     if library is not None and frame is not None:
-        path = with_query(path, frame.read_options())
+        path = with_query(path, frame.prediction_options())
         fetch = functools.partial(_send_frame, workers, path, frame, batch_size(len(frame.names)))
-        predictions = read_frame(library, fetch, output_types())
+        predictions = read_frame(library, fetch, {"error": "text", **output_types()})
         if library == "pandas":
             predictions.index = table.index  # type: ignore[union-attr]
         return predictions

@@ -240,19 +240,25 @@ impl Engine {
         let chunks = dataset.chunks.get(unit.chunks.clone()).unwrap_or_default();
         let rows = chunks.iter().map(|chunk| unit.within_chunk(chunk.rows as usize).len()).sum();
         let mut scores = ScoreBuffer::new(model, rows);
+        let mut errors = Vec::new();
+        let error_column = dataset
+            .columns
+            .iter()
+            .position(|column| column.name == table::ERROR_COLUMN && column.nulls < dataset.rows);
         for chunk in unit.chunks.clone() {
             let batch = read_chunk(dataset, chunk, inputs)?;
             let rows = unit.within_chunk(batch.num_rows());
             let first = dataset.first_row(chunk) + rows.start as u64;
+            let batch = batch.slice(rows.start, rows.len());
+            errors.extend(error_column.and_then(|at| batch.project(&[at]).ok()));
             predictor
-                .collect_scores(
-                    &batch.slice(rows.start, rows.len()),
-                    &|| inputs.check_interrupt(),
-                    &mut scores,
-                )
+                .collect_scores(&table::RowErrors::split(&batch).0, &|| inputs.check_interrupt(), &mut scores)
                 .map_err(|error| chunk_error(error, first))?;
         }
-        let output = model.output(&scores.finish(model));
+        let mut output = model.output(&scores.finish(model));
+        if !errors.is_empty() {
+            output = table::RowErrors::split(&table::concat(&errors)).1.merge(&output);
+        }
         Ok(table::encode(&output))
     }
 

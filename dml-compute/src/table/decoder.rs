@@ -7,6 +7,7 @@ mod dates;
 mod findings;
 mod json;
 mod numbers;
+mod positional;
 mod row_errors;
 
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod tests;
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
+use dml_core::ColumnType;
 
 pub(crate) use self::categories::CategoriesByValue;
 pub use self::row_errors::{ERROR_COLUMN, RowErrors};
@@ -55,6 +57,8 @@ pub struct RowDecoder {
     pub(super) signature: Arc<InputSignature>,
     pub(super) options: ReadOptions,
     pub(super) bad_rows: BadRows,
+    /// The types of the columns of a model that takes them by position.
+    positions: Vec<ColumnType>,
 }
 
 /// The result of decoding rows in memory.
@@ -72,7 +76,7 @@ pub struct DecodedRows {
 impl RowDecoder {
     /// Creates a decoder. The options take precedence over the signature's formats and markers.
     pub fn new(signature: impl Into<Arc<InputSignature>>, options: ReadOptions) -> Self {
-        Self { signature: signature.into(), options, bad_rows: BadRows::Fail }
+        Self { signature: signature.into(), options, bad_rows: BadRows::Fail, positions: Vec::new() }
     }
 
     /// Sets the treatment of rows that cannot be decoded.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use dml_core::ColumnType;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{
@@ -80,6 +81,15 @@ impl InputFormats {
         ValueFormat { decimal: own.decimal.or(self.decimal), ..own }
     }
 
+    /// Sets the format of a column of this type.
+    pub fn set_column(&mut self, name: &str, r#type: ColumnType, mut format: ValueFormat) {
+        format.decimal.take_if(|_| !r#type.is_numeric());
+        match format.is_empty() {
+            true => self.columns.remove(name),
+            false => self.columns.insert(name.into(), format),
+        };
+    }
+
     /// Combines the options of an upload with the formats that its columns turned out to have.
     pub(super) fn new(options: &ReadOptions, found: impl IntoIterator<Item = (String, ValueFormat)>) -> Self {
         let mut columns: BTreeMap<String, ValueFormat> = found.into_iter().collect();
@@ -98,6 +108,11 @@ impl InputFormats {
 }
 
 impl ValueFormat {
+    /// Returns true if numbers are written as in `1.250,5`.
+    pub fn has_decimal_comma(&self) -> bool {
+        self.decimal == Some(DecimalMark::Comma)
+    }
+
     /// Returns true if nothing is stated about the column.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()

@@ -67,6 +67,7 @@ mod tests;
 
 pub use self::parquet::{ParquetTable, ParquetWriter, is_parquet, read_parquet};
 pub use arrow::{ArrowTable, is_arrow, read_arrow};
+pub(crate) use chunks::concat;
 pub use chunks::{CHUNK_BYTES, CHUNK_CELLS};
 pub use codec::{STREAM_END, decode, decode_shared, encode, stream_part};
 pub(crate) use column::{Cell, ColumnView};

@@ -85,6 +85,7 @@ fn pages() -> Router<Client> {
         .route("/trainings/{id}/cancel", post(trainings::cancel))
         .route("/trainings/{id}/delete", post(trainings::delete))
         .route("/models", get(models::list))
+        .route("/models/{id}/inputs", post(predictions::create_from_file))
         .route("/models/{id}/plot.svg", get(models::plot))
         .route("/predictions", get(predictions::list).post(predictions::create))
         .route("/predictions/{id}", get(predictions::page))

@@ -195,6 +195,11 @@ fn batch_form(reference: &str, datasets: &[DatasetView]) -> Markup {
             } }
             button { "Predict" }
         }
+        form.inline method="post" action={ "models/" (escape(reference)) "/inputs" } enctype="multipart/form-data" {
+            label { "Or a file " input type="file" name="file" required; }
+            button.secondary { "Upload and predict" }
+        }
+        p.muted { "A file is read with the formats of the training file. An invalid row gets an error instead of a prediction." }
     }
 }
 

@@ -2,14 +2,17 @@
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Path, Request, State as Extract},
+    http::header,
 };
 use dml_core::{RecordKind, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
+    literal,
     routes::escape,
-    view::{Collection, NewPrediction, PredictionDetails},
+    view::{Collection, MaxFailed, NewPrediction, PredictionDetails, PredictionRequest, UploadOptions},
 };
+use futures_util::TryStreamExt;
 use maud::{Markup, html};
 
 use crate::{
@@ -57,8 +60,34 @@ pub(super) async fn create(
     layout: Layout,
     Form(request): Form<NewPrediction>,
 ) -> PageResult {
-    let prediction = client.create_prediction(&request.into()).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &format!("predictions/{}", prediction.id)))
+    start(&client, &layout, request.into()).await
+}
+
+/// Predicts the file in a form, which the API reads by the model's signature.
+pub(super) async fn create_from_file(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(model): Path<String>,
+    request: Request,
+) -> PageResult {
+    let (head, form) = request.into_parts();
+    let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let options = literal!(UploadOptions {
+        model: Some(model.clone()),
+        max_failed: Some(MaxFailed::ANY),
+        ..UploadOptions::default()
+    });
+    let chunks = form.into_data_stream().map_err(std::io::Error::other);
+    let uploaded =
+        client.create_dataset(&options, content_type.unwrap_or("application/octet-stream"), chunks).await;
+    let dataset = uploaded.map_err(layout.error_page())?;
+    start(&client, &layout, PredictionRequest::new(model, dataset.id.to_string())).await
+}
+
+async fn start(client: &Client, layout: &Layout, mut request: PredictionRequest) -> PageResult {
+    request.max_failed = Some(MaxFailed::ANY);
+    let prediction = client.create_prediction(&request).await.map_err(layout.error_page())?;
+    Ok(redirect(layout, &format!("predictions/{}", prediction.id)))
 }
 
 pub(super) async fn page(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dml_compute::table::ValueFormat;
 use dml_core::{ColumnType, Digest, ErrorCode};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
@@ -9,7 +10,7 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     routes::escape,
-    view::{FeatureView, ModelDetails, PredictOptions, RowsToPredict},
+    view::{FeatureView, InputSignature, ModelDetails, PredictOptions, RowsToPredict},
 };
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
@@ -81,12 +82,20 @@ impl<'a> TryIt<'a> {
         let Ok(mut page) = client.rows(&self.model.dataset.to_string(), number - 1, 1).await else { return };
         let Some(row) = page.rows.pop() else { return };
         self.source = Some((number, page.total));
-        self.values = row.into_iter().map(|(name, value)| (name, plain_value(&value))).collect();
+        for (name, value) in row {
+            let text = plain_value(&value);
+            let has_comma = value.is_number()
+                && format_of(self.model.signature.as_ref(), &name)
+                    .is_some_and(ValueFormat::has_decimal_comma);
+            self.values.insert(name, if has_comma { text.replace('.', ",") } else { text });
+        }
     }
 
     /// Predicts the values, with an explanation if the model has one.
     async fn predict(&self, client: &Client) -> Result<RowPrediction, ClientError> {
-        let rows = RowsToPredict { rows: vec![parse_row(&self.features, &self.values)?] };
+        let rows = RowsToPredict {
+            rows: vec![parse_row(&self.features, self.model.signature.as_ref(), &self.values)?],
+        };
         let options = literal!(PredictOptions { explain: true, ..PredictOptions::default() });
         let (result, unexplained) = match client.predict_online(self.reference, &rows, &options).await {
             Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => {
@@ -202,8 +211,18 @@ fn ranked_features(model: &ModelDetails) -> Vec<&FeatureView> {
     features
 }
 
-/// Parses the values according to the feature types.
-fn parse_row(features: &[&FeatureView], values: &Values) -> Result<Map<String, Json>, Problem> {
+/// Returns the format of a column, unless it was canonical in the training file.
+fn format_of<'a>(signature: Option<&'a InputSignature>, name: &str) -> Option<&'a ValueFormat> {
+    let column = signature?.columns.iter().find(|column| column.name == name)?;
+    Some(&column.format).filter(|format| !format.is_empty())
+}
+
+/// Parses the values according to the feature types. Markers and values with a format stay text, which the model decodes.
+fn parse_row(
+    features: &[&FeatureView],
+    signature: Option<&InputSignature>,
+    values: &Values,
+) -> Result<Map<String, Json>, Problem> {
     let value = |feature: &&FeatureView| {
         let text = values.get(&feature.name).map_or("", |text| text.trim());
         let invalid = || {
@@ -214,8 +233,11 @@ fn parse_row(features: &[&FeatureView], values: &Values) -> Result<Map<String, J
             );
             Problem::of(ErrorCode::BadField, detail).at(None, Some(&feature.name))
         };
+        let is_marker =
+            signature.is_some_and(|signature| signature.missing.iter().any(|marker| marker == text));
         let value = match feature.r#type {
             _ if text.is_empty() => Json::Null,
+            _ if is_marker || format_of(signature, &feature.name).is_some() => text.into(),
             ColumnType::Integer | ColumnType::Float => {
                 let number: f64 = text.parse().map_err(|_| invalid())?;
                 serde_json::Number::from_f64(number).map(Json::Number).ok_or_else(invalid)?
@@ -244,10 +266,10 @@ mod tests {
         let fields = |age: &str| {
             [("age", age), ("sex", "f"), ("on", "true")].map(|(n, v)| (n.to_string(), v.to_string())).into()
         };
-        let row = parse_row(&features.each_ref(), &fields("4.5")).unwrap();
+        let row = parse_row(&features.each_ref(), None, &fields("4.5")).unwrap();
         assert_eq!(Json::Object(row), serde_json::json!({"age": 4.5, "sex": "f", "on": true, "rest": null}));
-        let problem = parse_row(&features.each_ref(), &fields("old")).unwrap_err();
+        let problem = parse_row(&features.each_ref(), None, &fields("old")).unwrap_err();
         assert_eq!(problem.column.as_deref(), Some("age"));
-        assert!(parse_row(&features.each_ref(), &fields("inf")).is_err());
+        assert!(parse_row(&features.each_ref(), None, &fields("inf")).is_err());
     }
 }

@@ -149,6 +149,10 @@ pub struct ModelMetadata {
     /// A DML classifier's labels, in the order of its probabilities.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub classes: Vec<String>,
+    /// The columns and formats by which input rows are read. Absent if the model has no named columns.
+    #[cfg(feature = "compute")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<crate::view::InputSignature>,
 }
 
 /// The description of a deployment's version in the form of Triton's model configuration.

@@ -6,6 +6,7 @@
 mod booleans;
 mod database;
 mod feature_set;
+mod formats;
 mod functions;
 mod limits;
 mod marker;

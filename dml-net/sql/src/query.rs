@@ -56,6 +56,8 @@ pub(super) struct ResultColumn {
     pub(super) name: String,
     /// The table's column that this is a copy of, if it is not computed.
     pub(super) origin: Option<String>,
+    /// The table that has `origin`.
+    pub(super) table: Option<String>,
     /// The type that follows from the query's text alone, if any.
     pub(super) evident_type: Option<ColumnType>,
 }
@@ -187,6 +189,7 @@ impl Database {
             columns.push(ResultColumn {
                 name: name.into(),
                 origin: metadata.origin_name().filter(|_| declared.is_some()).map(Into::into),
+                table: metadata.table_name().map(Into::into),
                 evident_type: declared.or_else(|| booleans.contains(name).then_some(ColumnType::Boolean)),
             });
         }

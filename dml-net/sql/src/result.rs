@@ -22,7 +22,9 @@ const PROGRESS_ROWS: u64 = 10_000;
 /// The complete result of a query.
 #[doc(hidden)]
 pub struct QueryResult {
-    spool: Database,
+    pub(super) spool: Database,
+    /// The table and the column of which each column is a copy, unless it is computed.
+    pub(super) origins: Vec<Option<(String, String)>>,
     pub columns: Vec<(String, ColumnType)>,
     pub rows: u64,
 }
@@ -75,7 +77,9 @@ impl Database {
             (column.name.clone(), chosen.unwrap_or_else(|| evidence.column_type(column.evident_type)))
         });
         let columns = columns.collect();
-        Ok(QueryResult { spool, columns, rows })
+        let origins =
+            prepared.columns.iter().map(|column| column.table.clone().zip(column.origin.clone())).collect();
+        Ok(QueryResult { spool, origins, columns, rows })
     }
 }
 

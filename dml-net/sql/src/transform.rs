@@ -4,10 +4,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow_schema::DataType;
-use dml_compute::table::{self, InputColumn, ReadOptions, TableReader, find_columns};
+use dml_compute::table::{self, InputColumn, InputFormats, InputSignature, Note, find_columns};
 use dml_core::ColumnType;
 use dml_net_protocol::problem::Problem;
-use serde_json::{Map, Value};
 
 use crate::{
     feature_set::{Dependencies, FeatureSet, bad_feature_set},
@@ -27,6 +26,9 @@ pub struct FeatureTransform {
     dependencies: Vec<Dependencies>,
     /// The columns that raw rows must have, in the order of the definition.
     pub required: Vec<InputColumn>,
+    /// The signature by which raw rows are decoded.
+    pub signature: Arc<InputSignature>,
+    has_formats: bool,
     /// True if the rows are for a model, and not for training one.
     is_for_prediction: bool,
 }
@@ -38,6 +40,7 @@ impl FeatureTransform {
         set: FeatureSet,
         version: FeatureSetVersion,
         used: Option<&BTreeSet<String>>,
+        formats: &InputFormats,
     ) -> Result<Self, Problem> {
         let dependencies = on_query_thread(|| set.dependencies())?;
         let needed = set.outputs.iter().zip(&dependencies).filter(|(output, dependencies)| {
@@ -45,8 +48,18 @@ impl FeatureTransform {
         });
         let positions: BTreeSet<usize> =
             needed.flat_map(|(_, dependencies)| &dependencies.inputs).copied().collect();
-        let required = positions.into_iter().map(|position| set.inputs[position].clone()).collect();
-        Ok(Self { set, version, dependencies, required, is_for_prediction: used.is_some() })
+        let required: Vec<_> = positions.into_iter().map(|position| set.inputs[position].clone()).collect();
+        let is_required = |name: &str| required.iter().any(|input| input.name == name);
+        let signature = InputSignature::of_columns(&set.inputs, is_required, formats).into();
+        Ok(Self {
+            set,
+            version,
+            dependencies,
+            required,
+            signature,
+            has_formats: !formats.is_empty(),
+            is_for_prediction: used.is_some(),
+        })
     }
 
     /// Returns all columns that raw rows may have.
@@ -58,26 +71,12 @@ impl FeatureTransform {
         self.required.iter().any(|column| column.name == name)
     }
 
-    /// Returns a reader that parses raw rows as those of the example table were.
-    pub fn reader(&self, options: ReadOptions) -> TableReader {
-        let optional =
-            self.inputs().iter().map(|input| input.name.clone()).filter(|name| !self.is_required(name));
-        TableReader::for_columns(options, &self.required, optional.collect())
-    }
-
-    /// Converts raw JSON rows, which may also have the columns `keep`. An absent key is a missing value.
-    pub fn rows_from_json(
-        &self,
-        rows: &[Map<String, Value>],
-        keep: &[String],
-    ) -> Result<RecordBatch, Problem> {
-        let mut columns: Vec<_> =
-            self.required.iter().map(|input| (input.name.clone(), input.accepted_type())).collect();
-        let others: BTreeSet<&String> = self.inputs().iter().map(|input| &input.name).chain(keep).collect();
-        let is_given = |name: &str| rows.is_empty() || rows.iter().any(|row| row.contains_key(name));
-        let others = others.into_iter().filter(|name| !self.is_required(name) && is_given(name));
-        columns.extend(others.map(|name| (name.clone(), ColumnType::Text)));
-        Ok(table::from_json_rows(rows, &columns)?)
+    /// Returns a warning if rows with these columns were decoded as raw rows, although they are derived ones.
+    pub fn warning<'a>(&self, columns: impl IntoIterator<Item = &'a str>) -> Option<Note> {
+        let message = "these rows are the output of a feature set, but were read with the formats and missing \
+                       markers of its input; predict the raw rows, or the derived dataset";
+        (self.has_formats && FeatureSetVersion::find(columns).is_some())
+            .then(|| Note::warning("conflicting-formats", message))
     }
 
     /// Returns `true` if a table with these columns is already the output of this version. Fails if it is the output

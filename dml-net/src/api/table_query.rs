@@ -3,7 +3,11 @@
 use axum::extract::FromRequestParts;
 use dml_compute::table::ReadOptions;
 use dml_core::ErrorCode;
-use dml_net_protocol::{literal, problem::Problem, view::DownloadOptions};
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    view::{DownloadOptions, MaxFailed},
+};
 
 use super::extract::QueryParams;
 
@@ -62,6 +66,13 @@ impl TableQuery {
         let is_option = |name: &str| ReadOptions::NAMES.iter().any(|(option, _)| *option == name);
         let pairs = self.0.iter().filter(|(name, _)| is_option(name));
         Ok(ReadOptions::from_pairs(pairs.map(|(name, value)| (name, value)))?)
+    }
+
+    pub(crate) fn max_failed(&self) -> Result<Option<MaxFailed>, Problem> {
+        let share = self.get("max_failed")?.map(str::parse).transpose();
+        share.map_err(|why| {
+            Problem::of(ErrorCode::BadQuery, format!("the parameter 'max_failed' is invalid: {why}"))
+        })
     }
 
     pub(crate) fn download_options(&self) -> Result<DownloadOptions, Problem> {

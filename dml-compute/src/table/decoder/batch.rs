@@ -19,6 +19,11 @@ impl RowDecoder {
     /// Applies the markers to the signature's columns, casts them to their types, and parses strings by their formats.
     /// Other columns are unchanged. `rows_before` is added to the row numbers in errors.
     pub fn decode_batch(&self, rows: &RecordBatch, rows_before: u64) -> Result<DecodedRows, TableError> {
+        if let Some(named) =
+            self.with_names(rows.schema_ref().fields().iter().map(|field| field.name().as_str()))
+        {
+            return named.decode_batch(rows, rows_before);
+        }
         let (mut decoded, mut errors) = RowErrors::detach(rows);
         let was_marked = decoded.num_columns() < rows.num_columns();
         let schema = decoded.schema();

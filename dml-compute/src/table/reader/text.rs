@@ -43,6 +43,9 @@ pub(super) fn read_from(
     context.check_required(&layout.source_names, layout.source == TextSource::Json)?;
     if let Some(decoder) = &context.reader.decoder {
         let rules = column_rules(context, layout)?;
+        let kept = layout.names.iter().zip(&rules).filter(|(_, rule)| rule.presence != Presence::Skipped);
+        let named = decoder.with_names(kept.map(|(name, _)| name.as_str()));
+        let decoder = named.as_ref().unwrap_or(decoder);
         let mut spool = context.temporary_file();
         produce(&mut |bytes| Ok(spool.write_all(bytes)?))?;
         return SpooledRows { context, layout, decoder, spool }.decode(rules, sink);

@@ -6,8 +6,8 @@ use axum::body::Bytes;
 use dml_net_protocol::{
     routes::escape,
     view::{
-        DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page, RowsToPredict,
-        TaskQuery, TaskView,
+        DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page,
+        PredictOptions, ReadOptions, RowsToPredict, TaskQuery, TaskView,
     },
 };
 use hyper::Method;
@@ -68,7 +68,19 @@ impl Client {
         media_type: &'static str,
         content: impl Into<Bytes>,
     ) -> Result<OnlinePredictions, ClientError> {
-        let path = format!("{}/predict", deployment_path(name));
+        self.query_table(name, media_type, content, &PredictOptions::default(), &ReadOptions::default()).await
+    }
+
+    /// Sends a table in any format to a deployment. `read` overrides the formats of the model's signature.
+    pub async fn query_table(
+        &self,
+        name: &str,
+        media_type: &'static str,
+        content: impl Into<Bytes>,
+        options: &PredictOptions,
+        read: &ReadOptions,
+    ) -> Result<OnlinePredictions, ClientError> {
+        let path = format!("{}/predict{}", deployment_path(name), options.query(read));
         let response =
             self.send(Method::POST, &path, content.into(), Some(media_type), "application/json").await?;
         json(error_for_status(response).await?).await

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::table::OutputFormat;
+use dml_compute::table::{InputFormats, OutputFormat};
 use dml_core::{
     ColumnType, ErrorCode,
     ledger::{Key, Namespace, Reference, Selector},
@@ -12,7 +12,7 @@ use dml_core::{
 use dml_net_protocol::{
     literal,
     problem::Problem,
-    view::{DatasetView, FileQuery, NameQuery},
+    view::{DatasetDetails, DatasetView, FileQuery, NameQuery},
 };
 use dml_net_sql::{
     FEATURE_SET_PREFIX, FeatureSet, FeatureSetVersion, FeatureTransform, MAX_FEATURE_SET_BYTES,
@@ -117,9 +117,10 @@ impl Client {
         on_progress: impl Fn(u64) + Send + 'static,
     ) -> Result<(FeatureSetVersion, DatasetView), ClientError> {
         let (version, set) = self.feature_set(reference).await?;
-        let raw = self.dataset(dataset).await?;
+        let DatasetDetails { view: raw, formats, .. } = self.get_dataset(dataset).await?;
         let pinned = version.clone();
-        let transform = blocking(move || FeatureTransform::new(set, pinned, None)).await?;
+        let transform =
+            blocking(move || FeatureTransform::new(set, pinned, None, &InputFormats::default())).await?;
         if transform.is_applied(raw.columns.iter().map(|column| column.name.as_str()))? {
             return Ok((version, raw));
         }
@@ -133,7 +134,12 @@ impl Client {
             })
         };
         let upload = |chunks| self.upload(name, OutputFormat::Arrow.media_type(), chunks);
-        Ok((version, upload_batches(produce, upload).await?))
+        let derived = upload_batches(produce, upload).await?;
+        // A model of the derived dataset predicts raw rows, so it needs their formats.
+        if !formats.is_empty() {
+            self.set_dataset_formats(&derived.id.to_string(), &formats).await?;
+        }
+        Ok((version, derived))
     }
 }
 

@@ -130,12 +130,6 @@ impl Client {
         options: &UploadOptions,
     ) -> Result<DatasetDetails, ClientError> {
         let options = literal!(UploadOptions { file: Some(file.into()), ..options.clone() });
-        self.send_stream(
-            Method::POST,
-            &format!("/v1/datasets{}", options.query()),
-            OCTET_STREAM,
-            Body::empty(),
-        )
-        .await
+        self.send_stream(Method::POST, &options.path(), OCTET_STREAM, Body::empty()).await
     }
 }

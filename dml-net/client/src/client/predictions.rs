@@ -5,8 +5,8 @@ use dml_net_protocol::{
     problem::Problem,
     routes::escape,
     view::{
-        DatasetView, OnlinePredictions, PredictOptions, PredictionDetails, PredictionRequest, RowsToPredict,
-        RowsView,
+        DatasetView, OnlinePredictions, PredictOptions, PredictionDetails, PredictionRequest, ReadOptions,
+        RowsToPredict, RowsView,
     },
 };
 use tokio::runtime::Handle;
@@ -21,7 +21,8 @@ impl Client {
         rows: &RowsToPredict,
         options: &PredictOptions,
     ) -> Result<OnlinePredictions, ClientError> {
-        self.post(&format!("/v1/models/{}/predict{}", escape(id), options.query()), rows).await
+        let query = options.query(&ReadOptions::default());
+        self.post(&format!("/v1/models/{}/predict{query}", escape(id)), rows).await
     }
 
     /// Creates a batch prediction.

@@ -4,10 +4,11 @@ use axum::body::{Body, Bytes};
 use dml_net_protocol::{
     literal,
     routes::{escape, query},
-    view::{DatasetDetails, DownloadOptions, Note, NoteList, UploadOptions},
+    view::{DatasetDetails, DownloadOptions, InputFormats, MaxFailed, Note, NoteList, UploadOptions},
 };
 use futures_util::Stream;
 use hyper::Method;
+use serde::Serialize;
 
 use super::{UploadChunk, request::error_for_status};
 use crate::{Client, ClientError};
@@ -20,13 +21,24 @@ impl Client {
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<DatasetDetails, ClientError> {
-        self.send_stream(
-            Method::POST,
-            &format!("/v1/datasets{}", options.query()),
-            content_type,
-            Body::from_stream(chunks),
-        )
-        .await
+        self.send_stream(Method::POST, &options.path(), content_type, Body::from_stream(chunks)).await
+    }
+
+    /// Reads a dataset, or `file:NAME[@VERSION]`, by a model's signature. Returns the rows that the model sees, after any
+    /// feature set.
+    pub async fn prepare_inputs(
+        &self,
+        model: &str,
+        dataset: &str,
+        max_failed: Option<MaxFailed>,
+    ) -> Result<DatasetDetails, ClientError> {
+        let options = literal!(UploadOptions {
+            model: Some(model.into()),
+            dataset: Some(dataset.into()),
+            max_failed,
+            ..UploadOptions::default()
+        });
+        self.post(&options.path(), &[(); 0]).await
     }
 
     /// Returns a dataset by ID or name, with the notes of its latest upload.
@@ -36,10 +48,18 @@ impl Client {
 
     /// Replaces the notes of a dataset.
     pub async fn set_dataset_notes(&self, id: &str, notes: &[Note]) -> Result<(), ClientError> {
+        self.put_metadata(id, "notes", &literal!(NoteList { notes: notes.to_vec() })).await
+    }
+
+    /// Replaces the formats of a dataset, which later trainings on it pass to their models.
+    pub async fn set_dataset_formats(&self, id: &str, formats: &InputFormats) -> Result<(), ClientError> {
+        self.put_metadata(id, "formats", formats).await
+    }
+
+    async fn put_metadata(&self, id: &str, key: &str, value: &impl Serialize) -> Result<(), ClientError> {
         const JSON: &str = "application/json";
-        let body =
-            serde_json::to_vec(&literal!(NoteList { notes: notes.to_vec() })).expect("notes are plain data");
-        let path = format!("/v1/datasets/{}/notes", escape(id));
+        let body = serde_json::to_vec(value).expect("metadata is plain data");
+        let path = format!("/v1/datasets/{}/{key}", escape(id));
         error_for_status(self.send(Method::PUT, &path, body.into(), Some(JSON), JSON).await?).await.map(drop)
     }
 

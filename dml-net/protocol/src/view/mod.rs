@@ -98,7 +98,10 @@ pub use scheduling::{NodeDetails, RoutingDetails};
 #[cfg(feature = "compute")]
 pub use study::{StudyDetails, StudyView, TrialsView};
 #[cfg(feature = "compute")]
-pub use table::{DatasetDetails, DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
+pub use table::{
+    DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions,
+    UploadOptions, WithNotes, failed_rows,
+};
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[cfg(feature = "compute")]
 pub use training::{SelectionView, TrainedView, TrainingDetails, TrainingView, report};

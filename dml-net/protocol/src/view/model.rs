@@ -8,6 +8,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::InputSignature;
+
 /// A trained model.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ModelView {
@@ -87,6 +89,9 @@ pub struct ModelDetails {
     /// Present only when a single model is requested, and if it has no feature set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub categories: BTreeMap<String, Vec<String>>,
+    /// The columns and formats by which input rows are read. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub signature: Option<InputSignature>,
 }
 
 impl From<ModelView> for ModelDetails {
@@ -98,6 +103,7 @@ impl From<ModelView> for ModelDetails {
             calibration: None,
             precision_recall: Vec::new(),
             categories: BTreeMap::new(),
+            signature: None,
         }
     }
 }

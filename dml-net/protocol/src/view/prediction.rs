@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 
-use super::{NewRequirements, WithModelVersion};
+use super::{MaxFailed, NewRequirements, Note, ReadOptions, WithModelVersion};
 use crate::{Literal, routes::query};
 
 /// A request to evaluate a model on a dataset.
@@ -35,6 +35,10 @@ pub struct PredictionRequest {
     /// The resources that each work unit needs.
     #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
     pub requires: NewRequirements,
+    /// The share of rows that may fail. They get an `error` instead of a prediction. By default, an invalid row fails the
+    /// request.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub max_failed: Option<MaxFailed>,
 }
 
 impl PredictionRequest {
@@ -45,6 +49,7 @@ impl PredictionRequest {
             dataset: dataset.into(),
             name: None,
             requires: NewRequirements::default(),
+            max_failed: None,
         }
     }
 }
@@ -64,10 +69,11 @@ impl<'de> Deserialize<'de> for PredictionRequest {
             model: String,
             dataset: String,
             name: Option<String>,
+            max_failed: Option<MaxFailed>,
         }
         object_or_array::<NewPrediction, _, _, _>(deserializer, "NewPrediction", |fields| {
-            let Fields { requires, model, dataset, name } = fields;
-            Self { model, dataset, name, requires: requires.unwrap_or_default() }
+            let Fields { requires, model, dataset, name, max_failed } = fields;
+            Self { model, dataset, name, requires: requires.unwrap_or_default(), max_failed }
         })
     }
 }
@@ -146,6 +152,12 @@ pub struct PredictionInputs {
     /// The dataset's name. Absent if it had none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub dataset_name: Option<String>,
+    /// The number of rows that have an `error` instead of a prediction.
+    #[serde(default)]
+    pub rows_failed: u64,
+    /// Warnings from reading the rows. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub notes: Vec<Note>,
 }
 
 /// A request to predict rows synchronously.
@@ -166,18 +178,22 @@ pub struct PredictOptions {
     pub threshold: Option<f64>,
     /// The class that `threshold` applies to. Defaults to the model's positive class.
     pub positive: Option<String>,
+    /// The share of rows that may fail. With it, the response has the column `error`.
+    pub max_failed: Option<MaxFailed>,
 }
 
 impl PredictOptions {
     #[doc(hidden)]
-    pub fn query(&self) -> String {
+    pub fn query(&self, read: &ReadOptions) -> String {
+        let max_failed = self.max_failed.map(|share| share.to_string());
         let threshold = self.threshold.map(|threshold| threshold.to_string());
         let values = [
             ("explain", self.explain.then_some("true")),
             ("threshold", threshold.as_deref()),
             ("positive", self.positive.as_deref()),
+            ("max_failed", max_failed.as_deref()),
         ];
-        query(values.into_iter().filter_map(|(name, value)| Some((name, value?))))
+        query(values.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(read.pairs()))
     }
 }
 

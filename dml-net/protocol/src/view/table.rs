@@ -4,14 +4,22 @@ use std::ops::Deref;
 
 use crate::Literal;
 
-pub use dml_compute::table::{Note, ReadOptions};
+use dml_compute::table::ERROR_COLUMN;
+pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::routes::query;
+use super::MaxFailed;
+use crate::routes::{escape, query};
 
 /// A dataset, with notes on how it was read.
 pub type DatasetDetails = WithNotes<super::DatasetView>;
+
+/// Returns the number of rows that were marked as failed when a dataset was read for a model.
+pub fn failed_rows(dataset: &super::DatasetView) -> u64 {
+    let errors = dataset.columns.iter().find(|column| column.name == ERROR_COLUMN);
+    errors.map_or(0, |column| dataset.rows.saturating_sub(column.nulls))
+}
 
 /// A response with notes on how its input was interpreted.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -23,12 +31,15 @@ pub struct WithNotes<T> {
     /// Notes on how the file was read, with warnings first. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
+    /// For a dataset, the number formats, date formats and missing markers of its file. Absent if it has none.
+    #[serde(default, skip_serializing_if = "InputFormats::is_empty")]
+    pub formats: InputFormats,
 }
 
 impl<T> WithNotes<T> {
     /// Adds notes to a response.
     pub fn new(view: T, notes: Vec<Note>) -> Self {
-        Self { view, notes }
+        Self { view, notes, formats: InputFormats::default() }
     }
 }
 
@@ -61,12 +72,33 @@ pub struct UploadOptions {
     pub read: ReadOptions,
     /// A versioned file, as `NAME` or `NAME@VERSION`, to read instead of the body.
     pub file: Option<String>,
+    /// With `model`, a dataset to read instead of the body.
+    pub dataset: Option<String>,
+    /// With `model`, the share of rows that may fail. By default, an invalid row fails the upload.
+    pub max_failed: Option<MaxFailed>,
 }
 
 impl UploadOptions {
     #[doc(hidden)]
-    pub fn query(&self) -> String {
-        let names = [("name", &self.name), ("model", &self.model), ("file", &self.file)];
+    pub fn path(&self) -> String {
+        match &self.model {
+            // Earlier releases have only the other route, so it is used where it suffices.
+            Some(model) if self.dataset.is_some() || self.max_failed.is_some() => {
+                format!("/v1/models/{}/inputs{}", escape(model), Self { model: None, ..self.clone() }.query())
+            }
+            Some(_) | None => format!("/v1/datasets{}", self.query()),
+        }
+    }
+
+    fn query(&self) -> String {
+        let max_failed = self.max_failed.map(|share| share.to_string());
+        let names = [
+            ("name", &self.name),
+            ("model", &self.model),
+            ("file", &self.file),
+            ("dataset", &self.dataset),
+            ("max_failed", &max_failed),
+        ];
         query(
             names
                 .into_iter()

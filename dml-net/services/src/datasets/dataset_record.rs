@@ -1,6 +1,6 @@
-//! A dataset's record: its view and its notes.
+//! A dataset's record: its view, its notes and its formats.
 
-use dml_compute::table::Note;
+use dml_compute::table::{InputFormats, Note};
 use dml_core::{
     Body, Dataset, Digest,
     node::{RecordEntry, Response},
@@ -24,7 +24,10 @@ pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<WithNotes<DatasetV
     let entries = fetch_family(cx, id).await?;
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
-    Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes))
+    let formats = entry.record.names.metadata().formats();
+    let mut details = WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes);
+    details.formats = formats;
+    Ok(details)
 }
 
 pub(crate) fn view(entry: RecordEntry) -> Option<DatasetView> {
@@ -42,6 +45,15 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
 
 pub(super) async fn record_notes(cx: &Context, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
     let annotation = Metadata::notes_name(notes);
+    after_write(cx, cx.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
+}
+
+pub(super) async fn record_formats(
+    cx: &Context,
+    dataset: Dataset,
+    formats: &InputFormats,
+) -> Result<(), Problem> {
+    let annotation = Metadata::formats_name(formats);
     after_write(cx, cx.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
 }
 

@@ -4,12 +4,11 @@ use std::{
     collections::VecDeque,
     future::ready,
     io::{self, Read},
-    sync::Arc,
 };
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use dml_compute::table::{self, ChunkSink, Note, ReadOptions, TableReader};
+use dml_compute::table::{self, ChunkSink, InputFormats, Note, ReadOptions, TableReader};
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope, ledger::Namespace, node::Response,
 };
@@ -21,13 +20,12 @@ use dml_net_protocol::{
     view::{DatasetView, WithNotes},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
-use dml_net_worker::serving::LoadedModel;
 use futures_util::future::join_all;
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{
-    dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_notes},
-    feature_sets,
+    dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_formats, record_notes},
+    model_reader::ModelReader,
     upload::{self, TableUpload},
 };
 use crate::{
@@ -42,27 +40,19 @@ use crate::{
 /// Maximum number of chunks of one upload that are in flight.
 const MAX_CHUNKS_IN_FLIGHT: usize = 3;
 
-/// Resolves a dataset's name or ID, or imports `file:NAME[@VERSION]`. If `model` will predict the rows, a file is read
-/// as its training table was, and the model's feature set is applied.
+/// Resolves a dataset's name or ID, or imports `file:NAME[@VERSION]`, by the signature of `model` if there is one.
 pub(crate) async fn resolve_dataset(
     cx: &Context,
     text: &str,
-    model: Option<Arc<LoadedModel>>,
-) -> Result<Digest, Problem> {
-    let id = match text.strip_prefix(FILE_PREFIX) {
-        Some(file) => {
-            // This creates a dataset, even on a route that otherwise only reads.
-            cx.user.require(Scope::Write)?;
-            let import = TableImport { name: None, options: ReadOptions::default(), model: model.clone() };
-            import.of_file(cx, file, &IdempotencyKey::default()).await?.id
-        }
-        None => resolve_id(cx, RecordKind::Dataset, text).await?,
+    model: Option<&ModelReader>,
+) -> Result<WithNotes<DatasetView>, Problem> {
+    let Some(file) = text.strip_prefix(FILE_PREFIX) else {
+        return fetch(cx, resolve_id(cx, RecordKind::Dataset, text).await?).await;
     };
-    let model = model.as_ref().map(|model| model.model());
-    match cx.worker.serving.feature_sets().of(model.as_slice()).await? {
-        Some(feature_set) => feature_sets::derive(cx, feature_set, id).await,
-        None => Ok(id),
-    }
+    // This creates a dataset, even on a route that otherwise only reads.
+    cx.user.require(Scope::Write)?;
+    let import = TableImport { name: None, options: ReadOptions::default(), model: model.cloned() };
+    import.of_file(cx, file, &IdempotencyKey::default()).await
 }
 
 /// The parameters of a dataset's creation.
@@ -71,10 +61,16 @@ pub(crate) struct TableImport {
     pub(crate) name: Option<String>,
     pub(crate) options: ReadOptions,
     /// The model that will predict the rows.
-    pub(crate) model: Option<Arc<LoadedModel>>,
+    pub(crate) model: Option<ModelReader>,
 }
 
 impl TableImport {
+    /// Returns `true` if the dataset is named after its file. One with a column of errors must not replace a table that
+    /// has this name.
+    fn takes_file_name(&self) -> bool {
+        self.name.is_none() && self.model.as_ref().is_none_or(|model| model.max_failed.is_none())
+    }
+
     /// Creates a dataset from a versioned file, given as `NAME[@VERSION]`.
     pub(crate) async fn of_file(
         mut self,
@@ -84,7 +80,9 @@ impl TableImport {
     ) -> Result<WithNotes<DatasetView>, Problem> {
         let item = UserLedger::new(cx, Consistency::Linearizable).resolve(Namespace::File, file).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
-        self.name = self.name.or_else(|| check_name(upload::stem(file_name)).ok());
+        if self.takes_file_name() {
+            self.name = check_name(upload::stem(file_name)).ok();
+        }
         let bytes = ContentReader::open(cx, &item).await?.read(0..u64::MAX);
         self.of_bytes(cx, bytes, upload::has_ndjson_extension(file_name), key).await
     }
@@ -113,13 +111,11 @@ impl TableImport {
         let upload = unpack(permit.preemptible(bytes)).await?;
         upload.options.iter().try_for_each(|(name, value)| self.options.set(name, value))?;
         let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
-        let stem = stem.map(upload::stem);
+        let stem = stem.map(upload::stem).filter(|_| self.takes_file_name());
         let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
-        let model = self.model.as_ref().map(|model| model.model());
-        let reader = match (cx.worker.serving.feature_sets().of(model.as_slice()).await?, model) {
-            (Some(feature_set), _) => feature_set.reader(self.options),
-            (None, Some(model)) => model.reader(self.options),
-            (None, None) => TableReader::new(self.options),
+        let reader = match &self.model {
+            Some(model) => model.decoder(self.options.clone()).reader(),
+            None => TableReader::new(self.options.clone()),
         };
         let runtime = Handle::current();
         let importer = cx.clone();
@@ -127,10 +123,16 @@ impl TableImport {
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
             let _permit = permit;
-            parse(&importer, &runtime, &chunks_to, reader.assuming_json(upload.is_json), upload.body)
+            ChunkUploader::new(&importer, &runtime, &chunks_to)
+                .read(reader.assuming_json(upload.is_json), upload.body)
         });
         let import = tokio::task::spawn_blocking(import);
-        let (dataset, mut notes) = import.await.map_err(internal_error)??;
+        let (dataset, mut notes, mut formats) = import.await.map_err(internal_error)??;
+        if let Some(model) = &self.model {
+            model.check_failures(&dataset)?;
+            let names = dataset.columns.iter().map(|column| column.name.as_str());
+            notes.extend(model.feature_set.as_ref().and_then(|feature_set| feature_set.warning(names)));
+        }
         cx.idempotency.register(key, &("dataset", dataset.id(), &name))?;
         let mut created = create(cx, &destination, &dataset, name.clone()).await;
         if created.as_ref().is_err_and(|problem| problem.is(ErrorCode::BlobMissing)) {
@@ -139,6 +141,24 @@ impl TableImport {
         }
         let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
         let stored = fetch(cx, id).await?;
+        if self.model.is_some() {
+            // Markers in the options replace the model's, also when the stored rows are predicted.
+            formats.clone_from(&stored.formats);
+            if formats.missing.is_empty() {
+                let markers = self.options.pairs().filter(|(name, _)| *name == "missing");
+                formats.missing = markers.map(|(_, marker)| marker.trim().into()).collect();
+            }
+        }
+        if formats != stored.formats {
+            match record_formats(cx, dataset.clone(), &formats).await {
+                Err(problem) if problem.is(ErrorCode::TooManyNames) => {
+                    let message = "the formats of this file were not stored, because the dataset has too much \
+                                   metadata; train on the file instead of the dataset";
+                    notes.insert(0, Note::warning("formats-not-stored", message));
+                }
+                recorded => recorded?,
+            }
+        }
         while notes_json(&notes).len() > MAX_NOTES_BYTES {
             notes.pop();
         }
@@ -153,7 +173,9 @@ impl TableImport {
                 recorded => recorded?,
             }
         }
-        Ok(WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes))
+        let mut details = WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
+        details.formats = formats;
+        Ok(details)
     }
 }
 
@@ -190,14 +212,12 @@ pub(crate) fn parse(
     reader: TableReader,
     body: impl Read,
 ) -> Result<(Dataset, Vec<Note>), Problem> {
-    let mut uploader =
-        ChunkUploader { cx, runtime, destination, in_flight: VecDeque::new(), chunks: Vec::new() };
-    let table = destination.spooling(reader, runtime).read(body, &mut uploader)?;
-    Ok((Dataset { rows: table.rows, columns: table.columns, chunks: uploader.finish()? }, table.notes))
+    let (dataset, notes, _) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
+    Ok((dataset, notes))
 }
 
 /// Stores a table's chunks while the next ones are parsed.
-struct ChunkUploader<'a> {
+pub(super) struct ChunkUploader<'a> {
     cx: &'a Context,
     runtime: &'a Handle,
     destination: &'a Upload,
@@ -206,8 +226,22 @@ struct ChunkUploader<'a> {
     chunks: Vec<Chunk>,
 }
 
-impl ChunkUploader<'_> {
-    fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
+impl<'a> ChunkUploader<'a> {
+    pub(super) fn new(cx: &'a Context, runtime: &'a Handle, destination: &'a Upload) -> Self {
+        Self { cx, runtime, destination, in_flight: VecDeque::new(), chunks: Vec::new() }
+    }
+
+    fn read(
+        mut self,
+        reader: TableReader,
+        body: impl Read,
+    ) -> Result<(Dataset, Vec<Note>, InputFormats), Problem> {
+        let table = self.destination.spooling(reader, self.runtime).read(body, &mut self)?;
+        let dataset = Dataset { rows: table.rows, columns: table.columns, chunks: self.finish()? };
+        Ok((dataset, table.notes, table.formats))
+    }
+
+    pub(super) fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
         let bytes = Bytes::from(table::encode(batch));
         let rows = batch.num_rows() as u64;
         if self.in_flight.len() == MAX_CHUNKS_IN_FLIGHT {
@@ -232,7 +266,7 @@ impl ChunkUploader<'_> {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Vec<Chunk>, Problem> {
+    pub(super) fn finish(mut self) -> Result<Vec<Chunk>, Problem> {
         while !self.in_flight.is_empty() {
             self.wait_for_oldest()?;
         }

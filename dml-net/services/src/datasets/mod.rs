@@ -3,6 +3,8 @@
 pub(crate) mod dataset_record;
 mod feature_sets;
 pub(crate) mod import;
+pub(crate) mod model_input;
+pub(crate) mod model_reader;
 pub mod rows;
 pub mod upload;
 
@@ -12,23 +14,30 @@ use dml_net_protocol::{
     json::CachedJson,
     literal,
     problem::Problem,
-    view::{Annotated, DatasetView, DownloadOptions, NoteList, Page, Paging, RowsView, WithNotes},
+    view::{
+        Annotated, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Page, Paging, RowsView,
+        WithNotes,
+    },
 };
 use dml_net_worker::ChunkOwner;
 
 use self::{
-    dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes, view},
+    dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_formats, record_notes, view},
     import::TableImport,
+    model_input::ModelInput,
+    model_reader::ModelReader,
     rows::RowRange,
     upload::TableUpload,
 };
 use crate::{
-    Requester, Services,
+    Context, Requester, Services,
     byte_stream::ByteStream,
     download::{StoredChunk, StoredTable, TableDownload},
     idempotency::IdempotencyKey,
     lookup::{check_name, resolve_id},
-    models::{model_loader, model_resolution},
+    models::{
+        ensembles::members::load_available, model_loader, model_resolution, resolved_model::ModelSource,
+    },
     pagination::fetch_page,
     record_annotations::PageAnnotations,
 };
@@ -43,6 +52,8 @@ pub struct NewDataset<'a> {
     pub model: Option<&'a str>,
     /// A versioned file to read instead of the upload.
     pub file: Option<&'a str>,
+    /// With `model`, the share of rows that may fail.
+    pub max_failed: Option<MaxFailed>,
 }
 
 /// Uploads, shows and downloads tables.
@@ -68,9 +79,7 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.map(check_name).transpose()?;
         let model = match request.model {
-            Some(model) => Some(
-                model_loader::load(&cx, model_resolution::resolve_native(&cx, model).await?.digest).await?,
-            ),
+            Some(model) => Some(reader_of(&cx, model, request.max_failed).await?),
             None => None,
         };
         let import = TableImport { name, options: request.options, model };
@@ -78,6 +87,34 @@ impl Datasets<'_> {
             Some(file) => import.of_file(&cx, file, key).await,
             None => import.of_upload(&cx, bytes, unpack, key).await,
         }
+    }
+
+    /// Reads a stored dataset by a model's signature, and applies its feature set. The result may be the same dataset.
+    pub async fn prepare(
+        &self,
+        user: &Requester,
+        model: &str,
+        dataset: &str,
+        max_failed: Option<MaxFailed>,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let input = ModelInput::stored(&cx, dataset, &reader_of(&cx, model, max_failed).await?).await?;
+        Ok(WithNotes::new(fetch(&cx, input.id).await?.view, input.notes))
+    }
+
+    /// Replaces a dataset's formats, which is how a derived dataset gets those of its sources.
+    pub async fn replace_formats(
+        &self,
+        user: &Requester,
+        id: &str,
+        formats: InputFormats,
+    ) -> Result<InputFormats, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        if fetch(&cx, id).await?.formats != formats {
+            record_formats(&cx, Dataset::clone(&*cx.worker.dataset(id).await?), &formats).await?;
+        }
+        Ok(formats)
     }
 
     /// Replaces a dataset's notes, which is how a restored dataset gets them back.
@@ -154,4 +191,17 @@ impl Datasets<'_> {
         };
         Ok(TableDownload::new(cx, id, table))
     }
+}
+
+/// Returns the reader for a model. For the training of an ensemble, it covers the columns of every available member.
+async fn reader_of(cx: &Context, model: &str, max_failed: Option<MaxFailed>) -> Result<ModelReader, Problem> {
+    let resolved = model_resolution::resolve_native(cx, model).await?;
+    let mut models = vec![model_loader::load(cx, resolved.digest).await?];
+    if let ModelSource::Training { snapshot, is_whole: true, .. } = &resolved.source
+        && snapshot.training.spec.ensemble.is_some()
+    {
+        models.extend(load_available(cx, snapshot).await.0.into_iter().map(|member| member.model));
+    }
+    let models: Vec<_> = models.iter().map(|model| &**model).collect();
+    ModelReader::new(cx, &models, max_failed).await
 }

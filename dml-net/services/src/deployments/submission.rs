@@ -234,7 +234,7 @@ async fn read_table(
     let mut invalid_columns = Vec::new();
     loop {
         let reader = match (signature.feature_set, signature.trained) {
-            (Some(feature_set), _) => feature_set.reader(options.clone()),
+            (Some(_), _) => signature.decoder(options.clone()).reader(),
             (None, Some(model)) => model.reader(options.clone()).skipping_unused_columns(),
             (None, None) => TableReader::new(options.clone()),
         };

@@ -12,7 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use dml_compute::{Algorithm, Model, metrics::Report, onnx::OnnxError, table::InputColumn};
+use dml_compute::{
+    Algorithm, Model,
+    metrics::Report,
+    onnx::OnnxError,
+    table::{InputColumn, InputSignature},
+};
 use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
     json::CachedJson,
@@ -31,7 +36,7 @@ use self::{
 };
 use crate::{
     Context, Requester, Services,
-    datasets::import::resolve_dataset,
+    datasets::{dataset_record, model_input::ModelInput, model_reader::ModelReader},
     lookup::FETCH_CONCURRENCY,
     pagination::fetch_page,
     record_annotations::PageAnnotations,
@@ -136,10 +141,18 @@ impl Models<'_> {
             });
             // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
             view.features = Some(match cx.worker.serving.feature_sets().of(&[model]).await {
-                Ok(Some(feature_set)) => raw_features(&feature_set, &model.target),
+                Ok(Some(feature_set)) => {
+                    details.signature = Some(InputSignature::clone(&feature_set.signature));
+                    raw_features(&feature_set, &model.target)
+                }
                 Err(problem) if problem.status >= 500 => return Err(problem),
                 Ok(None) | Err(_) => {
                     details.categories = categories(model);
+                    // The training dataset has the exact ranges, but may have been deleted.
+                    let dataset = dataset_record::fetch(&cx, view.dataset).await;
+                    let columns = dataset.map(|dataset| dataset.view.columns).unwrap_or_default();
+                    details.signature =
+                        Some(InputSignature::clone(predictor.signature()).with_statistics(&columns));
                     features.collect()
                 }
             });
@@ -210,24 +223,30 @@ impl Models<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve_native(&cx, id).await?;
         let predictor = load(&cx, resolved.digest).await?;
-        let id = resolve_dataset(&cx, dataset, Some(predictor.clone())).await?;
-        let dataset = cx.worker.dataset(id).await?;
-        check_columns(predictor.model(), &dataset)?;
+        let input =
+            ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor], None).await?).await?;
+        check_columns(predictor.model(), &input)?;
+        let dataset = input.dataset.clone();
         let target = &predictor.model().target;
         let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
         if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
             let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
             return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
         }
-        scan::run(&cx, dataset, move |batches| predictor.evaluate(batches)).await
+        scan::run(&cx, dataset, move |batches| {
+            predictor.evaluate(batches.map(|batch| Ok(input.valid_rows(&batch?)?.0)))
+        })
+        .await
     }
 
-    /// Reports the values of a dataset that are not among a model's categories.
+    /// Reports the values of a dataset that are unlike a model's training data.
     pub async fn check(&self, user: &Requester, id: &str, dataset: &str) -> Result<NoteList, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve_native(&cx, id).await?;
-        let dataset = resolve_dataset(&cx, dataset, Some(load(&cx, resolved.digest).await?)).await?;
-        scan::check_categories(&cx, resolved.digest, dataset).await
+        let predictor = load(&cx, resolved.digest).await?;
+        let input =
+            ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor], None).await?).await?;
+        scan::check_values(&cx, predictor, input).await
     }
 }
 

@@ -11,17 +11,18 @@ use dml_compute::{
 use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, ErrorCode, Summary};
 use dml_net_protocol::{literal, problem::Problem, view::NoteList};
 use dml_net_transport::telemetry::trace::propagate;
-use dml_net_worker::BlockingInputs;
+use dml_net_worker::{BlockingInputs, serving::LoadedModel};
 
-use super::model_loader;
-use crate::{Context, inference::LARGE_REQUEST_PERMITS};
+use crate::{Context, datasets::model_input::ModelInput, inference::LARGE_REQUEST_PERMITS};
 
 /// Checks that the dataset has the features that the model uses, and that no numeric feature has other text in it.
-pub(crate) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Problem> {
+pub(crate) fn check_columns(model: &Model, input: &ModelInput) -> Result<(), Problem> {
+    let dataset = &input.dataset;
     let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     for ((_, needed), at) in model.required_inputs().into_iter().zip(model.find_inputs(&names)?) {
         let column = &dataset.columns[at];
-        if let Some(remedy) = non_numeric_remedy(column).filter(|_| needed.is_numeric()) {
+        if let Some(remedy) = non_numeric_remedy(column).filter(|_| needed.is_numeric() && input.is_decoded())
+        {
             let name = &column.name;
             let detail = format!(
                 "column '{name}' contains text, but the model was trained on numeric values: {remedy}"
@@ -50,24 +51,20 @@ pub(crate) fn check_kept_columns(dataset: &Dataset, keep: &[String]) -> Result<(
     dml_compute::table::find_columns(keep, &names).map(drop)
 }
 
-/// Returns notes on the values of a dataset that are not among the categories of the model with this digest.
-pub(crate) async fn check_categories(
+/// Returns the warnings from reading the input, and notes on its unseen categories and its values out of range.
+pub(crate) async fn check_values(
     cx: &Context,
-    model: Digest,
-    dataset: Digest,
+    predictor: Arc<LoadedModel>,
+    input: ModelInput,
 ) -> Result<NoteList, Problem> {
-    let predictor = model_loader::load(cx, model).await?;
-    let dataset = cx.worker.dataset(dataset).await?;
-    check_columns(predictor.model(), &dataset)?;
-    if !predictor.has_categories() {
-        return Ok(literal!(NoteList { notes: Vec::new() }));
-    }
+    check_columns(predictor.model(), &input)?;
+    let dataset = input.dataset.clone();
     let check = move |batches: Batches| {
         let mut report = CategoryReport::default();
         for batch in batches {
-            predictor.check_categories(&batch?, &mut report)?;
+            predictor.check_categories(&input.valid_rows(&batch?)?.0, &mut report)?;
         }
-        Ok(literal!(NoteList { notes: report.notes() }))
+        Ok(literal!(NoteList { notes: [input.notes, report.notes()].concat() }))
     };
     run(cx, dataset, check).await
 }

@@ -95,7 +95,7 @@ pub(super) struct StartedTraining {
     pub(super) id: Digest,
     /// The number of durable replicas.
     replicas: u32,
-    /// The reason why recipe 1 is used, unless it was asked for.
+    /// The reason why the recipe differs from the one that was asked for.
     note: Option<Note>,
 }
 
@@ -124,14 +124,16 @@ pub(super) async fn start(
     Ok(StartedTraining { id, replicas, note })
 }
 
-/// Fetches the dataset of a training or study. If a feature set derived it, adds that set's marker to the selected
-/// features, because the marker must reach the model.
+/// Fetches the dataset of a training or study, and makes its formats the default. If a feature set derived it, adds that
+/// set's marker to the selected features, because the marker must reach the model.
 async fn training_table(
     cx: &Context,
     id_or_name: &str,
     options: &mut FitOptions,
 ) -> Result<(Digest, Arc<Dataset>), Problem> {
-    let id = resolve_dataset(cx, id_or_name, None).await?;
+    let details = resolve_dataset(cx, id_or_name, None).await?;
+    let id = details.id;
+    options.default_formats = details.formats;
     let dataset = cx.worker.dataset(id).await?;
     if let Some(features) = &mut options.features {
         let feature_set = FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str()));

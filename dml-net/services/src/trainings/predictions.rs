@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{
-    Body, ErrorCode, Job, JobSpec, Scope, Work,
+    Body, ErrorCode, Feature, Job, JobSpec, Scope, Work,
     record::{Metadata, RecordKind},
     training::State,
 };
@@ -14,7 +14,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{
         Annotated, Created, DownloadOptions, NoteList, Page, Paging, PredictionDetails, PredictionInputs,
-        PredictionRequest, PredictionView, RowsView,
+        PredictionRequest, PredictionView, RowsView, failed_rows,
     },
 };
 use dml_net_worker::ChunkOwner;
@@ -27,7 +27,8 @@ use crate::{
     Context, Requester, Services,
     datasets::{
         dataset_record,
-        import::resolve_dataset,
+        model_input::ModelInput,
+        model_reader::ModelReader,
         rows::{self, RowRange},
     },
     download::{StoredChunk, StoredTable, TableDownload},
@@ -62,24 +63,33 @@ impl Predictions<'_> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
         let predictor = model_loader::load(&cx, resolved.digest).await?;
-        let dataset_id = resolve_dataset(&cx, &request.dataset, Some(predictor.clone())).await?;
-        let dataset = cx.worker.dataset(dataset_id).await?;
+        let reader = ModelReader::new(&cx, &[&predictor], request.max_failed).await?;
+        let input = ModelInput::stored(&cx, &request.dataset, &reader).await?;
+        let dataset_id = input.id;
         // Check the columns now, instead of failing in every work unit.
-        check_columns(predictor.model(), &dataset)?;
+        check_columns(predictor.model(), &input)?;
         let name = match &request.name {
             Some(name) => check_name(name)?,
             None => default_name(&cx, dataset_id, &predictor.model().target).await?,
         };
         let work = Work::Predict { model: resolved.digest, dataset: dataset_id };
-        let plan = cx.worker.engine.plan_predict_with(&dataset, predictor.model());
+        let plan = cx.worker.engine.plan_predict_with(&input.dataset, predictor.model());
         let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
         cx.idempotency.register(key, &("prediction", job.spec.id(), &name))?;
         let mut body = Body::Job(job);
-        let requirements = admission::admit(&cx, &mut body, &request.requires).await?;
+        let mut requirements = admission::admit(&cx, &mut body, &request.requires).await?;
+        // An earlier worker would predict the failed rows, and cannot load a model that has formats.
+        if input.has_failed_rows() || !predictor.model().formats().is_empty() {
+            cx.worker.link.require(Feature::InputFormats).await?;
+            requirements.declared.level = Some(Feature::InputFormats.level());
+        }
+        let dataset = dataset_record::fetch(&cx, dataset_id).await?.view;
         let inputs = literal!(PredictionInputs {
             model_name: Some(resolved.name()),
             model_id: resolved.version().is_none().then_some(resolved.id),
-            dataset_name: dataset_record::fetch(&cx, dataset_id).await?.view.name,
+            rows_failed: failed_rows(&dataset),
+            dataset_name: dataset.name,
+            notes: input.notes,
         });
         let (id, replicas) = long_running::create(&cx, body.clone(), name, &requirements).await?;
         // The prediction is running already, and is useful without the names of its inputs.
@@ -170,12 +180,14 @@ impl Predictions<'_> {
         rows::of_prediction(&cx, id, range).await
     }
 
-    /// Reports the values of a prediction's dataset that are not among its model's categories.
+    /// Reports a prediction's failed rows, and the values that are unlike its model's training data.
     pub async fn notes(&self, user: &Requester, id: &str) -> Result<NoteList, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let id = resolve_id(&cx, RecordKind::Prediction, id).await?;
         let PredictionSnapshot { view, .. } = PredictionSnapshot::fetch(&cx, id, 0, 0).await?;
-        scan::check_categories(&cx, view.model, view.dataset).await
+        let mut input = ModelInput::of_job(&cx, view.dataset).await?;
+        input.notes.clone_from(&view.inputs.notes);
+        scan::check_values(&cx, model_loader::load(&cx, view.model).await?, input).await
     }
 }
 

@@ -7,8 +7,34 @@ use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 use crate::Context;
 
 /// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
-/// version 1 was used without being asked for.
+/// that is not the recipe that was asked for.
 pub(super) async fn build_with_recipe(
+    cx: &Context,
+    requested: RequestedRecipe,
+    build: impl Fn(Option<&Recipe>) -> Result<Body, Problem> + Sync,
+) -> Result<(Body, Option<Note>), Problem> {
+    let recipe = match &requested {
+        RequestedRecipe::First => None,
+        RequestedRecipe::Current(recipe) | RequestedRecipe::Unspecified { recipe, .. } => {
+            Some(recipe.clone())
+        }
+    };
+    let (body, note) = choose_version(cx, requested, &build).await?;
+    if let Some(mut recipe) = recipe
+        && body.feature_level() >= Feature::InputFormats.level()
+        && recipe.formats.take().is_some()
+        && let Some(node) = cx.worker.link.node_without(Feature::InputFormats).await
+    {
+        let message = format!(
+            "the models will not remember the formats and missing markers of this table, because {node} runs an \
+             earlier version; upgrade every node and train again"
+        );
+        return Ok((build(Some(&recipe))?, Some(Note::warning("formats-not-stored", message))));
+    }
+    Ok((body, note))
+}
+
+async fn choose_version(
     cx: &Context,
     requested: RequestedRecipe,
     build: impl Fn(Option<&Recipe>) -> Result<Body, Problem>,

@@ -10,11 +10,12 @@ use std::{
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, RecordBatch, StringArray};
 use dml_compute::{
     Model,
-    table::{Limits, find_columns},
+    table::{DecodedRows, Limits, RowDecoder, find_columns},
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
+use serde_json::{Map, Value};
 
 use super::{
     body::too_large,
@@ -161,21 +162,14 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the features that `model` uses. Unnamed columns must be all its features, in training order.
-    /// If the model has a feature set, returns the raw columns for that instead.
-    pub(crate) fn into_features(
-        self,
-        model: &Model,
-        feature_set: Option<&FeatureTransform>,
-    ) -> Result<RecordBatch, Problem> {
-        if let Some(feature_set) = feature_set {
-            return self.into_raw_columns(feature_set);
-        }
+    pub(crate) fn into_features(self, model: &Model) -> Result<Self, Problem> {
         let mut frame = self.or_named(model.features.iter().map(|(name, _)| name.clone()))?;
         let names: Vec<&str> = frame.names().iter().map(String::as_str).collect();
         let positions = model.find_inputs(&names)?;
         let used =
             model.pipeline.columns().iter().enumerate().filter(|(_, feature)| feature.code.width() > 0);
-        let mut arrays = Vec::with_capacity(positions.len());
+        let mut names = Vec::with_capacity(positions.len());
+        let mut columns = Vec::with_capacity(positions.len());
         for ((at, feature), position) in used.zip(positions) {
             let mut values = mem::take(&mut frame.columns[position]);
             for value in &mut values {
@@ -184,15 +178,14 @@ impl<'a> Frame<'a> {
                     *value = Datum::Null;
                 }
             }
-            arrays.push((feature.name.clone(), to_array(&feature.name, values)?));
+            names.push(feature.name.clone());
+            columns.push(values);
         }
-        to_batch(arrays)
+        Ok(Self { names: Some(names), columns })
     }
 
-    fn into_raw_columns(self, feature_set: &FeatureTransform) -> Result<RecordBatch, Problem> {
-        if feature_set.is_applied(self.names().iter().map(String::as_str))? {
-            return self.into_batch();
-        }
+    /// Returns the raw columns that a feature set needs.
+    pub(crate) fn into_raw_columns(self, feature_set: &FeatureTransform) -> Result<Self, Problem> {
         let wanted: Vec<String> = feature_set.required.iter().map(|input| input.name.clone()).collect();
         let mut frame = self.or_named(wanted.iter().cloned())?;
         let names: Vec<&str> = frame.names().iter().map(String::as_str).collect();
@@ -209,19 +202,45 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the columns with these names.
-    pub(crate) fn into_selection(mut self, wanted: &[String]) -> Result<RecordBatch, Problem> {
+    pub(crate) fn into_selection(mut self, wanted: &[String]) -> Result<Self, Problem> {
         let names: Vec<&str> = self.names().iter().map(String::as_str).collect();
         let positions = find_columns(wanted, &names)?;
-        let array = |(name, position): (&String, usize)| {
-            Ok((name.clone(), to_array(name, mem::take(&mut self.columns[position]))?))
-        };
-        to_batch(wanted.iter().zip(positions).map(array).collect::<Result<_, Problem>>()?)
+        let columns = positions.into_iter().map(|position| mem::take(&mut self.columns[position])).collect();
+        Ok(Self { names: Some(wanted.into()), columns })
     }
 
-    /// Returns all columns.
+    /// Decodes the values, each by its own type.
+    pub(crate) fn decode(self, decoder: &RowDecoder, keep: &[String]) -> Result<DecodedRows, Problem> {
+        let mut columns: Vec<_> = self.into_columns().collect();
+        columns.iter_mut().try_for_each(|(name, values)| normalize_column(name, values))?;
+        let arrays = columns.iter().map(|(name, values)| Some((name.clone(), to_array(values)?)));
+        if let Some(arrays) = arrays.collect() {
+            return Ok(decoder.decode_batch(&to_batch(arrays)?, 0)?);
+        }
+        let named = decoder.with_names(columns.iter().map(|(name, _)| name.as_str()));
+        let decoder = named.as_ref().unwrap_or(decoder);
+        if !decoder.has_names() {
+            let (names, columns) = columns.into_iter().unzip();
+            return Ok(decoder.decode_batch(&Self { names: Some(names), columns }.into_batch()?, 0)?);
+        }
+        // An array has one type, and a number that became a string would be parsed in the training file's format.
+        let mut rows = vec![Map::new(); columns[0].1.len()];
+        for (name, values) in &columns {
+            for (row, value) in rows.iter_mut().zip(values) {
+                row.insert(name.clone(), serde_json::to_value(value).unwrap_or(Value::Null));
+            }
+        }
+        Ok(decoder.decode_json(&rows, keep)?)
+    }
+
+    /// Returns all columns without decoding them. One that has values of several types becomes text.
     pub(crate) fn into_batch(self) -> Result<RecordBatch, Problem> {
-        let array = |(name, values): (String, _)| to_array(&name, values).map(|array| (name, array));
-        to_batch(self.into_columns().map(array).collect::<Result<_, _>>()?)
+        let array = |(name, mut values): (String, Vec<_>)| {
+            normalize_column(&name, &mut values)?;
+            let as_text = || -> ArrayRef { Arc::new(values.iter().map(to_text).collect::<StringArray>()) };
+            Ok((name, to_array(&values).unwrap_or_else(as_text)))
+        };
+        to_batch(self.into_columns().map(array).collect::<Result<_, Problem>>()?)
     }
 }
 
@@ -257,9 +276,8 @@ fn to_batch(arrays: Vec<(String, ArrayRef)>) -> Result<RecordBatch, Problem> {
     RecordBatch::try_from_iter(arrays).map_err(|error| Problem::internal(error.to_string()))
 }
 
-/// Converts a column to the narrowest type that holds its values. The model casts it to the type that it needs.
-fn to_array(name: &str, mut values: Vec<Datum<'_>>) -> Result<ArrayRef, Problem> {
-    for (row, value) in (1..).zip(&mut values) {
+fn normalize_column(name: &str, values: &mut [Datum<'_>]) -> Result<(), Problem> {
+    for (row, value) in (1..).zip(values) {
         normalize(value).map_err(|code| {
             let detail = format!(
                 "row {row}, column {}: {} is not a finite number, a string, a boolean or null",
@@ -269,11 +287,16 @@ fn to_array(name: &str, mut values: Vec<Datum<'_>>) -> Result<ArrayRef, Problem>
             Problem::of(code, detail).at(Some(row), Some(name))
         })?;
     }
+    Ok(())
+}
+
+/// Converts a column to the narrowest type that holds its values, or returns `None` if they have several types.
+fn to_array(values: &[Datum<'_>]) -> Option<ArrayRef> {
     let all =
         |is_type: fn(&Datum<'_>) -> bool| values.iter().all(|value| *value == Datum::Null || is_type(value));
     let cells = values.iter();
     // Numbers come first, so that a column of missing values is numeric, as in pandas.
-    Ok(if all(|value| matches!(value, Datum::Integer(_))) {
+    Some(if all(|value| matches!(value, Datum::Integer(_))) {
         let integer = |value: &Datum<'_>| if let Datum::Integer(value) = value { Some(*value) } else { None };
         Arc::new(cells.map(integer).collect::<Int64Array>())
     } else if all(|value| value.as_f64().is_some()) {
@@ -281,8 +304,10 @@ fn to_array(name: &str, mut values: Vec<Datum<'_>>) -> Result<ArrayRef, Problem>
     } else if all(|value| matches!(value, Datum::Bool(_))) {
         let boolean = |value: &Datum<'_>| if let Datum::Bool(value) = value { Some(*value) } else { None };
         Arc::new(cells.map(boolean).collect::<BooleanArray>())
-    } else {
+    } else if all(|value| matches!(value, Datum::Text(_))) {
         Arc::new(cells.map(to_text).collect::<StringArray>())
+    } else {
+        return None;
     })
 }
 

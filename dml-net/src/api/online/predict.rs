@@ -60,8 +60,8 @@ pub(crate) async fn with_deployment(
             return predict_images(target, &query, request).await;
         }
         query.deny_unknown(match signature.trained {
-            Some(_) => &["escape", "explain", "threshold", "positive"],
-            None => &["escape"],
+            Some(_) => &["escape", "explain", "threshold", "positive", "max_failed"],
+            None => &["escape", "max_failed"],
         })?;
         predict_table(target, &query, request).await
     };

@@ -7,19 +7,17 @@ use axum::{
     http::{HeaderMap, header},
     response::{IntoResponse, Response as HttpResponse},
 };
-use dml_compute::{
-    Model,
-    model::{reader_for, rows_from_json},
-    table::{self, Note, OutputFormat, ReadOptions, TableReader},
+use dml_compute::table::{
+    self, BadRows, DecodedRows, Note, OutputFormat, ReadOptions, RowDecoder, RowErrors, TableError,
 };
 use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+    view::{DownloadOptions, MaxFailed, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
 };
 use dml_net_services::{download::apply_options, inference::Offload};
-use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::ModelSignature;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -55,6 +53,7 @@ pub(crate) struct RowsBody {
     body: Bytes,
     read_options: ReadOptions,
     download_options: DownloadOptions,
+    max_failed: Option<MaxFailed>,
 }
 
 /// The shapes of JSON that a route accepts, apart from `{"rows": […]}` and an array of rows.
@@ -73,9 +72,10 @@ impl RowsBody {
     ) -> Result<Self, Problem> {
         let read_options = query.read_options()?;
         let download_options = query.download_options()?;
+        let max_failed = query.max_failed()?;
         let body =
             read_limited_body(request, "upload the table as a dataset and create a prediction").await?;
-        Ok(Self { format, body, read_options, download_options })
+        Ok(Self { format, body, read_options, download_options, max_failed })
     }
 
     /// Waits until the request may be processed. One that `explains` its predictions counts as large.
@@ -89,45 +89,68 @@ impl RowsBody {
         Offload::admit(body.len() > LARGE_BODY_BYTES || is_binary || explains, is_small && !explains).await
     }
 
-    /// Parses the columns that `models` use, or the raw columns of their feature set.
+    /// Decodes the rows for a model that DML trained.
     pub(crate) fn read(
         self,
-        models: &[&Model],
-        feature_set: Option<&FeatureTransform>,
+        signature: ModelSignature<'_>,
         shapes: JsonShapes,
     ) -> Result<RequestRows, Problem> {
-        let json_rows =
-            |body: &[u8]| parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE));
-        if let Some(feature_set) = feature_set {
-            let from_json = |body: &[u8], keep: &[String]| {
-                let raw = feature_set.rows_from_json(&json_rows(body)?, keep)?;
-                Ok((raw.clone(), raw))
-            };
-            return self.read_with(|options| Ok(feature_set.reader(options)), from_json);
-        }
-        let reader = |options| Ok(reader_for(models, options).skipping_unused_columns());
-        self.read_with(reader, |body, keep| Ok(rows_from_json(models, json_rows(body)?, keep)?))
+        self.read_with(signature, |decoder, body, keep| {
+            let rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
+            Ok(decoder.decode_json(&rows, keep)?)
+        })
     }
 
-    /// Parses a JSON body with `from_json`, and any other with the result of `reader`. `from_json` receives the names
-    /// of the columns to keep, and returns the rows to predict and the rows to copy those columns from.
+    /// Decodes the rows. A JSON body goes to `from_json`, with the names of the columns to keep.
     pub(crate) fn read_with(
         self,
-        reader: impl FnOnce(ReadOptions) -> Result<TableReader, Problem>,
-        from_json: impl FnOnce(&[u8], &[String]) -> Result<(RecordBatch, RecordBatch), Problem>,
+        signature: ModelSignature<'_>,
+        from_json: impl FnOnce(&RowDecoder, &[u8], &[String]) -> Result<DecodedRows, Problem>,
     ) -> Result<RequestRows, Problem> {
         let options = self.download_options;
-        if self.format != OutputFormat::Json {
-            let reader = reader(self.read_options)?
-                .assuming_json(self.format == OutputFormat::NdJson)
-                .with_max_expanded_bytes(MAX_DECODED_BYTES as u64);
-            let (batch, notes) = reader.read_batch(&self.body[..], MAX_DECODED_BYTES)?;
-            return Ok(RequestRows { kept: batch.clone(), batch, notes, options });
+        let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
+        let decoder = signature.decoder(self.read_options).with_bad_rows(bad_rows);
+        let mut rows = if self.format == OutputFormat::Json {
+            let body = if table::is_compressed(&self.body) { decompress(&self.body)? } else { self.body };
+            let DecodedRows { rows, kept, notes, .. } = from_json(&decoder, &body, &options.keep)?;
+            RequestRows { batch: rows, kept, notes, options, errors: None }
+        } else {
+            let (batch, notes) = read_file(signature, &decoder, self.format, &self.body)?;
+            RequestRows { notes, ..RequestRows::new(batch, options) }
+        };
+        if let Some(max_failed) = self.max_failed {
+            let (valid, errors) = RowErrors::split(&rows.batch);
+            let example = errors.first().unwrap_or_default();
+            rows.notes.extend(max_failed.report(errors.failed() as u64, errors.rows() as u64, example)?);
+            rows.batch = valid;
+            rows.errors = Some(errors);
         }
-        let body = if table::is_compressed(&self.body) { decompress(&self.body)? } else { self.body };
-        let (batch, kept) = from_json(&body, &options.keep)?;
-        Ok(RequestRows { batch, kept, notes: Vec::new(), options })
+        Ok(rows)
     }
+}
+
+fn read_file(
+    signature: ModelSignature<'_>,
+    decoder: &RowDecoder,
+    format: OutputFormat,
+    body: &[u8],
+) -> Result<(RecordBatch, Vec<Note>), TableError> {
+    let mut reader = decoder
+        .reader()
+        .assuming_json(format == OutputFormat::NdJson)
+        .with_max_expanded_bytes(MAX_DECODED_BYTES as u64);
+    // A feature set also needs its marker, if the rows have one.
+    if signature.table.is_some() && signature.feature_set.is_none() {
+        reader = reader.skipping_unused_columns();
+    }
+    let (batch, mut notes) = reader.read_batch(body, MAX_DECODED_BYTES)?;
+    if batch.num_rows() == 0 && signature.trained.is_none() {
+        // Unlike `read_batch`, this reports a table without rows, which an imported model does not take.
+        reader.read(body, &mut Vec::new())?;
+    }
+    let names = batch.schema_ref().fields().iter().map(|field| field.name().as_str());
+    notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
+    Ok((batch, notes))
 }
 
 fn parse_json(body: &[u8], shapes: JsonShapes) -> Result<Vec<Map<String, Value>>, serde_json::Error> {
@@ -148,8 +171,11 @@ fn parse_json(body: &[u8], shapes: JsonShapes) -> Result<Vec<Map<String, Value>>
 
 /// The parsed rows of a request.
 pub(crate) struct RequestRows {
+    /// The valid rows.
     pub(crate) batch: RecordBatch,
-    /// The same rows, with at least the columns to copy to the response.
+    /// The errors of the other rows, if the request lets rows fail.
+    errors: Option<RowErrors>,
+    /// All rows, with at least the columns to copy to the response.
     kept: RecordBatch,
     pub(crate) notes: Vec<Note>,
     options: DownloadOptions,
@@ -158,7 +184,7 @@ pub(crate) struct RequestRows {
 impl RequestRows {
     /// Creates the rows of a request that has no columns to keep.
     pub(crate) fn new(batch: RecordBatch, options: DownloadOptions) -> Self {
-        Self { kept: batch.clone(), batch, notes: Vec::new(), options }
+        Self { kept: batch.clone(), batch, errors: None, notes: Vec::new(), options }
     }
 
     /// Returns the names of the columns to copy to the response.
@@ -192,6 +218,8 @@ impl RequestRows {
         format: OutputFormat,
         document: impl FnOnce(Vec<Map<String, Value>>) -> T,
     ) -> Result<HttpResponse, Problem> {
+        let merged = self.errors.map(|errors| errors.merge(predicted));
+        let predicted = merged.as_ref().unwrap_or(predicted);
         let rows = apply_options(&self.options, &[self.kept], predicted)?;
         let response = if format == OutputFormat::Json {
             Json(WithNotes::new(document(table::to_json_rows(&rows)), self.notes.clone())).into_response()

@@ -1,7 +1,7 @@
 //! Decoding a table by a model's signature, whichever protocol carried it.
 
 use arrow_array::RecordBatch;
-use dml_compute::table::{Limits, ReadOptions, TableReader};
+use dml_compute::table::{DecodedRows, Limits, Note, ReadOptions, RowDecoder};
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::{ModelSignature, Queries};
 
@@ -27,21 +27,40 @@ pub(super) fn limited(signature: ModelSignature<'_>, rows: RecordBatch) -> Resul
 /// Parses a table in any format.
 pub(super) fn read(signature: ModelSignature<'_>, body: RowsBody) -> Result<RequestRows, Problem> {
     match signature.trained {
-        Some(model) => body.read(&[model], signature.feature_set, JsonShapes::Standard),
-        None => ImportedColumns::of(signature).read(body),
+        Some(_) => body.read(signature, JsonShapes::Standard),
+        None => ImportedColumns::of(signature).read(signature, body),
     }
+}
+
+/// Decodes the model's columns of a frame, and adds the warnings to `notes`.
+pub(super) fn from_frame(
+    signature: ModelSignature<'_>,
+    frame: Frame<'_>,
+    notes: &mut Vec<Note>,
+) -> Result<Queries, Problem> {
+    let frame = match (signature.feature_set, signature.trained) {
+        (Some(feature_set), _) if feature_set.is_applied(frame.names().iter().map(String::as_str))? => {
+            return limited(signature, frame.into_batch()?);
+        }
+        (Some(feature_set), _) => frame.into_raw_columns(feature_set)?,
+        (None, Some(model)) => frame.into_features(model)?,
+        (None, None) => ImportedColumns::of(signature).select(frame)?,
+    };
+    let decoded = frame.decode(&signature.decoder(ReadOptions::default()), &[])?;
+    notes.extend(decoded.notes);
+    limited(signature, decoded.rows)
 }
 
 /// The columns that an imported model takes.
 #[derive(Debug, Clone)]
-pub(crate) enum ImportedColumns {
+enum ImportedColumns {
     Named(Vec<String>),
     /// Columns in the order of the request, and their number if the model declares it.
     Positional(Option<usize>),
 }
 
 impl ImportedColumns {
-    pub(crate) fn of(signature: ModelSignature<'_>) -> Self {
+    fn of(signature: ModelSignature<'_>) -> Self {
         if let Some(columns) = signature.columns {
             return Self::Named(columns.iter().map(|(name, _)| name.clone()).collect());
         }
@@ -51,23 +70,21 @@ impl ImportedColumns {
     }
 
     /// Returns the model's columns of a frame.
-    pub(crate) fn select(&self, frame: Frame<'_>) -> Result<RecordBatch, Problem> {
+    fn select<'a>(&self, frame: Frame<'a>) -> Result<Frame<'a>, Problem> {
         match self {
             Self::Named(names) => frame.or_named(names.iter().cloned())?.into_selection(names),
             // JSON without rows cannot convey the number of columns.
             Self::Positional(width) if frame.columns().is_empty() => {
-                Frame::new(None, vec![Vec::new(); width.unwrap_or(1)])?.into_batch()
+                Frame::new(None, vec![Vec::new(); width.unwrap_or(1)])
             }
-            Self::Positional(_) => frame.into_batch(),
+            Self::Positional(_) => Ok(frame),
         }
     }
 
     /// Parses a table in any format. JSON rows are objects, or arrays with the model's columns in order.
-    fn read(&self, body: RowsBody) -> Result<RequestRows, Problem> {
-        let mut rows = body.read_with(reader, |json, keep| {
-            let batch = self.read_json(json, keep)?;
-            Ok((batch.clone(), batch))
-        })?;
+    fn read(&self, signature: ModelSignature<'_>, body: RowsBody) -> Result<RequestRows, Problem> {
+        let mut rows =
+            body.read_with(signature, |decoder, json, keep| self.read_json(decoder, json, keep))?;
         // Without names, a column to keep can be told from a feature only by the number of columns.
         if matches!(self, Self::Positional(Some(width)) if rows.batch.num_columns() > *width) {
             for name in rows.kept_columns().to_vec() {
@@ -79,7 +96,7 @@ impl ImportedColumns {
         Ok(rows)
     }
 
-    fn read_json(&self, json: &[u8], keep: &[String]) -> Result<RecordBatch, Problem> {
+    fn read_json(&self, decoder: &RowDecoder, json: &[u8], keep: &[String]) -> Result<DecodedRows, Problem> {
         let text = JsonText::new(json)?;
         let mut rows: Datum<'_> = text.parse(ROWS_SHAPE)?;
         if let Datum::Object(fields) = &mut rows
@@ -89,21 +106,11 @@ impl ImportedColumns {
             rows = std::mem::take(value);
         }
         let Datum::Array(rows) = rows else { return Err(bad_field(format!("expected {ROWS_SHAPE}"))) };
-        if let Some(Datum::Array(_)) = rows.first() {
-            return self.select(Frame::from_rows(None, rows)?);
-        }
-        let frame = Frame::from_records(rows)?;
-        match self {
-            Self::Named(names) => frame.completed(names, keep)?.into_batch(),
-            Self::Positional(_) => self.select(frame),
-        }
+        let frame = match (rows.first(), self) {
+            (Some(Datum::Array(_)), _) => self.select(Frame::from_rows(None, rows)?)?,
+            (_, Self::Named(names)) => Frame::from_records(rows)?.completed(names, keep)?,
+            (_, Self::Positional(_)) => self.select(Frame::from_records(rows)?)?,
+        };
+        frame.decode(decoder, keep)
     }
-}
-
-/// Returns a reader that keeps a last row which looks like totals, because every row needs a prediction.
-fn reader(mut options: ReadOptions) -> Result<TableReader, Problem> {
-    if options.pairs().all(|(name, _)| name != "skip_footer") {
-        options.set("skip_footer", "0")?;
-    }
-    Ok(TableReader::new(options))
 }

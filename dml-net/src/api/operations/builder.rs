@@ -72,6 +72,15 @@ impl Operation<'_> {
         })
     }
 
+    pub(crate) fn max_failed_option(self) -> Self {
+        self.query(
+            "max_failed",
+            json!({ "type": "number", "minimum": 0, "maximum": 1 }),
+            "The share of rows that may fail. They get an `error` instead of a prediction. By default, an invalid \
+             row fails the request.",
+        )
+    }
+
     pub(crate) fn escape_option(self) -> Self {
         self.query(
             "escape",

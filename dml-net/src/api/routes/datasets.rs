@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, DatasetView, NoteList, Paging, RowsView, WithNotes},
+    view::{Annotated, DatasetView, InputFormats, NoteList, Paging, RowsView, WithNotes},
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
 use serde::Deserialize;
@@ -63,6 +63,28 @@ pub(super) fn declare(api: &mut Operations) {
         .description("Restoring a snapshot uses this. The notes may take up to 32 KiB.")
         .json_request::<NoteList>()
         .json::<NoteList>("200", "The notes.");
+    api.put("/v1/datasets/{id}/formats", Write, replace_formats, "Replaces the formats of a dataset")
+        .description("Models that are trained on the dataset from now on read their input in these formats.")
+        .json_request::<InputFormats>()
+        .json::<InputFormats>("200", "The formats.");
+}
+
+pub(super) fn declare_model_inputs(api: &mut Operations) {
+    api.post("/v1/models/{id}/inputs", Write, create_inputs, "Stores a table as the input of a model")
+        .body_limit(usize::MAX)
+        .description(
+            "Takes the bodies of `POST /v1/datasets`, and reads them by the model's signature. With `max_failed`, \
+             the column `dml.error` marks the invalid rows.",
+        )
+        .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
+        .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
+        .query("dataset", text(), "A dataset to read instead of the body. Only `max_failed` applies to it.")
+        .read_options()
+        .max_failed_option()
+        .idempotency_key()
+        .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
+        .optional_body()
+        .json::<WithNotes<DatasetView>>("201", "The dataset.");
 }
 
 /// Describes an operation that selects rows and columns of a table.
@@ -107,23 +129,52 @@ async fn delete(
 }
 
 async fn create(
-    Call(services, user): Call,
+    call: Call,
     query: TableQuery,
-    Idempotent(key): Idempotent,
+    key: Idempotent,
     request: Request,
 ) -> Result<Response, Problem> {
     query.deny_unknown(&["name", "model", "file"])?;
+    let view = upload(call, query.get("model")?, &query, key, request).await?;
+    let location = format!("datasets/{}", view.id);
+    Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
+}
+
+async fn create_inputs(
+    call: Call,
+    Path(model): Path<String>,
+    query: TableQuery,
+    key: Idempotent,
+    request: Request,
+) -> Result<Response, Problem> {
+    let view = if let Some(dataset) = query.get("dataset")? {
+        query.allow_only(&["dataset", "max_failed"])?;
+        let Call(services, user) = call;
+        services.datasets().prepare(&user, &model, dataset, query.max_failed()?).await?
+    } else {
+        query.deny_unknown(&["name", "file", "max_failed"])?;
+        upload(call, Some(&model), &query, key, request).await?
+    };
+    Ok((StatusCode::CREATED, Json(view)).into_response())
+}
+
+async fn upload(
+    Call(services, user): Call,
+    model: Option<&str>,
+    query: &TableQuery,
+    Idempotent(key): Idempotent,
+    request: Request,
+) -> Result<WithNotes<DatasetView>, Problem> {
     let dataset = NewDataset {
         name: query.get("name")?,
         options: query.read_options()?,
-        model: query.get("model")?,
+        model,
         file: query.get("file")?,
+        max_failed: query.max_failed()?,
     };
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);
-    let view = services.datasets().create(&user, dataset, byte_stream(body), unpack, &key).await?;
-    let location = format!("datasets/{}", view.id);
-    Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
+    services.datasets().create(&user, dataset, byte_stream(body), unpack, &key).await
 }
 
 async fn list(
@@ -162,4 +213,12 @@ async fn replace_notes(
     JsonBody(notes): JsonBody<NoteList>,
 ) -> JsonResult<NoteList> {
     services.datasets().replace_notes(&user, &id, notes).await.map(Json)
+}
+
+async fn replace_formats(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    JsonBody(formats): JsonBody<InputFormats>,
+) -> JsonResult<InputFormats> {
+    services.datasets().replace_formats(&user, &id, formats).await.map(Json)
 }

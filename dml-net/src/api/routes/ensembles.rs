@@ -6,14 +6,14 @@ use axum::{
     http::{HeaderValue, header},
     response::{IntoResponse, Response},
 };
-use dml_compute::{Model, model::CategoryReport, table::OutputFormat};
+use dml_compute::{model::CategoryReport, table::OutputFormat};
 use dml_net_protocol::{
     json::{Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, WithNotes},
 };
-use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::ModelSignature;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -21,6 +21,7 @@ use crate::api::{
     call::Call,
     extract::{Idempotent, QueryParams, parse_wait},
     negotiation::negotiate_format,
+    note_headers,
     online::{
         body::read_limited_body,
         rows::{JsonShapes, RequestRows, RowsBody, request_format},
@@ -77,6 +78,7 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .query("name", name_schema, name)
         .read_options()
+        .max_failed_option()
         .escape_option()
         .request_body(input_formats().chain([rows]))
         .warnings_header()
@@ -137,23 +139,25 @@ async fn predict(
     query: TableQuery,
     request: Request,
 ) -> Result<Response, Problem> {
-    query.deny_unknown(&["name", "dataset", "escape"])?;
+    query.deny_unknown(&["name", "dataset", "escape", "max_failed"])?;
     let name = query.get("name")?;
     if let Some(dataset) = query.get("dataset")? {
         let options = query.download_options()?;
         let format = negotiate_format(request.headers(), OutputFormat::Csv);
-        let (view, table) =
-            services.ensembles().predict_dataset(&user, name, dataset, options, format.clone()).await?;
+        let (view, table) = services
+            .ensembles()
+            .predict_dataset(&user, name, dataset, options, query.max_failed()?, format.clone())
+            .await?;
         let headers = [(header::CONTENT_TYPE, format?.media_type())];
-        return Ok(respond((headers, Body::from_stream(table)), &view));
+        return Ok(note_headers::attach(respond((headers, Body::from_stream(table)), &view), &view.notes));
     }
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), OutputFormat::Json)?;
     let ensemble = services.ensembles().load(&user, name).await?;
     let body = RowsBody::receive(input_format, &query, request).await?;
     let offload = body.admit(false).await;
-    let decode = move |models: &[&Model], feature_set: Option<&FeatureTransform>| {
-        let rows = body.read(models, feature_set, JsonShapes::AlsoSingleRow)?;
+    let decode = move |signature: ModelSignature<'_>| {
+        let rows = body.read(signature, JsonShapes::AlsoSingleRow)?;
         Ok((rows.batch.clone(), rows))
     };
     let encode = move |view: &EnsembleView, mut rows: RequestRows, predicted, unseen: CategoryReport| {

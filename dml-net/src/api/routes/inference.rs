@@ -56,6 +56,7 @@ fn declare_predict(api: &mut Operations) {
              arrays. An image model takes one JPEG or PNG file, or base64 strings in `images`.",
         )
         .read_options()
+        .max_failed_option()
         .escape_option()
         .output_options()
         .request_body(input_formats().chain([json_bodies, ("image/jpeg", binary()), ("image/png", binary())]))

@@ -71,7 +71,7 @@ pub(super) fn declare(api: &mut Operations) {
         "/v1/models/{id}/check",
         Read,
         check,
-        "Counts the categories of a dataset that a model has not seen",
+        "Reports the values of a dataset that are unlike a model's training data",
     )
     .required_query("dataset", "The ID or name of the dataset, or `file:NAME[@VERSION]`.")
     .response("200", "One note for each affected column.", [notes]);
@@ -83,6 +83,7 @@ pub(super) fn declare(api: &mut Operations) {
              key is a missing value. `Accept` selects the response format.",
         )
         .read_options()
+        .max_failed_option()
         .escape_option()
         .output_options()
         .request_body(input_formats().chain([rows]))
@@ -93,6 +94,7 @@ pub(super) fn declare(api: &mut Operations) {
             "One prediction per row. A classifier also returns the probability of each class.",
             table_formats().chain([predicted]),
         );
+    super::datasets::declare_model_inputs(api);
     declare_model_files(api);
 }
 
@@ -110,6 +112,7 @@ fn declare_model_files(api: &mut Operations) {
              media type in `rows`. It may be up to 192 MiB. Nothing is stored.",
         )
         .read_options()
+        .max_failed_option()
         .escape_option()
         .output_options()
         .request_body([("multipart/form-data", form)])

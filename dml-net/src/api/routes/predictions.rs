@@ -63,7 +63,7 @@ pub(super) fn declare(api: &mut Operations) {
         "/v1/predictions/{id}/notes",
         Read,
         notes,
-        "Counts the categories that a prediction's model has not seen",
+        "Reports a prediction's failed rows and doubtful values",
     )
     .json::<NoteList>("200", "One note for each affected column.");
 }

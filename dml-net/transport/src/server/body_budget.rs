@@ -102,9 +102,11 @@ fn is_upload(request: &Request) -> bool {
     let is_binary =
         request.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == "application/octet-stream");
     let is_model_file = is_binary && path.starts_with("/v1/registry/") && path.ends_with("/versions");
+    let is_model_input = path.trim_start_matches("/v1").starts_with("/models/") && path.ends_with("/inputs");
     let is_posted = ["/v1/datasets", "/datasets", "/files", "/v1/ledger/content", "/v1/backup/records"]
         .contains(&path)
-        || is_model_file;
+        || is_model_file
+        || is_model_input;
     request.method() == Method::POST && is_posted
         || request.method() == Method::PUT && path.starts_with("/v1/files/")
 }

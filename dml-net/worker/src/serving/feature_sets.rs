@@ -24,7 +24,7 @@ const MAX_CACHED: usize = 64;
 #[doc(hidden)]
 pub struct FeatureSets {
     link: Link,
-    /// The transforms by the digest of their marker and of the features that are used.
+    /// The transforms by the digest of their marker, the features that are used and the formats of raw rows.
     cache: Mutex<BTreeMap<Digest, Arc<FeatureTransform>>>,
 }
 
@@ -44,12 +44,14 @@ impl FeatureSets {
         };
         let used: BTreeSet<String> =
             models.iter().flat_map(|model| model.required_inputs()).map(|(name, _)| name).collect();
-        let key = Digest::of_value(&(version.marker(), &used));
+        let formats = models[0].formats();
+        let key = Digest::of_value(&(version.marker(), &used, &formats));
         if let Some(cached) = self.lock().get(&key) {
             return Ok(Some(cached.clone()));
         }
         let set = self.fetch(&version).await?;
-        let prepare = tokio::task::spawn_blocking(move || FeatureTransform::new(set, version, Some(&used)));
+        let prepare =
+            tokio::task::spawn_blocking(move || FeatureTransform::new(set, version, Some(&used), &formats));
         let transform = Arc::new(prepare.await.map_err(|error| Problem::internal(error.to_string()))??);
         let mut cache = self.lock();
         if cache.len() >= MAX_CACHED {

@@ -12,6 +12,7 @@ use arrow_array::RecordBatch;
 use dml_compute::{
     Scores,
     model::{CategoryReport, OutputOptions, drift::Baseline},
+    table::InputSignature,
 };
 use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
@@ -55,6 +56,8 @@ pub struct Invocation<'a> {
 pub struct InferencePipeline {
     pub(super) runtime: Arc<dyn ModelRuntime>,
     feature_set: Option<Arc<FeatureTransform>>,
+    /// The signature of the raw rows.
+    table: Option<Arc<InputSignature>>,
     details: Option<Arc<VersionDetails>>,
     /// The recent time per query in nanoseconds, or 0 before the first.
     cost: AtomicU64,
@@ -66,7 +69,15 @@ impl InferencePipeline {
         feature_set: Option<Arc<FeatureTransform>>,
         details: Option<Arc<VersionDetails>>,
     ) -> Self {
-        Self { runtime, feature_set, details, cost: AtomicU64::new(0) }
+        let own = runtime.signature();
+        let table = match (&feature_set, own.table) {
+            (Some(feature_set), _) => Some(feature_set.signature.clone()),
+            (None, Some(table)) => Some(table.clone()),
+            (None, None) => {
+                own.columns.map(|columns| InputSignature::declared(columns.iter().cloned()).into())
+            }
+        };
+        Self { runtime, feature_set, table, details, cost: AtomicU64::new(0) }
     }
 
     /// Creates the pipeline of a model that is used outside a deployment.
@@ -75,7 +86,11 @@ impl InferencePipeline {
     }
 
     pub fn signature(&self) -> ModelSignature<'_> {
-        ModelSignature { feature_set: self.feature_set.as_deref(), ..self.runtime.signature() }
+        ModelSignature {
+            feature_set: self.feature_set.as_deref(),
+            table: self.table.as_ref(),
+            ..self.runtime.signature()
+        }
     }
 
     /// Returns `true` if the model computes on the calling thread.

@@ -1,10 +1,13 @@
 //! The interface between the inference pipeline and a model format, and its implementation for DML's own models.
 
+use std::sync::Arc;
+
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{
     Model, Scores,
     model::{CategoryReport, OutputOptions, Predictor, drift::Baseline},
+    table::{InputSignature, ReadOptions, RowDecoder},
 };
 use dml_core::{ColumnType, ErrorCode, serving::BinCounts};
 use dml_net_protocol::{
@@ -30,11 +33,23 @@ pub struct ModelSignature<'a> {
     pub trained: Option<&'a Model>,
     /// The feature set that the model was trained with. Its queries are then raw rows.
     pub feature_set: Option<&'a FeatureTransform>,
+    /// The columns and formats of the raw rows, or `None` if the model takes no named columns.
+    pub table: Option<&'a Arc<InputSignature>>,
     pub inputs: &'a [TensorSpec],
     pub outputs: &'a [TensorSpec],
     /// The model's columns, or `None` if it takes them by position or takes no tables.
     pub columns: Option<&'a [(String, ColumnType)]>,
     pub takes_images: bool,
+}
+
+impl ModelSignature<'_> {
+    /// Returns the decoder for the model's raw rows.
+    pub fn decoder(&self, options: ReadOptions) -> RowDecoder {
+        match self.table {
+            Some(table) => RowDecoder::new(table.clone(), options),
+            None => RowDecoder::by_position(super::onnx::column_types(self.inputs), options),
+        }
+    }
 }
 
 /// The input of one call of a model.
@@ -137,6 +152,7 @@ impl ModelRuntime for LoadedModel {
         ModelSignature {
             platform: "dml",
             trained: Some(model),
+            table: Some(Predictor::signature(self)),
             columns: Some(&model.features),
             ..Default::default()
         }

@@ -2,7 +2,7 @@
 
 mod arguments;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use dml_compute::table::{OutputFormat, to_json_rows};
@@ -10,7 +10,7 @@ use dml_net_client::{ClientError, client::upload_batches};
 use dml_net_protocol::{
     format::{count, counted},
     problem::Problem,
-    view::DatasetView,
+    view::DatasetDetails,
 };
 use dml_net_sql::{Database, QueryLimits, QueryResult, on_query_thread, over_limit, to_sql_instant};
 use schemars::JsonSchema;
@@ -62,18 +62,20 @@ impl Step for SqlStep {
         let limits = arguments.query_limits().map_err(StepError::permanent)?;
         let mut tables = Vec::new();
         for (table, dataset) in &arguments.tables {
-            tables.push((table.clone(), context.client().dataset(dataset).await?));
+            tables.push((table.clone(), context.client().get_dataset(dataset).await?));
         }
         let name = arguments.name.clone().unwrap_or_else(|| context.default_name());
         let output = arguments.output;
         let allow_empty = arguments.allow_empty;
         context.progress("waiting for other queries");
         let permit = QUERY_PERMITS.acquire().await;
+        let tables = Arc::new(tables);
+        let sources = tables.clone();
         let attempt = context.clone();
         let result = blocking(move || {
             let _permit = permit;
             let runtime = Handle::current();
-            on_query_thread(|| execute(&arguments, &tables, limits, &attempt, &runtime))
+            on_query_thread(|| execute(&arguments, &sources, limits, &attempt, &runtime))
         });
         let result = result.await?;
         let columns: Vec<_> =
@@ -91,9 +93,19 @@ impl Step for SqlStep {
             }
             SqlOutput::Dataset => {
                 context.progress(format!("storing {}", counted(result.rows, "row")));
+                let sources = tables.clone();
+                let ((formats, notes), result) =
+                    blocking(move || Ok((result.formats(&sources)?, result))).await?;
+                notes.iter().for_each(|note| context.log(format!("warning: {note}")));
                 let upload =
                     |chunks| context.client().upload(&name, OutputFormat::Arrow.media_type(), chunks);
                 let dataset = upload_batches(move |sink| result.for_each_batch(sink), upload).await?;
+                // A query that changes nothing yields its table, which must keep its formats.
+                let unchanged = tables.iter().find(|(_, table)| table.id == dataset.id);
+                let formats = unchanged.map_or(&formats, |(_, table)| &table.formats);
+                if !formats.is_empty() {
+                    context.client().set_dataset_formats(&dataset.id.to_string(), formats).await?;
+                }
                 outputs.dataset = Some(dataset.id.to_string());
             }
             SqlOutput::Values => {
@@ -116,7 +128,7 @@ async fn blocking<T: Send + 'static>(
 /// Loads the tables and runs the query. This blocks.
 fn execute(
     arguments: &SqlArguments,
-    tables: &[(String, DatasetView)],
+    tables: &[(String, DatasetDetails)],
     limits: QueryLimits,
     context: &StepContext,
     runtime: &Handle,

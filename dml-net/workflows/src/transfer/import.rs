@@ -7,7 +7,7 @@ use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_net_protocol::{
     format::counted,
     literal,
-    view::{DatasetDetails, DatasetView, FileQuery, UploadOptions},
+    view::{DatasetDetails, DatasetView, FileQuery, MaxFailed, UploadOptions},
 };
 use dml_net_transport::{
     external::{chunks, has_known_end},
@@ -69,6 +69,8 @@ pub(crate) struct ImportArguments {
     /// Reading options, such as `delimiter = ";"` or `type = ["zip=category"]`.
     #[serde(default)]
     read: BTreeMap<String, Value>,
+    /// The model that will predict the rows. They are then read by its signature, and an invalid row fails alone.
+    model: Option<String>,
 }
 
 /// The dataset that an import produced.
@@ -146,7 +148,11 @@ impl Step for ImportStep {
             reject_unused(check, "without an HTTP connection", &arguments.http_arguments());
         }
         if arguments.dataset.is_some() {
-            let unused = [("name", arguments.name.is_some()), ("read", !arguments.read.is_empty())];
+            let unused = [
+                ("name", arguments.name.is_some()),
+                ("read", !arguments.read.is_empty()),
+                ("model", arguments.model.is_some()),
+            ];
             reject_unused(check, "with an existing dataset", &unused);
         }
         if let Err(why) = parse_headers(&arguments.headers) {
@@ -166,6 +172,8 @@ impl Step for ImportStep {
         let options = literal!(UploadOptions {
             name: Some(arguments.name.clone().unwrap_or_else(|| context.default_name())),
             read: arguments.read_options().map_err(StepError::permanent)?,
+            model: arguments.model.clone(),
+            max_failed: arguments.model.as_ref().map(|_| MaxFailed::ANY),
             ..UploadOptions::default()
         });
         let mut version = None;

@@ -10,7 +10,7 @@ use dml_compute::{
 use dml_core::dataset::Chunk;
 use dml_net_protocol::{
     problem::Problem,
-    view::{DownloadOptions, EnsembleView},
+    view::{DownloadOptions, EnsembleView, MaxFailed, WithNotes},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use dml_net_worker::BlockingInputs;
@@ -20,7 +20,7 @@ use super::ResolvedEnsemble;
 use crate::{
     Context,
     byte_stream::ByteStream,
-    datasets::import::resolve_dataset,
+    datasets::{model_input::ModelInput, model_reader::ModelReader},
     download::apply_options,
     inference::LARGE_REQUEST_PERMITS,
     lookup::internal_error,
@@ -37,24 +37,30 @@ impl ResolvedEnsemble {
         cx: &Context,
         dataset: &str,
         options: DownloadOptions,
+        max_failed: Option<MaxFailed>,
         format: OutputFormat,
-    ) -> Result<(EnsembleView, ByteStream), Problem> {
+    ) -> Result<(WithNotes<EnsembleView>, ByteStream), Problem> {
         let (members, errors) = self.load_members(cx).await?;
-        let id = resolve_dataset(cx, dataset, members.first().map(|member| member.model.clone())).await?;
-        let dataset = cx.worker.dataset(id).await?;
+        let models: Vec<_> = members.iter().map(|member| &*member.model).collect();
+        let input =
+            ModelInput::resolve(cx, dataset, &ModelReader::new(cx, &models, max_failed).await?).await?;
+        let dataset = input.dataset.clone();
         check_kept_columns(&dataset, &options.keep)?;
         for member in &members {
-            check_columns(member.model.model(), &dataset)?;
+            check_columns(member.model.model(), &input)?;
         }
         let available = self.evaluate_patiently(cx, members, errors).await;
-        let inputs = BlockingInputs::new(cx.worker.clone(), id);
-        let view = available.view.clone();
+        let inputs = BlockingInputs::new(cx.worker.clone(), input.id);
+        let view = WithNotes::new(available.view.clone(), input.notes.clone());
         let chunk_count = dataset.chunks.len();
         let predict = move |chunk: &Chunk| -> Result<RecordBatch, Problem> {
             let batch = inputs.rows(chunk, chunk_count).map_err(PredictError::from)?;
-            let scores = available.members.iter().map(|member| member.scores(&batch));
+            let (rows, errors) = input.valid_rows(&batch)?;
+            let scores = available.members.iter().map(|member| member.scores(&rows));
             let scores = scores.collect::<Result<Vec<_>, _>>()?;
-            Ok(apply_options(&options, &[batch], &available.combine(&scores)?)?)
+            let output = available.combine(&scores)?;
+            let output = if input.has_failed_rows() { errors.merge(&output) } else { output };
+            Ok(apply_options(&options, &[batch], &output)?)
         };
         let predict = Arc::new(predict);
         let part = move |chunk: Chunk| {

@@ -21,11 +21,12 @@ use dml_compute::{
 use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, Scope, record::RecordKind};
 use dml_net_protocol::{
     problem::Problem,
-    view::{DownloadOptions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit},
+    view::{
+        DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, WithNotes,
+    },
 };
-use dml_net_sql::FeatureTransform;
 use dml_net_transport::telemetry::trace::propagate;
-use dml_net_worker::serving::InferencePipeline;
+use dml_net_worker::serving::{InferencePipeline, ModelSignature};
 use tokio::time::Instant;
 
 use self::evaluation::LoadedMember;
@@ -33,6 +34,7 @@ use super::model_resolution::serving_training;
 use crate::{
     Context, Requester, Services,
     byte_stream::ByteStream,
+    datasets::model_reader::ModelReader,
     idempotency::IdempotencyKey,
     inference::Offload,
     lookup::{check_name, internal_error, resolve_id, unreachable_hint},
@@ -107,10 +109,11 @@ impl Ensembles<'_> {
         name: Option<&str>,
         dataset: &str,
         options: DownloadOptions,
+        max_failed: Option<MaxFailed>,
         format: Result<OutputFormat, Problem>,
-    ) -> Result<(EnsembleView, ByteStream), Problem> {
+    ) -> Result<(WithNotes<EnsembleView>, ByteStream), Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, format?).await
+        ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, max_failed, format?).await
     }
 
     /// Loads the available members, to predict the rows of one request.
@@ -118,9 +121,9 @@ impl Ensembles<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = ResolvedEnsemble::find(&cx, name).await?;
         let (members, errors) = resolved.load_members(&cx).await?;
-        let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
-        let feature_set = cx.worker.serving.feature_sets().of(&models).await?;
-        Ok(LoadedEnsemble { cx, resolved, members, errors, feature_set })
+        let models: Vec<_> = members.iter().map(|member| &*member.model).collect();
+        let reader = ModelReader::new(&cx, &models, None).await?;
+        Ok(LoadedEnsemble { cx, resolved, members, errors, reader })
     }
 }
 
@@ -131,7 +134,7 @@ pub struct LoadedEnsemble {
     /// At least one.
     members: Vec<LoadedMember>,
     errors: Vec<MemberError>,
-    feature_set: Option<Arc<FeatureTransform>>,
+    reader: ModelReader,
 }
 
 impl LoadedEnsemble {
@@ -139,19 +142,18 @@ impl LoadedEnsemble {
     pub async fn predict<S: Send + 'static, T: Send + 'static>(
         self,
         offload: Offload,
-        decode: impl FnOnce(&[&Model], Option<&FeatureTransform>) -> Result<(RecordBatch, S), Problem>
-        + Send
-        + 'static,
+        decode: impl FnOnce(ModelSignature<'_>) -> Result<(RecordBatch, S), Problem> + Send + 'static,
         encode: impl FnOnce(&EnsembleView, S, RecordBatch, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        let Self { cx, resolved, members, mut errors, feature_set } = self;
+        let Self { cx, resolved, members, mut errors, reader } = self;
         let offload = offload.and(false);
         let score_all = move || {
-            let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
-            let (rows, state) = decode(&models, feature_set.as_deref())?;
             // The members were trained on the same table, so they share their features and categories.
             let first = &members[0].model;
-            let rows = InferencePipeline::undeployed(first.clone(), feature_set).derive_features(rows)?;
+            let pipeline = InferencePipeline::undeployed(first.clone(), reader.feature_set);
+            let (rows, state) =
+                decode(ModelSignature { table: Some(&reader.signature), ..pipeline.signature() })?;
+            let rows = pipeline.derive_features(rows)?;
             let mut categories = CategoryReport::default();
             first.check_categories(&rows, &mut categories)?;
             // Invalid input fails the request, but the failure of a member only excludes that member.

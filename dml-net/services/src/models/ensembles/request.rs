@@ -45,7 +45,7 @@ const DEFAULT_BAGGED_ALGORITHM: &str = "decision_tree";
 /// Converts a fit request into the equivalent training request.
 pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
     let (dataset, target) = match (&new.dataset, &new.target) {
-        (Some(dataset), Some(target)) => (resolve_dataset(cx, dataset, None).await?, target.clone()),
+        (Some(dataset), Some(target)) => (resolve_dataset(cx, dataset, None).await?.id, target.clone()),
         (None, target) => {
             (ensure_houses_dataset(cx).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into()))
         }

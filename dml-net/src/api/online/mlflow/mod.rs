@@ -84,7 +84,9 @@ async fn invoke_on(
         let decode = move |target: &Target| {
             let text = JsonText::new(&body)?;
             let (input, requested) = request::parse(&text)?;
-            Ok((input.into_queries(target.signature())?, (requested.unwrap_or(method), Vec::new())))
+            let mut notes = Vec::new();
+            let queries = input.into_queries(target.signature(), &mut notes)?;
+            Ok((queries, (requested.unwrap_or(method), notes)))
         };
         return target.predict(offload, options, decode, encode).await;
     }

@@ -3,6 +3,7 @@
 use dml_net_protocol::{
     problem::Problem,
     tensor::{Tensor, TensorSpec},
+    view::Note,
 };
 use dml_net_worker::serving::{ModelSignature, Queries};
 use serde::Deserialize;
@@ -12,7 +13,7 @@ use crate::api::online::{
     frame::{Frame, bad_field},
     images,
     json::{Datum, JsonText},
-    tables::{self, ImportedColumns},
+    tables,
     tensors::{self, Strings, bad_tensor},
 };
 
@@ -87,12 +88,16 @@ fn from_tensor_form(data: Datum<'_>) -> Result<Input<'_>, Problem> {
 }
 
 impl<'a> Input<'a> {
-    pub(crate) fn into_queries(self, signature: ModelSignature<'_>) -> Result<Queries, Problem> {
-        let Some(model) = signature.trained else { return imported_queries(signature, self) };
-        tables::limited(
-            signature,
-            self.unwrap_tensor().into_frame()?.into_features(model, signature.feature_set)?,
-        )
+    /// Decodes the queries, and adds the warnings to `notes`.
+    pub(crate) fn into_queries(
+        self,
+        signature: ModelSignature<'_>,
+        notes: &mut Vec<Note>,
+    ) -> Result<Queries, Problem> {
+        match signature.trained {
+            Some(_) => tables::from_frame(signature, self.unwrap_tensor().into_frame()?, notes),
+            None => imported_queries(signature, self, notes),
+        }
     }
 
     /// Drops the name of a single tensor such as `{"x": [[1, 2], [3, 4]]}`, so that its rows are the queries.
@@ -119,7 +124,11 @@ fn has_arrays(frame: &Frame<'_>) -> bool {
 
 /// Arrays that are named after the model's inputs, or have more than two dimensions, are tensors. Anything else is
 /// a table or a list of images.
-fn imported_queries(signature: ModelSignature<'_>, input: Input<'_>) -> Result<Queries, Problem> {
+fn imported_queries(
+    signature: ModelSignature<'_>,
+    input: Input<'_>,
+    notes: &mut Vec<Note>,
+) -> Result<Queries, Problem> {
     let has_input = |name: &String| signature.inputs.iter().any(|spec| spec.name == *name);
     let input = match input {
         Input::Columns(frame) if has_arrays(&frame) && frame.names().iter().all(has_input) => {
@@ -146,9 +155,7 @@ fn imported_queries(signature: ModelSignature<'_>, input: Input<'_>) -> Result<Q
             [files] => images::decode_all(files).map(Queries::Images),
             _ => Err(bad_field("this model takes images: send a single column of base64 strings")),
         },
-        Input::Columns(_) | Input::Rows(_) => {
-            ImportedColumns::of(signature).select(input.into_frame()?).map(Queries::Rows)
-        }
+        Input::Columns(_) | Input::Rows(_) => tables::from_frame(signature, input.into_frame()?, notes),
     }
 }
 

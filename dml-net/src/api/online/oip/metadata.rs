@@ -64,5 +64,6 @@ fn metadata(name: String, deployed: &DeployedTarget) -> ModelMetadata {
         inputs: native::inputs(signature),
         outputs: native::outputs(signature).into(),
         classes: native::classes(signature).into(),
+        signature: signature.table.map(|table| (**table).clone()),
     }
 }

@@ -9,7 +9,7 @@ mod request;
 mod response;
 
 use axum::{extract::Request, response::Response};
-use dml_compute::model::CategoryReport;
+use dml_compute::{model::CategoryReport, table::Note};
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::{PredictOptions, Target};
 
@@ -42,10 +42,15 @@ async fn infer_on(
         let strings = if signature.takes_images { Strings::Base64 } else { Strings::Text };
         let (inputs, form) = request::parse(&body, json_length, strings)?;
         form.check(&native::outputs(signature))?;
-        Ok((native::to_queries(signature, inputs)?, form))
+        let mut notes = Vec::new();
+        let queries = native::to_queries(signature, inputs, &mut notes)?;
+        Ok((queries, (form, notes)))
     };
-    let encode = move |target: &Target, form: ResponseForm, predicted, unseen: CategoryReport| {
-        let notes = unseen.notes();
+    let encode = move |target: &Target,
+                       (form, mut notes): (ResponseForm, Vec<Note>),
+                       predicted,
+                       unseen: CategoryReport| {
+        notes.extend(unseen.notes());
         target.record_warnings(&notes);
         let classes = native::classes(target.signature());
         form.respond(name, version, native::to_tensors(predicted, classes)?, classes, &notes)

@@ -7,6 +7,7 @@ use dml_core::ColumnType;
 use dml_net_protocol::{
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},
+    view::Note,
 };
 use dml_net_worker::serving::{ModelSignature, Predictions, Queries};
 
@@ -68,15 +69,21 @@ pub(crate) fn outputs(signature: ModelSignature<'_>) -> Cow<'_, [TensorSpec]> {
     })
 }
 
-/// Converts one tensor per feature, or one matrix of all features.
-pub(crate) fn to_queries(signature: ModelSignature<'_>, inputs: Vec<Tensor>) -> Result<Queries, Problem> {
-    let Some(model) = signature.trained else { return Ok(Queries::Tensors(inputs)) };
+/// Converts one tensor per feature, or one matrix of all features. Adds the warnings to `notes`.
+pub(crate) fn to_queries(
+    signature: ModelSignature<'_>,
+    inputs: Vec<Tensor>,
+    notes: &mut Vec<Note>,
+) -> Result<Queries, Problem> {
+    if signature.trained.is_none() {
+        return Ok(Queries::Tensors(inputs));
+    }
     let features = features(signature);
     let frame = match &inputs[..] {
         [only] if is_matrix(&features, only) => split_matrix(&features, only)?,
         _ => join_columns(&features, &inputs)?,
     };
-    tables::limited(signature, frame.into_features(model, signature.feature_set)?)
+    tables::from_frame(signature, frame, notes)
 }
 
 /// Returns `true` if the only tensor of a request stands for all features, not for one.

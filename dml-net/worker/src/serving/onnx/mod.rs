@@ -52,6 +52,7 @@ pub use host::LoadError;
 #[doc(hidden)]
 pub use options::MAX_FILE_BYTES;
 pub use options::OnnxOptions;
+pub(super) use table_input::column_types;
 
 /// The most rows that a task passes in one call.
 const MAX_ROWS: usize = 16 << 10;

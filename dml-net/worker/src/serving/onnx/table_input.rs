@@ -5,7 +5,7 @@ use arrow_array::{
     cast::AsArray,
     types::{Date32Type, Float64Type, Int64Type, TimestampMillisecondType},
 };
-use dml_compute::table::cast;
+use dml_compute::table::{Limits, cast};
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{
     format::counted,
@@ -103,6 +103,13 @@ fn column_type(datatype: ElementType) -> ColumnType {
         Bytes => ColumnType::Text,
         _ => unreachable!("every element type is listed"),
     }
+}
+
+/// Returns the type of each column that fills these inputs, or nothing if their number is not fixed.
+pub(crate) fn column_types(inputs: &[TensorSpec]) -> Vec<ColumnType> {
+    let widths: Option<Vec<usize>> = inputs.iter().map(width).collect();
+    let widths = widths.filter(|widths| total(widths) <= Limits::default().max_columns).unwrap_or_default();
+    typed(std::iter::repeat(String::new()), inputs, &widths).into_iter().map(|(_, r#type)| r#type).collect()
 }
 
 /// Pairs each name with the type of the input that its column fills.

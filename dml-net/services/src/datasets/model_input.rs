@@ -1,0 +1,207 @@
+//! A stored table as the input of a model: decoding it by the signature, and storing the result if it differs.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, RecordBatch};
+use dml_compute::table::{
+    self, ERROR_COLUMN, InputFormats, Note, ReadOptions, RowDecoder, RowErrors, SignatureColumn, Statistics,
+    TableError, condense, find_columns,
+};
+use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
+use dml_net_protocol::{problem::Problem, routes::FILE_PREFIX};
+use tokio::runtime::Handle;
+
+use super::{
+    feature_sets,
+    import::{self, ChunkUploader, resolve_dataset},
+    model_reader::ModelReader,
+};
+use crate::{
+    Context,
+    models::scan::{self, Batches},
+};
+
+/// The codes of an upload's warnings that matter to a prediction: a value was guessed, or a row was left out.
+const INHERITED_WARNINGS: [&str; 6] =
+    ["ambiguous-number", "ambiguous-date", "mixed-formats", "skipped-lines", "skipped-footer", "empty-rows"];
+
+/// The rows that a model predicts, after its feature set.
+pub(crate) struct ModelInput {
+    pub(crate) id: Digest,
+    pub(crate) dataset: Arc<Dataset>,
+    /// The warnings from reading the rows.
+    pub(crate) notes: Vec<Note>,
+    /// Set if the stored rows have yet to be decoded.
+    decoder: Option<RowDecoder>,
+}
+
+impl ModelInput {
+    /// Resolves a dataset or `file:NAME[@VERSION]` for a request that scans it. Rows are decoded as they are read if
+    /// possible, because storing them needs the scope `write`.
+    pub(crate) async fn resolve(cx: &Context, text: &str, reader: &ModelReader) -> Result<Self, Problem> {
+        let details = resolve_dataset(cx, text, Some(reader)).await?;
+        let id = details.id;
+        let mut input =
+            Self { id, dataset: cx.worker.dataset(id).await?, notes: details.notes, decoder: None };
+        let is_file = text.starts_with(FILE_PREFIX);
+        input.notes.retain(|note| note.warning && (is_file || is_inherited(note, reader)));
+        let names = input.dataset.columns.iter().map(|column| column.name.as_str());
+        let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
+        let columns =
+            if is_file || is_derived { Vec::new() } else { matched_columns(&input.dataset, reader) };
+        let has_other_types = columns.iter().any(|(trained, stored)| {
+            stored.r#type != trained.r#type && !(stored.r#type.is_numeric() && trained.r#type.is_numeric())
+        });
+        input.notes.extend(
+            columns
+                .iter()
+                .filter_map(|(trained, stored)| misread_thousands(trained, stored, &details.formats)),
+        );
+        // The markers that a dataset was uploaded with replace the model's, as those of a request do.
+        let own_markers = &details.formats.missing;
+        let has_markers = own_markers.is_empty() && !reader.signature.missing.is_empty();
+        if !columns.is_empty() && (has_markers || has_other_types) {
+            let options = ReadOptions::from_pairs(own_markers.iter().map(|marker| ("missing", marker)))?;
+            input.check_decoding(cx, reader.decoder(options)).await?;
+        }
+        if reader.feature_set.is_some() || reader.max_failed.is_some() {
+            input.store(cx, reader).await?;
+        }
+        input.notes.extend(reader.check_failures(&input.dataset)?);
+        if let Some(feature_set) = &reader.feature_set {
+            input.id = feature_sets::derive(cx, feature_set.clone(), input.id).await?;
+            input.dataset = cx.worker.dataset(input.id).await?;
+        }
+        Ok(input)
+    }
+
+    /// Like [`Self::resolve`], for a reader of the stored chunks, such as a job.
+    pub(crate) async fn stored(cx: &Context, text: &str, reader: &ModelReader) -> Result<Self, Problem> {
+        let mut input = Self::resolve(cx, text, reader).await?;
+        input.store(cx, reader).await?;
+        Ok(input)
+    }
+
+    /// Returns the input of an existing job.
+    pub(crate) async fn of_job(cx: &Context, id: Digest) -> Result<Self, Problem> {
+        Ok(Self { id, dataset: cx.worker.dataset(id).await?, notes: Vec::new(), decoder: None })
+    }
+
+    pub(crate) fn is_decoded(&self) -> bool {
+        self.decoder.is_none()
+    }
+
+    pub(crate) fn has_failed_rows(&self) -> bool {
+        self.dataset
+            .columns
+            .iter()
+            .any(|column| column.name == ERROR_COLUMN && column.nulls < self.dataset.rows)
+    }
+
+    /// Returns the valid rows of a chunk, and the errors of the others.
+    pub(crate) fn valid_rows(&self, chunk: &RecordBatch) -> Result<(RecordBatch, RowErrors), TableError> {
+        Ok(match &self.decoder {
+            Some(decoder) => RowErrors::split(&decoder.decode_batch(chunk, 0)?.rows),
+            None => RowErrors::split(chunk),
+        })
+    }
+
+    /// Decodes all rows to find their errors and warnings. Keeps the decoder only if it changes a value.
+    async fn check_decoding(&mut self, cx: &Context, decoder: RowDecoder) -> Result<(), Problem> {
+        let check = move |chunks: Batches| {
+            let mut rows = 0;
+            let mut is_needed = false;
+            let mut notes = Vec::new();
+            for chunk in chunks {
+                let chunk = chunk?;
+                let decoded = decoder.decode_batch(&chunk, rows)?;
+                rows += chunk.num_rows() as u64;
+                is_needed |= differs(&chunk, &decoded.rows);
+                notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
+            }
+            Ok((is_needed.then_some(decoder), condense(notes)))
+        };
+        let (decoder, notes) = scan::run(cx, self.dataset.clone(), check).await?;
+        self.decoder = decoder;
+        self.notes.extend(notes);
+        Ok(())
+    }
+
+    /// Replaces the dataset with an unnamed one that has the decoded rows.
+    async fn store(&mut self, cx: &Context, reader: &ModelReader) -> Result<(), Problem> {
+        let Some(decoder) = self.decoder.take() else { return Ok(()) };
+        cx.user.require(Scope::Write)?;
+        let destination = cx.worker.link.begin_upload().await?;
+        let writer = cx.clone();
+        let chunks_to = destination.clone();
+        let write = move |chunks: Batches| {
+            Ok(write_decoded(&decoder, chunks, ChunkUploader::new(&writer, &Handle::current(), &chunks_to)))
+        };
+        let dataset = scan::run(cx, self.dataset.clone(), write).await??;
+        reader.check_failures(&dataset)?;
+        import::create(cx, &destination, &dataset, None).await?;
+        self.id = dataset.id();
+        self.dataset = dataset.into();
+        Ok(())
+    }
+}
+
+fn is_inherited(note: &Note, reader: &ModelReader) -> bool {
+    let mut required = reader.signature.columns.iter().filter(|column| column.required);
+    INHERITED_WARNINGS.contains(&note.code.as_str())
+        && (note.columns.is_empty() || required.any(|column| note.columns.contains(&column.name)))
+}
+
+/// Pairs each required column with that of the dataset. Returns nothing if one is absent, which the model reports.
+fn matched_columns<'a>(
+    dataset: &'a Dataset,
+    reader: &'a ModelReader,
+) -> Vec<(&'a SignatureColumn, &'a Column)> {
+    let required = || reader.signature.columns.iter().filter(|column| column.required);
+    let wanted: Vec<String> = required().map(|column| column.name.clone()).collect();
+    let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    let positions = find_columns(&wanted, &names).unwrap_or_default();
+    required().zip(positions.into_iter().map(|at| &dataset.columns[at])).collect()
+}
+
+/// Warns if an upload without the model seems to have read `850.000` as 850. The text is gone, so this cannot be undone.
+fn misread_thousands(trained: &SignatureColumn, stored: &Column, formats: &InputFormats) -> Option<Note> {
+    let Summary::Numeric { min, max, .. } = stored.summary else { return None };
+    let range = trained.range.filter(|range| trained.format.has_decimal_comma() && range.max >= 1000.0)?;
+    let is_possible = stored.r#type == ColumnType::Float && (1.0..1000.0).contains(&max.max(-min));
+    let is_unusual = trained.r#type == ColumnType::Integer || max < range.min;
+    let message = "the training file had thousands points, and this dataset has only decimals below 1000; if its file has \
+                   numbers such as 850.000, predict that file instead of the dataset";
+    (is_possible && is_unusual && formats.column(&stored.name).is_empty())
+        .then(|| Note::warning("ambiguous-number", message).in_column(&stored.name))
+}
+
+/// Returns `true` if decoding did more than the casts of a model would: it parsed text, or removed a value.
+fn differs(stored: &RecordBatch, decoded: &RecordBatch) -> bool {
+    let is_text = |values: &ArrayRef| table::column_type(values.data_type()) == Some(ColumnType::Text);
+    stored.columns().iter().zip(decoded.columns()).any(|(before, after)| {
+        let is_parsed = is_text(before) && !is_text(after) && after.null_count() < after.len();
+        is_parsed || before.null_count() != after.null_count()
+    })
+}
+
+/// Stores the decoded chunks. Blocks.
+fn write_decoded(
+    decoder: &RowDecoder,
+    chunks: Batches,
+    mut uploader: ChunkUploader<'_>,
+) -> Result<Dataset, Problem> {
+    let mut rows = 0;
+    let mut statistics = None;
+    for chunk in chunks {
+        let decoded = decoder.decode_batch(&chunk?, rows)?.rows;
+        rows += decoded.num_rows() as u64;
+        let fields = decoded.schema_ref().fields().iter();
+        let types =
+            fields.filter_map(|field| Some((field.name().clone(), table::column_type(field.data_type())?)));
+        statistics.get_or_insert_with(|| Statistics::new(&types.collect::<Vec<_>>())).update(&decoded);
+        uploader.put(&decoded)?;
+    }
+    let columns = statistics.as_ref().map(Statistics::columns).unwrap_or_default();
+    Ok(Dataset { rows, columns, chunks: uploader.finish()? })
+}

@@ -1,0 +1,53 @@
+//! The rules by which a file or a dataset is read for a model.
+
+use std::sync::Arc;
+
+use dml_compute::table::{BadRows, ERROR_COLUMN, InputSignature, Note, ReadOptions, RowDecoder};
+use dml_core::{Dataset, Summary};
+use dml_net_protocol::{problem::Problem, view::MaxFailed};
+use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::LoadedModel;
+
+use crate::Context;
+
+/// The signature and the feature set of a model, or of the members of an ensemble.
+#[derive(Clone)]
+pub(crate) struct ModelReader {
+    /// The signature of the raw rows.
+    pub(crate) signature: Arc<InputSignature>,
+    pub(crate) feature_set: Option<Arc<FeatureTransform>>,
+    /// If this is `None`, an invalid row fails the table.
+    pub(super) max_failed: Option<MaxFailed>,
+}
+
+impl ModelReader {
+    pub(crate) async fn new(
+        cx: &Context,
+        models: &[&LoadedModel],
+        max_failed: Option<MaxFailed>,
+    ) -> Result<Self, Problem> {
+        let trained: Vec<_> = models.iter().map(|model| model.model()).collect();
+        let feature_set = cx.worker.serving.feature_sets().of(&trained).await?;
+        let signature = match (&feature_set, models) {
+            (Some(feature_set), _) => feature_set.signature.clone(),
+            (None, [only]) => only.signature().clone(),
+            (None, _) => InputSignature::union(models.iter().map(|model| &**model.signature())).into(),
+        };
+        Ok(Self { signature, feature_set, max_failed })
+    }
+
+    pub(super) fn decoder(&self, options: ReadOptions) -> RowDecoder {
+        let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
+        RowDecoder::new(self.signature.clone(), options).with_bad_rows(bad_rows)
+    }
+
+    /// Fails if too many rows of a decoded dataset have failed. Returns a warning if any have.
+    pub(super) fn check_failures(&self, dataset: &Dataset) -> Result<Option<Note>, Problem> {
+        let Some(errors) = dataset.columns.iter().find(|column| column.name == ERROR_COLUMN) else {
+            return Ok(None);
+        };
+        let example = if let Summary::Categories { top, .. } = &errors.summary { top.first() } else { None };
+        let example = example.map_or("their values are invalid", |error| &error.value);
+        self.max_failed.unwrap_or(MaxFailed::ANY).report(dataset.rows - errors.nulls, dataset.rows, example)
+    }
+}
