@@ -1,7 +1,6 @@
 //! Reads an ONNX file's metadata and classes, and removes its `ZipMap` operators.
 //!
-//! A `ZipMap` turns a tensor of scores into one map per row, which often takes longer than the model itself. The
-//! field numbers are those of `onnx.proto`.
+//! A `ZipMap` turns a tensor of scores into one map per row, which often takes longer than the model itself.
 
 use std::{
     borrow::Cow,
@@ -10,23 +9,7 @@ use std::{
 
 use dml_net::serving::onnx::protobuf::{Malformed, field, fields, integer_field, read_varint, value, values};
 
-const MODEL_GRAPH: u8 = 7;
-const MODEL_METADATA: u8 = 14;
-const ENTRY_KEY: u8 = 1;
-const ENTRY_VALUE: u8 = 2;
-const GRAPH_NODE: u8 = 1;
-const GRAPH_INITIALIZER: u8 = 5;
-const GRAPH_OUTPUT: u8 = 12;
-const GRAPH_VALUE_INFO: u8 = 13;
-const NODE_INPUT: u8 = 1;
-const NODE_OUTPUT: u8 = 2;
-const NODE_OPERATOR: u8 = 4;
-const NODE_ATTRIBUTE: u8 = 5;
-const ATTRIBUTE_NAME: u8 = 1;
-const ATTRIBUTE_INTEGERS: u8 = 8;
-const ATTRIBUTE_STRINGS: u8 = 9;
-const TENSOR_EXTERNAL_DATA: u8 = 13;
-const VALUE_NAME: u8 = 1;
+use super::{bounds, fields::*};
 
 /// The longest chain of operators that is followed from an output. It also ends the walk in a cyclic graph.
 const MAX_CHAIN: usize = 16;
@@ -36,6 +19,8 @@ pub(super) struct PreparedModel<'a> {
     pub(super) bytes: Cow<'a, [u8]>,
     /// The classes of the operator that produces an output, in the order of its scores.
     pub(super) classes: Option<Vec<String>>,
+    /// The outputs whose values lie between 0 and 1.
+    pub(super) probabilities: Vec<String>,
     /// The values of the keys that start with `dml.`.
     pub(super) metadata: BTreeMap<String, Vec<String>>,
     /// True if a weight is stored in another file.
@@ -81,7 +66,8 @@ pub(super) fn prepare(file: &[u8]) -> Result<PreparedModel<'_>, Malformed> {
     for initializer in values(graph, GRAPH_INITIALIZER)? {
         has_external_data |= !value(initializer, TENSOR_EXTERNAL_DATA)?.is_empty();
     }
-    Ok(PreparedModel { bytes, classes, metadata: metadata(file)?, has_external_data })
+    let probabilities = bounds::probability_outputs(graph)?;
+    Ok(PreparedModel { bytes, classes, probabilities, metadata: metadata(file)?, has_external_data })
 }
 
 /// Returns `output` and the values from which it is copied or cast, ending with the original.
@@ -144,7 +130,6 @@ fn without_zip_maps(graph: &[u8], zipped: &HashMap<&[u8], usize>) -> Result<Vec<
 
 /// Encodes the `ValueInfoProto` of a float tensor with any number of rows and one column per class.
 fn score_matrix(name: &[u8], classes: usize) -> Vec<u8> {
-    const FLOAT: u64 = 1;
     let shape = [field(1, &[]), field(1, &integer_field(1, classes as u64))].concat();
     let tensor_type = [integer_field(1, FLOAT), field(2, &shape)].concat();
     [field(VALUE_NAME, name), field(2, &field(1, &tensor_type))].concat()

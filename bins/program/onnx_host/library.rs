@@ -8,7 +8,7 @@ use std::{
 
 use ort::environment::Environment;
 
-const REMEDY: &str = "run `pip install onnxruntime` in the worker's Python environment, or set --onnx-runtime (DML_ONNX_RUNTIME) to the library";
+const REMEDY: &str = "run `pip install onnxruntime --upgrade` (1.19 or newer) in the worker's Python environment, or set --onnx-runtime (DML_ONNX_RUNTIME) to the library";
 
 /// Prints the directory of the `onnxruntime` package without importing it.
 const FIND_PACKAGE: &str =

@@ -1,6 +1,8 @@
 //! The child process in which a worker runs an imported ONNX model. Only this module uses ONNX Runtime and the
 //! image decoders. `dml_net::serving::onnx` is the worker's side.
 
+mod bounds;
+mod fields;
 mod graph;
 mod images;
 mod library;

@@ -39,6 +39,7 @@ impl Model {
             inputs: session.inputs().iter().map(values::spec).collect::<Result<_, _>>()?,
             outputs: session.outputs().iter().map(values::spec).collect::<Result<_, _>>()?,
             classes: prepared.classes,
+            probabilities: prepared.probabilities,
             metadata: prepared.metadata,
         };
         Ok((Self { session }, description))

@@ -12,7 +12,7 @@ use dml_compute::{
 use dml_core::{ColumnType, ErrorCode, serving::BinCounts};
 use dml_net_protocol::{
     problem::Problem,
-    tensor::{Tensor, TensorSpec},
+    tensor::{ElementType, Tensor, TensorSpec},
 };
 use dml_net_sql::FeatureTransform;
 use futures_util::future::BoxFuture;
@@ -40,6 +40,8 @@ pub struct ModelSignature<'a> {
     /// The model's columns, or `None` if it takes them by position or takes no tables.
     pub columns: Option<&'a [(String, ColumnType)]>,
     pub takes_images: bool,
+    /// The type of an imported model's labels, if its graph defines it.
+    pub label_type: Option<ElementType>,
 }
 
 impl ModelSignature<'_> {

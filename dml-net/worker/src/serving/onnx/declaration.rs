@@ -35,6 +35,9 @@ pub struct Declaration {
     /// True if the scores are logits.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) softmax: Option<bool>,
+    /// Whether the scores are probabilities. By default, the graph decides.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) probabilities: Option<bool>,
     /// Report only this many of the most probable classes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) top_k: Option<usize>,
@@ -169,6 +172,7 @@ impl Declaration {
                 output: later.output.or(earlier.output),
                 labels: later.labels.or(earlier.labels),
                 softmax: later.softmax.or(earlier.softmax),
+                probabilities: later.probabilities.or(earlier.probabilities),
                 top_k: later.top_k.or(earlier.top_k),
                 image: later.image.or(earlier.image),
             })

@@ -181,6 +181,7 @@ impl ModelRuntime for OnnxModel {
             inputs: self.inputs(),
             outputs: self.outputs(),
             columns: self.signature.table.as_ref().and_then(|table| table.columns()),
+            label_type: self.signature.label_type,
             takes_images: self.signature.image.is_some(),
             ..Default::default()
         }

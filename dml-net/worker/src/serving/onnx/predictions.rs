@@ -34,16 +34,20 @@ pub(super) struct Classifier {
     /// The declared names of the classes.
     labels: Option<Vec<String>>,
     softmax: bool,
+    /// True if the scores are not known to be probabilities, even after `softmax`.
+    is_raw: bool,
     top_k: Option<usize>,
 }
 
 impl PredictionColumns {
+    /// `bounded` names the outputs that the graph shows to be probabilities.
     pub(super) fn new(
         outputs: &[TensorSpec],
         classes: Option<Vec<String>>,
+        bounded: &[String],
         declaration: Declaration,
     ) -> Result<Self, String> {
-        let Declaration { output, labels, softmax, top_k, image, .. } = declaration;
+        let Declaration { output, labels, softmax, probabilities, top_k, image, .. } = declaration;
         let softmax = softmax.unwrap_or(false);
         let selected: Vec<usize> = match &output {
             Some(name) => {
@@ -80,7 +84,40 @@ impl PredictionColumns {
         {
             return Err(format!("there are {} labels, but the model has {count} classes", labels.len()));
         }
-        Ok(Self::Classifier(Classifier { label_output, score_output, classes, labels, softmax, top_k }))
+        let has_probabilities =
+            |index: usize| softmax || probabilities.unwrap_or(bounded.contains(&outputs[index].name));
+        let is_raw = !score_output.is_none_or(has_probabilities);
+        Ok(Self::Classifier(Classifier {
+            label_output,
+            score_output,
+            classes,
+            labels,
+            softmax,
+            is_raw,
+            top_k,
+        }))
+    }
+
+    pub(super) fn has_raw_scores(&self) -> bool {
+        matches!(self, Self::Classifier(classifier) if classifier.is_raw)
+    }
+
+    /// Returns the names of the classes, if the graph or the declaration has them.
+    pub(super) fn classes(&self) -> &[String] {
+        let Self::Classifier(classifier) = self else { return &[] };
+        classifier.labels.as_deref().or(classifier.classes.as_deref()).unwrap_or_default()
+    }
+
+    pub(super) fn top_k(&self) -> Option<usize> {
+        if let Self::Classifier(classifier) = self { classifier.top_k } else { None }
+    }
+
+    /// Returns the output whose values are the predictions, unless those are derived from it.
+    pub(super) fn source(&self) -> Option<usize> {
+        match self {
+            Self::Classifier(classifier) => classifier.label_output.filter(|_| classifier.labels.is_none()),
+            Self::Values(selected) => selected.first().copied(),
+        }
     }
 
     pub(super) fn task(&self) -> Task {
@@ -131,7 +168,11 @@ impl Classifier {
         let Some(index) = self.score_output else {
             return Ok(predicted.into_iter().map(|values| (PREDICTION.into(), values)).collect());
         };
-        let (scores, width) = self.probabilities(Matrix::new(outputs, index, rows)?)?;
+        let matrix = Matrix::new(outputs, index, rows)?;
+        // Only a probability has a complement, so a single raw score gives none for the first class.
+        let unscored = usize::from(self.is_raw && matrix.width == 1);
+        let (scores, width) = self.scores(matrix)?;
+        let noun = if self.is_raw { "score" } else { "probability" };
         let names = self.names(width)?;
         let rows = || scores.chunks_exact(width);
         let predicted = predicted
@@ -139,8 +180,8 @@ impl Classifier {
         let mut columns = vec![(PREDICTION.into(), predicted)];
         let Some(top_k) = self.top_k.map(|top_k| top_k.min(width)) else {
             check_width(width + 1)?;
-            for (class, name) in names.iter().enumerate() {
-                columns.push((format!("probability_{name}"), floats(rows().map(|row| row[class]))));
+            for (class, name) in names.iter().enumerate().skip(unscored) {
+                columns.push((format!("{noun}_{name}"), floats(rows().map(|row| row[class]))));
             }
             return Ok(columns);
         };
@@ -148,10 +189,11 @@ impl Classifier {
         let ranked: Vec<Vec<usize>> = rows().map(|row| top_classes(row, top_k)).collect();
         for rank in 0..top_k {
             let classes = || ranked.iter().map(|classes| classes.get(rank).copied());
-            let probabilities = rows().zip(classes()).map(|(row, class)| class.map_or(f64::NAN, |c| row[c]));
+            let scored = classes().map(|class| class.filter(|class| *class >= unscored));
+            let values = rows().zip(scored).map(|(row, class)| class.map_or(f64::NAN, |c| row[c]));
             let name = format!("top_{}", rank + 1);
             columns.push((name.clone(), strings(classes().map(|class| Some(&names[class?])))));
-            columns.push((format!("{name}_probability"), floats(probabilities)));
+            columns.push((format!("{name}_{noun}"), floats(values)));
         }
         Ok(columns)
     }
@@ -173,8 +215,8 @@ impl Classifier {
         Ok(strings(values.iter().map(|value| declared(value).or(Some(value)))))
     }
 
-    /// Returns the probabilities in row-major order, and the number of classes.
-    fn probabilities(&self, matrix: Matrix) -> Result<(Vec<f64>, usize), String> {
+    /// Returns the scores in row-major order, and the number of classes.
+    fn scores(&self, matrix: Matrix) -> Result<(Vec<f64>, usize), String> {
         let (Values::Floats(mut scores), 1..) = (matrix.values, matrix.width) else {
             return Err("the model returned no scores".into());
         };

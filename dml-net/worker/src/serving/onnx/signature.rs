@@ -4,7 +4,7 @@ use arrow_array::RecordBatch;
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{
     problem::Problem,
-    tensor::{Tensor, TensorSpec},
+    tensor::{ElementType, Tensor, TensorSpec},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 
@@ -29,6 +29,8 @@ pub(super) struct Signature {
     pub(super) table: Option<TableInput>,
     pub(super) image: Option<ImagePipeline>,
     pub(super) predictions: PredictionColumns,
+    /// The type of the graph's labels, if it defines that of the predictions.
+    pub(super) label_type: Option<ElementType>,
 }
 
 /// An entry of `dml.schema`, in a model that DML exported.
@@ -55,12 +57,28 @@ impl Signature {
             TableInput::new(&model.inputs, declaration.columns.as_deref(), &exported).map_err(mismatch)?;
         let image = declaration.image.as_ref().map(|image| image_input::pipeline(image, &model.inputs));
         let image = image.transpose().map_err(mismatch)?;
-        let classes = metadata(&model, "dml.classes").or(model.classes);
+        let exported_classes: Option<Vec<String>> = metadata(&model, "dml.classes");
+        // DML's own exports have probabilities, and string labels whatever type the target had.
+        let is_exported = exported_classes.is_some();
+        let mut bounded = model.probabilities;
+        bounded.extend(is_exported.then(|| "probabilities".into()));
+        let classes = exported_classes.or(model.classes);
         let classes = classes.filter(|classes| !classes.is_empty());
-        let predictions = PredictionColumns::new(&model.outputs, classes, declaration).map_err(mismatch)?;
+        let predictions =
+            PredictionColumns::new(&model.outputs, classes, &bounded, declaration).map_err(mismatch)?;
+        let label_type =
+            predictions.source().filter(|_| !is_exported).map(|index| model.outputs[index].datatype);
         let first_dimensions = model.inputs.iter().filter_map(|input| input.shape.first());
         let batch_size = first_dimensions.filter(|size| **size > 0).map(|size| *size as usize).next();
-        Ok(Self { inputs: model.inputs, outputs: model.outputs, batch_size, table, image, predictions })
+        Ok(Self {
+            inputs: model.inputs,
+            outputs: model.outputs,
+            batch_size,
+            table,
+            image,
+            predictions,
+            label_type,
+        })
     }
 
     /// Checks that `tensors` are exactly the graph's inputs, with their types and shapes.

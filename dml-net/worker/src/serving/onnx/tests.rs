@@ -28,6 +28,7 @@ fn signature(inputs: Specs, outputs: Specs, declaration: Value) -> Result<Signat
         inputs: specs(inputs),
         outputs: specs(outputs),
         classes: None,
+        probabilities: vec!["y".into()],
         metadata: [(Declaration::KEY.into(), vec![declaration.to_string()])].into(),
     })
 }
@@ -115,6 +116,21 @@ fn outputs_become_prediction_columns() {
     // The model's own label wins over the highest score, because it may apply a threshold.
     let outputs = [integer("label", 2), scores[0].clone()];
     assert_eq!(predicted(LABEL_AND_SCORES, json!({"labels": ["a", "b", "c"]}), &outputs)["prediction"], "c");
+}
+
+#[test]
+fn scores_are_probabilities_only_if_the_graph_or_the_declaration_says_so() {
+    let margins: Specs = &[("label", Int64, &[-1]), ("margins", Fp32, &[-1, 2])];
+    let outputs = [integer("label", 1), floats("margins", &[1, 2], &[0.25, 0.75])];
+    let row = |declaration| predicted(margins, declaration, &outputs);
+    assert_eq!(row(json!({})), json!({"prediction": "1", "score_0": 0.25, "score_1": 0.75}));
+    assert_eq!(row(json!({"top_k": 1})), json!({"prediction": "1", "top_1": "1", "top_1_score": 0.75}));
+    assert_eq!(row(json!({"probabilities": true}))["probability_1"], 0.75);
+    assert!(row(json!({"softmax": true}))["probability_1"].is_number());
+
+    let declaration = json!({"labels": ["no", "yes"], "probabilities": false});
+    let single = predicted(&[("y", Fp32, &[-1, 1])], declaration, &[floats("y", &[1, 1], &[3.0])]);
+    assert_eq!(single, json!({"prediction": "yes", "score_yes": 3.0}));
 }
 
 #[test]

@@ -87,6 +87,9 @@ pub struct ModelDescription {
     pub outputs: Vec<TensorSpec>,
     /// The classes of the graph's classifier, in the order of its scores.
     pub classes: Option<Vec<String>>,
+    /// The outputs whose values lie between 0 and 1 for every input.
+    #[serde(default)]
+    pub probabilities: Vec<String>,
     /// The values of each `metadata_props` key that starts with `dml.`, in the file's order.
     pub metadata: BTreeMap<String, Vec<String>>,
 }
