@@ -11,6 +11,7 @@ use dml_net_protocol::{
 };
 use dml_net_worker::serving::{ModelSignature, Predictions, Queries};
 
+use super::request::Input;
 use crate::api::online::{
     frame::{Frame, check_size},
     json::{Datum, quote},
@@ -19,7 +20,7 @@ use crate::api::online::{
     tensors::{self, Strings, bad_tensor},
 };
 
-const PREDICTION: &str = "prediction";
+pub(super) const PREDICTION: &str = "prediction";
 const PROBABILITIES: &str = "probabilities";
 
 /// The names and types of a model's inputs.
@@ -72,15 +73,15 @@ pub(crate) fn outputs(signature: ModelSignature<'_>) -> Cow<'_, [TensorSpec]> {
 /// Converts one tensor per feature, or one matrix of all features. Adds the warnings to `notes`.
 pub(crate) fn to_queries(
     signature: ModelSignature<'_>,
-    inputs: Vec<Tensor>,
+    inputs: Vec<Input>,
     notes: &mut Vec<Note>,
 ) -> Result<Queries, Problem> {
     if signature.trained.is_none() {
-        return Ok(Queries::Tensors(inputs));
+        return inputs.into_iter().map(Input::into_tensor).collect::<Result<_, _>>().map(Queries::Tensors);
     }
     let features = features(signature);
     let frame = match &inputs[..] {
-        [only] if is_matrix(&features, only) => split_matrix(&features, only)?,
+        [only] if is_matrix(&features, &only.tensor) => split_matrix(&features, only)?,
         _ => join_columns(&features, &inputs)?,
     };
     tables::from_frame(signature, frame, notes)
@@ -96,7 +97,8 @@ fn feature_list(features: &Features) -> String {
     features.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn split_matrix<'a>(features: &Features, matrix: &'a Tensor) -> Result<Frame<'a>, Problem> {
+fn split_matrix<'a>(features: &Features, input: &'a Input) -> Result<Frame<'a>, Problem> {
+    let matrix = &input.tensor;
     let width = features.len();
     let rows = match *matrix.shape() {
         [rows, columns] if columns == width => rows,
@@ -113,35 +115,35 @@ fn split_matrix<'a>(features: &Features, matrix: &'a Tensor) -> Result<Frame<'a>
     };
     check_size(rows, width)?;
     let mut columns: Vec<_> = (0..width).map(|_| Vec::with_capacity(rows)).collect();
-    for (index, element) in tensors::elements(matrix)?.into_iter().enumerate() {
+    for (index, element) in input.elements()?.into_iter().enumerate() {
         columns[index % width].push(element);
     }
     Frame::new(None, columns)
 }
 
-fn join_columns<'a>(features: &Features, inputs: &'a [Tensor]) -> Result<Frame<'a>, Problem> {
+fn join_columns<'a>(features: &Features, inputs: &'a [Input]) -> Result<Frame<'a>, Problem> {
     let names: BTreeSet<&str> = features.iter().map(|(name, _)| name.as_str()).collect();
     let mut columns = Vec::with_capacity(inputs.len());
     for input in inputs {
-        let name = || quote(input.name());
-        if !names.contains(input.name()) {
+        let name = || quote(input.tensor.name());
+        if !names.contains(input.tensor.name()) {
             return Err(bad_tensor(format!(
                 "the model has no input {}: use {}",
                 name(),
                 feature_list(features)
             )));
         }
-        let (&[rows] | &[rows, 1]) = input.shape() else {
-            let shape = input.shape();
+        let (&[rows] | &[rows, 1]) = input.tensor.shape() else {
+            let shape = input.tensor.shape();
             return Err(bad_tensor(format!("tensor {} has the shape {shape:?}: use [N] or [N, 1]", name())));
         };
         check_size(rows, inputs.len())?;
-        columns.push(tensors::elements(input)?);
+        columns.push(input.elements()?);
     }
     if columns.is_empty() {
         return Err(bad_tensor(format!("the request has no inputs: send {}", feature_list(features))));
     }
-    Frame::new(Some(inputs.iter().map(|input| input.name().into()).collect()), columns)
+    Frame::new(Some(inputs.iter().map(|input| input.tensor.name().into()).collect()), columns)
 }
 
 /// Converts predictions to the [`outputs`].

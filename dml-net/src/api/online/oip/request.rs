@@ -5,7 +5,7 @@ use dml_core::ErrorCode;
 use dml_net_protocol::{
     inference::{InferRequest, InputTensor, JSON_LENGTH_HEADER},
     problem::Problem,
-    tensor::Tensor,
+    tensor::{ElementType, Tensor},
 };
 
 use super::response::ResponseForm;
@@ -18,6 +18,44 @@ use crate::api::online::{
 /// The shape of a body, for error messages.
 const REQUEST_SHAPE: &str =
     r#"{"inputs": [{"name": NAME, "shape": [N, …], "datatype": TYPE, "data": […]}, …]}"#;
+
+/// An input tensor of a request.
+pub(crate) struct Input {
+    pub(crate) tensor: Tensor,
+    /// The positions of the nulls in a `BOOL` tensor, which has no value for them.
+    nulls: Vec<usize>,
+}
+
+impl Input {
+    /// Returns the elements in row-major order, with their nulls.
+    pub(crate) fn elements(&self) -> Result<Vec<Datum<'_>>, Problem> {
+        let mut elements = tensors::elements(&self.tensor)?;
+        self.nulls.iter().for_each(|index| elements[*index] = Datum::Null);
+        Ok(elements)
+    }
+
+    /// Returns the tensor for an imported model's graph.
+    pub(crate) fn into_tensor(self) -> Result<Tensor, Problem> {
+        let Some(index) = self.nulls.first() else { return Ok(self.tensor) };
+        Err(bad_tensor(format!(
+            "element {index} of tensor {} is null, but an imported model's BOOL input cannot hold a missing value",
+            quote(self.tensor.name())
+        )))
+    }
+}
+
+/// Replaces each null by `false`, and appends its position. `seen` counts the elements.
+fn take_nulls(data: &mut Datum<'_>, seen: &mut usize, nulls: &mut Vec<usize>) {
+    if let Datum::Array(items) = data {
+        return items.iter_mut().for_each(|item| take_nulls(item, seen, nulls));
+    }
+    // pandas writes a missing value as NaN.
+    if *data == Datum::Null || data.as_f64().is_some_and(f64::is_nan) {
+        *data = Datum::Bool(false);
+        nulls.push(*seen);
+    }
+    *seen += 1;
+}
 
 fn bad_framing(detail: String) -> Problem {
     Problem::of(ErrorCode::BadBinaryData, detail)
@@ -39,7 +77,7 @@ pub(crate) fn parse(
     body: &Bytes,
     json_length: Option<usize>,
     strings: Strings,
-) -> Result<(Vec<Tensor>, ResponseForm), Problem> {
+) -> Result<(Vec<Input>, ResponseForm), Problem> {
     let json_length = json_length.unwrap_or(body.len());
     let Some(json) = body.get(..json_length) else {
         let length = body.len();
@@ -64,13 +102,22 @@ pub(crate) fn parse(
 }
 
 /// Builds one input. A binary one takes its data from the start of `binary`.
-fn tensor(input: InputTensor<Datum<'_>>, binary: &mut Bytes, strings: Strings) -> Result<Tensor, Problem> {
+fn tensor(input: InputTensor<Datum<'_>>, binary: &mut Bytes, strings: Strings) -> Result<Input, Problem> {
     let InputTensor { name, shape, datatype, parameters, data } = input;
     match (data, parameters.and_then(|parameters| parameters.binary_data_size)) {
-        (Some(data), None) => tensors::from_json(&name, datatype, shape, &data, strings),
+        (Some(mut data), None) => {
+            let mut nulls = Vec::new();
+            if datatype == ElementType::Bool {
+                take_nulls(&mut data, &mut 0, &mut nulls);
+            }
+            Ok(Input { tensor: tensors::from_json(&name, datatype, shape, &data, strings)?, nulls })
+        }
         (None, Some(size)) if size <= binary.len() => {
             element_count(&name, &shape)?;
-            Ok(Tensor::new(name, datatype, shape, binary.split_to(size))?)
+            Ok(Input {
+                tensor: Tensor::new(name, datatype, shape, binary.split_to(size))?,
+                nulls: Vec::new(),
+            })
         }
         (None, Some(size)) => Err(bad_framing(format!(
             "tensor {} has a binary_data_size of {size}, but only {} bytes remain: check the sizes and \

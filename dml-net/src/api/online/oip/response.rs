@@ -18,6 +18,7 @@ use dml_net_protocol::{
     view::Note,
 };
 
+use super::native::PREDICTION;
 use crate::api::online::{
     json::quote,
     tensors::{self, bad_tensor},
@@ -128,14 +129,18 @@ fn class_count(output: &RequestedOutput) -> Option<usize> {
 /// Implements Triton's classification extension: the `count` highest scores of each row, as `SCORE:INDEX[:LABEL]`.
 fn top_classes(scores: &Tensor, count: usize, classes: &[String]) -> Result<Tensor, Problem> {
     let is_numeric = ![ElementType::Bytes, ElementType::Bool].contains(&scores.datatype());
-    let (&[rows, width @ (1..)], true) = (scores.shape(), is_numeric) else {
+    // A single dimension holds the scores of one query, except in a DML model's predictions.
+    let has_batch = scores.shape().len() > 1 || scores.name() == PREDICTION;
+    let (batch, row) = scores.shape().split_at_checked(has_batch.into()).unwrap_or_default();
+    let width = row.iter().copied().fold(1, usize::saturating_mul);
+    if !is_numeric || row.is_empty() || width == 0 {
         let name = quote(scores.name());
         return Err(bad_tensor(format!(
             "classification needs a matrix of scores, which the output {name} is not"
         )));
-    };
+    }
     let count = count.min(width);
-    let mut strings = Vec::with_capacity(rows * count);
+    let mut strings = Vec::new();
     for row in tensors::elements(scores)?.chunks(width) {
         let mut ranked: Vec<(usize, f64)> =
             row.iter().map(|score| score.as_f64().unwrap_or(f64::NAN)).enumerate().collect();
@@ -145,5 +150,19 @@ fn top_classes(scores: &Tensor, count: usize, classes: &[String]) -> Result<Tens
             false => format!("{score:.6}:{index}"),
         }));
     }
-    Ok(Tensor::from_strings(scores.name(), vec![rows, count], strings)?)
+    Ok(Tensor::from_strings(scores.name(), [batch, &[count]].concat(), strings)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn classification_flattens_all_but_the_batch_dimension() {
+        for (shape, expected) in [(vec![4], vec![2]), (vec![1, 4, 1, 1], vec![1, 2])] {
+            let scores = Tensor::new("y", ElementType::Uint8, shape, vec![1, 5, 10, 4].into()).unwrap();
+            let expected = Tensor::from_strings("y", expected, ["10.000000:2", "5.000000:1"]).unwrap();
+            assert_eq!(top_classes(&scores, 2, &[]).unwrap(), expected);
+        }
+    }
 }
