@@ -277,6 +277,8 @@ error_codes! {
             "This worker cannot load the version. `detail` says why, and another worker may be able to."
         NothingServing "nothing-serving" [409] "A canary needs a serving version."
         AlreadyServing "already-serving" [409] "The serving version cannot also be the canary."
+        InputsChanged "inputs-changed" [409]
+            "The deployment has `strict_inputs`, and the version would alter or break existing requests."
         RolloutInProgress "rollout-in-progress" [409] "A canary cannot start while the serving version is being replaced."
         BadTask "bad-task" [422] "The task has no queries or too many, has an unknown format, or does not suit the model."
         BadTensor "bad-tensor" [422]

@@ -63,6 +63,8 @@ pub enum Feature {
     Restore,
     /// Trainings and models that store the formats of their training file.
     InputFormats,
+    /// Deployments that refuse a version with another signature.
+    StrictInputs,
 }
 
 impl Feature {
@@ -70,7 +72,7 @@ impl Feature {
     pub const fn level(self) -> FeatureLevel {
         match self {
             Self::Recipe2 | Self::ObjectStorage | Self::Annotations => FeatureLevel(2),
-            Self::Restore | Self::InputFormats => FeatureLevel(3),
+            Self::Restore | Self::InputFormats | Self::StrictInputs => FeatureLevel(3),
         }
     }
 }
@@ -83,6 +85,7 @@ impl fmt::Display for Feature {
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",
             Self::InputFormats => "models with input formats",
+            Self::StrictInputs => "strict inputs",
         })
     }
 }

@@ -6,7 +6,6 @@ use super::{
     Ledger,
     command::{Actor, Batch, Command, Operation, Outcome, Rejection},
     content::ContentRef,
-    deployment::DeploymentChange,
     entry::{AliasMove, Annotations, Entry, Header, MAX_ITEMS, Version},
     name::{Key, Namespace},
     task::TaskChange,
@@ -127,9 +126,7 @@ impl Ledger {
             Operation::Purge { .. } | Operation::RollBack { .. } | Operation::Run(_) => false,
             Operation::Workflow(change) => change.added_bytes().is_some(),
             Operation::Share { is_granted, .. } => *is_granted,
-            Operation::Deployment(change) => {
-                matches!(change, DeploymentChange::Deploy { .. }) && self.deployment(&command.key).is_none()
-            }
+            Operation::Deployment(change) => change.deploys() && self.deployment(&command.key).is_none(),
             Operation::Task(change) => matches!(change, TaskChange::Submit { .. }),
             Operation::SetAlias { alias, .. } => {
                 self.entry(&command.key).is_ok_and(|entry| !entry.header.aliases.contains_key(alias))

@@ -218,6 +218,7 @@ impl Ledger {
                 self.data.generation = generation;
                 self.bytes += key.bytes() + deployment.bytes();
                 let mut deployment = Deployment { generation, ..deployment.clone() };
+                deployment.held.take_if(|model| self.model_content(key, model).is_none());
                 deployment.history.retain(|model| self.model_content(key, model).is_some());
                 self.data.deployments.insert(key.clone(), deployment);
             }

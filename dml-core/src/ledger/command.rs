@@ -117,7 +117,7 @@ impl Command {
             Operation::Append { details, annotations, .. } => details.len() as u64 + annotations.bytes(),
             Operation::Annotate { description, tags, .. } => added_annotations(description, tags).bytes(),
             Operation::Restore { version, header } => version.bytes() + header.bytes(),
-            Operation::Deployment(DeploymentChange::Deploy { .. }) => DEPLOYMENT_BYTES,
+            Operation::Deployment(change) if change.deploys() => DEPLOYMENT_BYTES,
             Operation::Task(TaskChange::Submit { parts, .. }) => reserved_bytes((*parts).into()),
             Operation::Workflow(change) => change.added_bytes().unwrap_or(0),
             Operation::Run(change) => change.bytes(),
@@ -225,6 +225,9 @@ impl Operation {
 
     /// Returns the [level](super::Ledger::level) that the ledger must have before the operation is proposed.
     pub fn level(&self) -> FeatureLevel {
+        if let Self::Deployment(DeploymentChange::Compared { .. } | DeploymentChange::Review { .. }) = self {
+            return Feature::StrictInputs.level();
+        }
         if let Self::Import(_) = self { Feature::Restore.level() } else { FeatureLevel::UNSTATED }
     }
 

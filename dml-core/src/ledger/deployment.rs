@@ -1,6 +1,6 @@
 //! Deployments: which registered version serves under a name, and the rollouts that change it.
 
-use alloc::{string::String, vec::Vec};
+use alloc::{boxed::Box, string::String, vec::Vec};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -74,6 +74,12 @@ pub struct Deployment {
     /// The description and tags.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
+    /// Set if a version is rolled out only after a worker has compared its signature with the serving one's.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub strict_inputs: bool,
+    /// The target of the followed alias, while [`Self::strict_inputs`] holds it back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<ModelVersion>,
 }
 
 /// A version that takes effect when all assigned workers have loaded it.
@@ -122,17 +128,61 @@ pub enum DeploymentChange {
         /// The reason why the version could not be loaded, or `None` to make it serve.
         failure: Option<String>,
     },
+    /// Deploy after a comparison of signatures, unless either version is no longer the compared one.
+    #[non_exhaustive]
+    Compared {
+        /// A [`Self::Deploy`].
+        deploy: Box<Self>,
+        /// The serving version that was compared.
+        serving: Option<ModelVersion>,
+        /// The number of the new version that was compared.
+        number: u64,
+        /// The new value of [`Deployment::strict_inputs`].
+        strict_inputs: bool,
+    },
+    /// Decide on the [held](Deployment::held) version, unless another has replaced it.
+    #[non_exhaustive]
+    Review {
+        /// The version that was compared.
+        model: ModelVersion,
+        /// The reason why it stays held, or `None` to roll it out.
+        refusal: Option<String>,
+    },
 }
 
 impl DeploymentChange {
+    /// Wraps a [`Self::Deploy`] in a [`Self::Compared`].
+    pub fn compared(self, serving: Option<ModelVersion>, number: u64, strict_inputs: bool) -> Self {
+        Self::Compared { deploy: Box::new(self), serving, number, strict_inputs }
+    }
+
+    /// Creates a [`Self::Review`], and shortens the reason to [`MAX_REASON_BYTES`].
+    pub fn review(model: ModelVersion, refusal: Option<&str>) -> Self {
+        let refusal = refusal.map(|reason| reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into());
+        Self::Review { model, refusal }
+    }
+
+    /// Returns `true` if the change can create a deployment.
+    pub(super) fn deploys(&self) -> bool {
+        matches!(self, Self::Deploy { .. } | Self::Compared { .. })
+    }
+
     pub(super) fn check(&self) -> Result<(), InvalidInput> {
         match self {
             Self::Deploy { canary: Some(0 | 100..), .. } => Err(InvalidInput::Canary),
             Self::Deploy { min_workers: Some(0), .. } => Err(InvalidInput::MinWorkers),
-            Self::Settle { failure: Some(reason), .. } if reason.len() > MAX_REASON_BYTES => {
+            Self::Compared { deploy, .. } if matches!(**deploy, Self::Deploy { .. }) => deploy.check(),
+            Self::Compared { .. } => Err(InvalidInput::Metadata),
+            Self::Settle { failure: Some(reason), .. } | Self::Review { refusal: Some(reason), .. }
+                if reason.len() > MAX_REASON_BYTES =>
+            {
                 Err(InvalidInput::Metadata)
             }
-            Self::Deploy { .. } | Self::RollBack | Self::Remove | Self::Settle { .. } => Ok(()),
+            Self::Deploy { .. }
+            | Self::RollBack
+            | Self::Remove
+            | Self::Settle { .. }
+            | Self::Review { .. } => Ok(()),
         }
     }
 }
@@ -160,7 +210,23 @@ impl Deployment {
         }
     }
 
+    /// Reacts to a move of the followed alias.
+    fn follow(&mut self, id: u64, model: ModelVersion) {
+        let is_loading =
+            self.is_replacing() && self.rollout.as_ref().is_some_and(|rollout| rollout.model == model);
+        if !self.strict_inputs || is_loading || self.serving.as_ref().is_none_or(|serving| *serving == model)
+        {
+            return self.replace(id, model);
+        }
+        // The alias has left the version that is loading. The serving one thus stays until the review.
+        if self.is_replacing() {
+            self.rollout = None;
+        }
+        self.held = Some(model);
+    }
+
     fn replace(&mut self, id: u64, model: ModelVersion) {
+        self.held = None;
         if self.serving.as_ref() == Some(&model) {
             self.rollout = None;
         } else {
@@ -181,6 +247,7 @@ impl Deployment {
         }
         // The alias still points to the version that the user has just rejected.
         self.follows = None;
+        self.held = None;
         Ok(())
     }
 
@@ -237,16 +304,28 @@ impl Ledger {
         let mut number = 0;
         let mut deployment = match (existing, change) {
             (Some(deployment), _) => deployment,
-            (None, DeploymentChange::Deploy { .. }) => {
+            (None, _) if change.deploys() => {
                 Deployment { min_workers: DEFAULT_MIN_WORKERS, ..Deployment::default() }
             }
             (None, _) => return Err(Rejection::NoName),
         };
+        let (change, compared) =
+            if let DeploymentChange::Compared { deploy, serving, number, strict_inputs } = change {
+                deployment.strict_inputs = *strict_inputs;
+                (&**deploy, (*serving == deployment.serving).then_some(*number))
+            } else {
+                (change, None)
+            };
         match change {
             DeploymentChange::Deploy { model, selector, canary, min_workers } => {
                 let entry = self.entry(&key.sibling(Namespace::Model, model))?;
                 let version = entry.select(selector).filter(|version| version.content.is_some());
                 number = version.ok_or(Rejection::NoVersion)?.number;
+                if deployment.strict_inputs && deployment.serving.is_some() && compared != Some(number) {
+                    return Err(Rejection::Unexpected(
+                        deployment.serving.map_or(0, |serving| serving.number),
+                    ));
+                }
                 let model = ModelVersion { name: model.clone(), number };
                 match (*canary, &deployment.serving) {
                     (Some(_), None) => return Err(Rejection::NotServing),
@@ -290,6 +369,13 @@ impl Ledger {
                 };
                 deployment.settle(rollout, failure.clone());
             }
+            DeploymentChange::Review { model, refusal } if deployment.held.as_ref() == Some(model) => {
+                deployment.failure = refusal.clone().map(|reason| (model.clone(), reason));
+                if refusal.is_none() {
+                    deployment.replace(generation, model.clone());
+                }
+            }
+            DeploymentChange::Review { .. } | DeploymentChange::Compared { .. } => return Ok(0),
         }
         if is_new {
             self.bytes += key.bytes() + deployment.bytes();
@@ -314,7 +400,7 @@ impl Ledger {
             let Some((name, followed)) = &deployment.follows else { continue };
             if followed == alias && key.sibling(Namespace::Model, name) == *model {
                 self.data.generation += 1;
-                deployment.replace(self.data.generation, ModelVersion { name: name.clone(), number });
+                deployment.follow(self.data.generation, ModelVersion { name: name.clone(), number });
                 deployment.failure = None;
                 deployment.generation = self.data.generation;
                 deployment.author.clone_from(&actor.name);
@@ -336,6 +422,7 @@ impl Ledger {
             }
         }
         for (key, deployment) in &mut self.data.deployments {
+            deployment.held.take_if(|version| is_purged(key, version));
             deployment.history.retain(|version| !is_purged(key, version));
             // The purged version may have separated equal ones, and a rollback to the serving version would do nothing.
             deployment.history.dedup();

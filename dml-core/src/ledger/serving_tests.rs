@@ -132,6 +132,51 @@ impl Harness {
 }
 
 #[test]
+fn a_strict_deployment_takes_only_compared_versions() {
+    let compared = |serving: Option<u64>, number, strict| {
+        let selector = "champion".parse().unwrap();
+        let deploy =
+            DeploymentChange::Deploy { model: "m".into(), selector, canary: None, min_workers: None };
+        deploy.compared(serving.map(version), number, strict)
+    };
+    let mut h = Harness::new();
+    h.set_alias(1);
+    h.change(compared(None, 1, true)).unwrap();
+    h.settle(None);
+    assert_eq!(h.deploy("2", None), Err(Rejection::Unexpected(1)));
+    h.set_alias(2);
+    for outdated in [compared(Some(1), 1, true), compared(Some(3), 2, true)] {
+        assert_eq!(h.change(outdated), Err(Rejection::Unexpected(1)));
+    }
+    h.change(DeploymentChange::review(version(2), Some("swapped"))).unwrap();
+    assert_eq!((h.numbers(), &h.deployment().failure), ([1, 0, 0], &Some((version(2), "swapped".into()))));
+    let stored = serde_json::to_string(h.deployment()).unwrap();
+    assert!(stored.ends_with(r#""strict_inputs":true,"held":{"name":"m","number":2}}"#), "{stored}");
+
+    h.set_alias(3);
+    h.change(DeploymentChange::review(version(2), None)).unwrap();
+    assert_eq!(h.numbers(), [1, 0, 0]);
+    h.change(DeploymentChange::review(version(3), None)).unwrap();
+    assert_eq!(h.numbers(), [1, 0, 3]);
+    h.set_alias(2);
+    assert_eq!(h.numbers(), [1, 0, 0]);
+    h.change(compared(Some(1), 2, false)).unwrap();
+    assert_eq!((h.numbers(), &h.deployment().held), ([1, 0, 2], &None));
+}
+
+#[test]
+fn the_changes_of_strict_deployments_are_golden_and_need_level_3() {
+    for golden in [
+        r#"{"compared":{"deploy":{"deploy":{"model":"m","selector":"latest","canary":null,"min_workers":null}},"serving":{"name":"m","number":1},"number":2,"strict_inputs":true}}"#,
+        r#"{"review":{"model":{"name":"m","number":2},"refusal":"swapped"}}"#,
+    ] {
+        let change: DeploymentChange = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&change).unwrap(), golden);
+        assert_eq!(Operation::Deployment(change).level(), FeatureLevel::new(3));
+    }
+}
+
+#[test]
 fn a_version_serves_only_after_its_own_rollout_has_succeeded() {
     let mut h = Harness::new();
     assert_eq!(h.deploy("1", Some(10)), Err(Rejection::NotServing));
