@@ -2,8 +2,9 @@
 
 use std::{fs::File, io::Read, path::Path};
 
-use dml_core::ledger::Reference;
+use dml_core::{ErrorCode, ledger::Reference};
 use dml_net::{
+    ClientError,
     client::FILE_PREFIX,
     protocol::format::is_name_char,
     view::{DeploymentView, NewDeployment, NewModelVersion},
@@ -28,18 +29,26 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     let mut new = NewDeployment::new(&options.model);
     new.canary = options.canary;
     new.min_workers = options.min_workers;
+    new.strict_inputs = options.strict_inputs;
     let suffix = registry::declaration_suffix(&options.model, &options.declaration)?;
     if registry::is_model_file(&options.model) {
         new.model = register_unless_latest(session, &name, &options, &suffix.unwrap_or_default()).await?;
     }
     let spinner = progress::spinner(session.console, sanitize(&format!("deploying {}", new.model)));
-    let started = session.client.deploy(&name, &new).await?;
+    let started = session.client.deploy(&name, &new).await.map_err(with_strict_hint)?;
     drop(spinner);
     let deployment = finish(session, started, options.detach).await?;
     if !session.console.json && deployment.loading.is_none() {
         session.console.eprint(&next_steps(session, &deployment));
     }
     Ok(())
+}
+
+fn with_strict_hint(error: ClientError) -> CliError {
+    if matches!(&error, ClientError::Problem(problem) if problem.is(ErrorCode::InputsChanged)) {
+        return CliError::from(error).hint("--strict-inputs=false turns them off");
+    }
+    error.into()
 }
 
 /// Registers a local model file, which its declaration extends by `suffix`, and returns the version as `NAME@NUMBER`.
@@ -75,7 +84,10 @@ async fn finish(
     started: DeploymentView,
     detach: bool,
 ) -> Result<DeploymentView, CliError> {
-    let deployment = if detach { started } else { wait_for_rollout(session, started).await? };
+    let notes = started.notes.clone();
+    session.console.notes(&notes);
+    let mut deployment = if detach { started } else { wait_for_rollout(session, started).await? };
+    deployment.notes = notes;
     session.console.show(&deployment, || summary(&deployment))?;
     if deployment.loading.is_some() && session.connection.is_embedded() {
         session.console.eprint("note: the embedded cluster continues the rollout only while a command runs");

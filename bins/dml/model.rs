@@ -284,18 +284,25 @@ async fn download(
     format: ModelFormat,
     output: Option<PathBuf>,
 ) -> Result<(), CliError> {
-    let model = session.client.model(model).await?;
+    let model = session.client.get_model(model).await?;
     let is_imported = model.kind == Lineage::ONNX;
     let format =
         if is_imported && matches!(format, ModelFormat::Native) { ModelFormat::Onnx } else { format };
     let (format_name, extension) = format.name_and_extension();
     let bytes = session.client.download(&model.reference(), format_name).await?;
+    let mut notes = model.export_notes.clone();
+    notes.retain(|note| format_name != "native" || note.code != "export-without-formats");
+    session.console.notes(&notes);
     let path = output.unwrap_or_else(|| format!("{}.{extension}", file_name(&model.name)).into());
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);
     }
     save(&path, &bytes)?;
-    let document = json!({ "model": model.id, "format": format_name, "file": path, "bytes": bytes.len() });
+    let mut document =
+        json!({ "model": model.id, "format": format_name, "file": path, "bytes": bytes.len() });
+    if !notes.is_empty() {
+        document["notes"] = json!(notes);
+    }
     session.console.show(&document, || format!("{}: {}", path.display(), size(bytes.len() as u64)))
 }
 

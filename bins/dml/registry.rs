@@ -65,6 +65,7 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
                         Err(_) => client.model_version(name, &version).await?.version,
                     };
                     let moved = client.set_alias(name, &alias, number, expect).await?;
+                    console.notes(&moved.notes);
                     console.show(&moved, || format!("{reference} now points to {moved}"))
                 }
                 None if remove => {
@@ -81,6 +82,7 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
         VersionCommand::Rollback { alias: reference } => {
             let (name, alias) = split_alias(&reference)?;
             let moved = client.roll_back_alias(name, &alias).await?;
+            console.notes(&moved.notes);
             console.show(&moved, || format!("{reference} points to {moved} again"))
         }
         VersionCommand::Annotate { name: reference, edit } => {
@@ -138,6 +140,7 @@ async fn register(
             .await
             .map_err(|error| missing_file_hint(&new.model, error.into()))?
     };
+    console.notes(&registered.notes);
     console.show(&registered, || format!("registered {} as {registered}", new.model))?;
     if registered.version == 1 {
         let dml = session.connection.command_prefix();

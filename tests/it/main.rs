@@ -4,6 +4,7 @@
 mod activity;
 mod annotations;
 mod bad_input;
+mod changed_inputs;
 mod common;
 mod compressed_downloads;
 mod console;

@@ -33,6 +33,9 @@ pub(crate) struct DeployArgs {
     /// Keep the model loaded on this many workers while it is idle [default: unchanged, or 2]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) min_workers: Option<u16>,
+    /// Refuse this and later versions if they would alter or break existing requests [default: unchanged, or false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) strict_inputs: Option<bool>,
     #[command(flatten)]
     pub(crate) declaration: DeclarationArgs,
     /// Return without waiting for the rollout

@@ -52,6 +52,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         }
         DeploymentCommand::Show { name } => {
             let deployment = client.deployment(&name, Duration::ZERO).await?;
+            console.notes(&deployment.notes);
             console.show(&deployment, || describe(console, &deployment))
         }
         DeploymentCommand::Query { name, files, max_failed, read } => {
@@ -95,6 +96,7 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
         ("loading", deployment.loading.clone()),
         ("failed", failure.map(|failure| format!("{}: {}", failure.model, failure.reason))),
         ("follows", deployment.follows.clone()),
+        ("inputs", deployment.strict_inputs.then(|| "strict".into())),
         ("previous", deployment.previous.clone()),
         ("queries/s", Some(rates)),
         (

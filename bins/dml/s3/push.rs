@@ -170,7 +170,9 @@ async fn push_model(
         bucket.put(&native, OCTET_STREAM, bytes).await?;
         pushed.sent.push(MODEL_FILE);
     }
-    let card = ModelView { curves: None, ..session.client.model(&source.reference).await? };
+    let details = session.client.get_model(&source.reference).await?;
+    session.console.notes(&details.export_notes);
+    let card = ModelView { curves: None, ..details.model };
     let card = serde_json::to_vec_pretty(&card).expect("all map keys are strings");
     let mut others: Vec<(&'static str, &'static str, Bytes)> = vec![(CARD_FILE, JSON, card.into())];
     match session.client.download(&source.reference, "onnx").await {

@@ -91,6 +91,14 @@ fn from_0_2_0() {
             request(*old_api, "GET", "/v1/deployments/early?wait=80s", b"").unwrap();
         }
         wait_for_voters(*new_api, 3);
+        let strict = br#"{"model": "early@1", "strict_inputs": true}"#;
+        let refused =
+            http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", strict, TIMEOUT);
+        assert_eq!(refused.unwrap().0, 503);
+        // The release stored no contract, so it is derived from the model file.
+        send(*new_api, "POST", "/v1/registry/copy/versions", &json!({"model": "m0"}));
+        let compared = send(*new_api, "PUT", "/v1/deployments/early", &json!({"model": "copy@1"}));
+        assert_eq!(compared["notes"], Value::Null);
         for api in [*old_api, *new_api] {
             acknowledged.put(api, format!("through {api} with {upgraded} nodes upgraded")).unwrap();
             acknowledged.verify(api);

@@ -166,16 +166,18 @@ class Deployments(Routes):
         *,
         canary: int | None = None,
         min_workers: int | None = None,
+        strict_inputs: bool | None = None,
     ) -> Deployment:
         """Creates a deployment or starts a rollout: see :meth:`Deployment.wait`.
 
         ``NAME@ALIAS`` makes the deployment follow that alias. A model that is not registered is first
         registered under ``name``. With ``canary``, the version gets that percentage of the requests.
+        ``strict_inputs`` refuses versions that would alter or break requests, until it is set to False.
         """
         if isinstance(model, ModelVersion):
             model = model.reference
         reference = model if isinstance(model, str) else model._reference
-        body = given(model=reference, canary=canary, min_workers=min_workers)
+        body = given(model=reference, canary=canary, min_workers=min_workers, strict_inputs=strict_inputs)
         return Deployment(self._cluster, write(self._workers, "PUT", _path(name), body))
 
     def get(self, name: str, *, stale: bool = False) -> Deployment:

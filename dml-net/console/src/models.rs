@@ -140,6 +140,7 @@ async fn render(
                 a.button.secondary href={ "v1/models/" (escape(&reference)) "/download?format=" (format) } download { "Download " (name) }
             }
         }
+        @for note in &model.export_notes { p.notice { "Warning: " (note) } }
         @if let Some(report) = &report {
             (metrics(report))
             (plots(&model))

@@ -9,7 +9,10 @@ use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     literal,
     routes::escape,
-    view::{AliasView, Collection, Lineage, ModelVersionView, NameQuery, Page, RegisteredModelView, report},
+    view::{
+        AliasView, Collection, Lineage, ModelVersionView, NameQuery, NamedVersion, Page, RegisteredModelView,
+        report,
+    },
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -229,8 +232,23 @@ async fn set_alias(
     Path(name): Path<String>,
     Form(form): Form<AliasForm>,
 ) -> PageResult {
-    client.set_alias(&name, form.alias.trim(), form.version, None).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &model_path(&name)))
+    let moved =
+        client.set_alias(&name, form.alias.trim(), form.version, None).await.map_err(layout.error_page())?;
+    after_move(&layout, &moved)
+}
+
+/// Returns to the model's page, unless there are warnings about the deployments that follow the alias.
+fn after_move(layout: &Layout, moved: &NamedVersion) -> PageResult {
+    let path = model_path(&moved.name);
+    if moved.notes.is_empty() {
+        return Ok(redirect(layout, &path));
+    }
+    let main = html! {
+        h1 { "The alias points to " (moved) }
+        (crate::upload::notes("Deployments that follow it", &moved.notes))
+        p { a.button href=(path) { "Continue" } }
+    };
+    Ok(layout.page(&moved.name, main))
 }
 
 async fn roll_back(
@@ -238,8 +256,8 @@ async fn roll_back(
     layout: Layout,
     Path((name, alias)): Path<(String, String)>,
 ) -> PageResult {
-    client.roll_back_alias(&name, &alias).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &model_path(&name)))
+    let moved = client.roll_back_alias(&name, &alias).await.map_err(layout.error_page())?;
+    after_move(&layout, &moved)
 }
 
 async fn remove_alias(

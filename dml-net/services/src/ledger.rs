@@ -76,7 +76,7 @@ impl UserLedger {
     }
 
     pub(crate) fn named(&self, key: &Key, version: u64) -> NamedVersion {
-        literal!(NamedVersion { name: key.relative_to(self.own()), version })
+        literal!(NamedVersion { name: key.relative_to(self.own()), version, notes: Vec::new() })
     }
 
     /// Returns the version that `[OWNER:]NAME[@VERSION]` refers to.

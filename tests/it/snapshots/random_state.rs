@@ -15,6 +15,8 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
     let mut secrets = Vec::new();
     api.upload("base", 25).await;
     api.deploy(&api.train("base", "base", 100).await).await;
+    api.ok("PUT", "/v1/deployments/strict", json!({"model": "live@1", "strict_inputs": true})).await;
+    api.get("/v1/deployments/strict?wait=60s").await;
     for step in 0..3 * CHANGES {
         let name = NAMES[below(4) as usize];
         let owner = ["default", "hr"][below(2) as usize];

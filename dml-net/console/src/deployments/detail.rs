@@ -110,6 +110,8 @@ async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView
 
 fn rollout(deployment: &DeploymentView) -> Markup {
     let loaded = deployment.assignments.iter().filter(|assignment| assignment.loaded).count();
+    let is_held = deployment.notes.iter().any(|note| note.code == "rollout-held");
+    let outcome = if is_held { "was held back" } else { "failed to load" };
     html! {
         p { (status(deployment)) " "
             @match &deployment.serving {
@@ -124,8 +126,9 @@ fn rollout(deployment: &DeploymentView) -> Markup {
                 (format::counted(deployment.assignments.len() as u64, "worker")) "." }
         }
         @if let Some(failure) = &deployment.failure {
-            div.alert role="alert" { strong { (failure.model) " failed to load, and never served" } p.text { (failure.reason) } }
+            div.alert role="alert" { strong { (failure.model) " " (outcome) ", and never served" } p.text { (failure.reason) } }
         }
+        (crate::upload::notes("Notes on the rollout", &deployment.notes))
     }
 }
 

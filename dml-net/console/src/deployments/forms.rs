@@ -75,6 +75,9 @@ pub(super) fn rollout(deployment: &DeploymentView, suggestions: &[String]) -> Ma
             (model_field(suggestions))
             label { "Canary " input type="number" name="canary" min="1" max="99" placeholder="none"; " %" }
             label { "Minimum workers " input type="number" name="min_workers" min="1" max="65535" value=(deployment.min_workers); }
+            label { "Strict inputs " select name="strict_inputs" {
+                option value="false" { "off" } option value="true" selected[deployment.strict_inputs] { "on" }
+            } }
             button { "Roll out" }
         }
     }
@@ -114,6 +117,7 @@ pub(super) struct DeployForm {
     canary: String,
     #[serde(default)]
     min_workers: String,
+    strict_inputs: Option<bool>,
 }
 
 /// Parses a field that a browser submits as an empty string if it is unset.
@@ -131,6 +135,7 @@ pub(super) async fn deploy(
         canary: optional_number(&form.canary, "a percentage from 1 to 99").map_err(layout.error_page())?,
         min_workers: optional_number(&form.min_workers, "a number of workers")
             .map_err(layout.error_page())?,
+        strict_inputs: form.strict_inputs,
         ..NewDeployment::new(form.model.trim())
     });
     let deployment = client.deploy(form.name.trim(), &new).await.map_err(layout.error_page())?;

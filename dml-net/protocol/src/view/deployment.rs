@@ -22,6 +22,10 @@ pub struct NewDeployment {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub min_workers: Option<u16>,
+    /// Refuse this and later versions if they would alter or break existing requests. Defaults to the current setting, or
+    /// to false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict_inputs: Option<bool>,
 }
 
 impl NewDeployment {
@@ -76,6 +80,12 @@ pub struct DeploymentView {
     pub previous: Option<String>,
     /// The number of workers that keep the model loaded while it is idle.
     pub min_workers: u16,
+    /// True if versions that would alter or break existing requests are refused. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict_inputs: bool,
+    /// Warnings about the latest rollout, such as changed inputs. Absent if there are none, in lists and in stale reads.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<dml_core::Note>,
     /// The names of the assigned workers.
     pub workers: Vec<String>,
     /// Each assigned worker's part in the deployment.
@@ -118,13 +128,13 @@ pub struct CanaryView {
     pub percent: u8,
 }
 
-/// A version that could not be loaded, and never served.
+/// A version that could not be loaded or that strict inputs held back, and that never served.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct RolloutFailure {
     /// The version.
     pub model: String,
-    /// The worker and its error.
+    /// The worker and its error, or the differences from the serving version.
     pub reason: String,
 }
 

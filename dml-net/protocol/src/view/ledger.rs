@@ -126,6 +126,9 @@ pub struct NamedVersion {
     pub name: String,
     /// The version number.
     pub version: u64,
+    /// Warnings about a registered model, or about the deployments that follow a moved alias. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<dml_core::Note>,
 }
 
 /// Formats the version as `NAME@VERSION`.

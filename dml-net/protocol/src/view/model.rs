@@ -79,6 +79,9 @@ pub struct ModelDetails {
     /// The positive class of a binary target. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub positive: Option<String>,
+    /// Warnings about what an ONNX or JSON export lacks. Present only when a single model is requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub export_notes: Vec<dml_core::Note>,
     /// The observed frequency for each range of predicted probabilities. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub calibration: Option<CalibrationCurve>,
@@ -100,6 +103,7 @@ impl From<ModelView> for ModelDetails {
             model,
             threshold: None,
             positive: None,
+            export_notes: Vec::new(),
             calibration: None,
             precision_recall: Vec::new(),
             categories: BTreeMap::new(),

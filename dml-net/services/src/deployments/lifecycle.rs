@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    Digest, Scope,
+    Digest, Feature, Scope,
     ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
@@ -20,6 +20,7 @@ use dml_net_protocol::{
 
 use super::{
     Deployments,
+    review::Review,
     status::{self, own_key, version_name},
 };
 use crate::{
@@ -52,8 +53,31 @@ impl Deployments<'_> {
         if canary.is_some() {
             status::deployment(&ledger, &key, false).await?;
         }
+        if new.strict_inputs == Some(true) {
+            ledger.cx.worker.link.require(Feature::StrictInputs).await?;
+        }
         let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
-        apply(&ledger, idempotency, &key, change(model, selector)).await
+        let registered = ledger.key(Namespace::Model, &format!("{}:{model}", key.owner()))?;
+        let version = ledger.get(registered, selector.clone()).await?;
+        let current = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
+        let is_strict = new.strict_inputs.unwrap_or(current.strict_inputs);
+        let notes = Review { ledger: &ledger, key: &key }
+            .admit(current.serving.as_ref(), &version, is_strict)
+            .await?;
+
+        let mut change = change(model, selector);
+        // A repeated request finds another serving version, which therefore must not identify it.
+        let mut request = Digest::of_value(&Operation::Deployment(change.clone()));
+        if let Some(strict_inputs) = new.strict_inputs {
+            request = Digest::of_value(&(request, strict_inputs));
+        }
+        if is_strict || current.strict_inputs {
+            change = change.compared(current.serving, version.version.number, is_strict);
+        }
+        ledger.write_for(idempotency, request, &key, Operation::Deployment(change)).await?;
+        let mut view = changed_view(&ledger, &key).await?;
+        view.notes = notes;
+        Ok(view)
     }
 
     /// Returns a page of deployments in name order.
@@ -93,13 +117,12 @@ impl Deployments<'_> {
         idempotency: &IdempotencyKey,
     ) -> Result<DeploymentView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
-        apply(
-            &ledger,
-            idempotency,
-            &own_key(&ledger, Namespace::Deployment, name)?,
-            DeploymentChange::RollBack,
-        )
-        .await
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let before = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
+        ledger.write(idempotency, &key, Operation::Deployment(DeploymentChange::RollBack)).await?;
+        let mut view = changed_view(&ledger, &key).await?;
+        view.notes = Review { ledger: &ledger, key: &key }.rollback(&before).await;
+        Ok(view)
     }
 
     /// Removes a deployment that has no unfinished tasks.
@@ -137,13 +160,8 @@ async fn registered_version(
     Ok((key.name().into(), Selector::Number(register_unless_latest(ledger, &model, text).await?)))
 }
 
-async fn apply(
-    ledger: &UserLedger,
-    idempotency: &IdempotencyKey,
-    key: &Key,
-    change: DeploymentChange,
-) -> Result<DeploymentView, Problem> {
-    ledger.write(idempotency, key, Operation::Deployment(change)).await?;
+/// Returns a deployment that has just been changed.
+async fn changed_view(ledger: &UserLedger, key: &Key) -> Result<DeploymentView, Problem> {
     ledger.cx.worker.serving.wake();
     settled_view(ledger, key, Duration::ZERO, false).await
 }
@@ -165,7 +183,10 @@ async fn settled_view(
                 || waited >= *settled_at.get_or_insert(waited) + PROPAGATION_TIMEOUT)
     };
     let status = status::poll(&ledger.cx, || status::deployment(ledger, key, stale), is_done).await?;
-    Ok(view(status, ledger.own()))
+    let notes = if stale { Vec::new() } else { Review { ledger, key }.latest_step(&status.deployment).await };
+    let mut view = view(status, ledger.own());
+    view.notes = notes;
+    Ok(view)
 }
 
 fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
@@ -206,6 +227,8 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
             .map(|(model, reason)| literal!(RolloutFailure { model: name(&model), reason })),
         follows: deployment.follows.map(|(model, alias)| format!("{owner_prefix}{model}@{alias}")),
         previous: deployment.history.last().map(name),
+        strict_inputs: deployment.strict_inputs,
+        notes: Vec::new(),
         min_workers: deployment.min_workers,
         workers: workers.iter().map(|share| share.worker.clone()).collect(),
         assignments: assignments.collect(),

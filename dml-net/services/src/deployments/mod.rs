@@ -1,9 +1,11 @@
 //! Deployments and their tasks.
 
+mod differences;
 mod drift;
 mod lifecycle;
 mod lineage;
 pub(crate) mod metrics;
+pub(crate) mod review;
 pub(crate) mod status;
 mod submission;
 mod tasks;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_core::{
     ErrorCode,
-    ledger::{Key, ModelVersion, Namespace},
+    ledger::{Deployment, Key, ModelVersion, Namespace},
     serving::{DeploymentStatus, TaskStatus},
 };
 use dml_net_protocol::{
@@ -60,6 +60,14 @@ pub(crate) async fn deployment(
     let response =
         read(&ledger.cx, StatusQuery::Deployment { key: key.clone(), samples: false }, stale).await?;
     response.deployments.into_iter().next().ok_or_else(|| not_found(key, ledger.own()))
+}
+
+/// Returns the durable state of a deployment, if it exists.
+pub(super) async fn find_deployment(ledger: &UserLedger, key: &Key) -> Result<Option<Deployment>, Problem> {
+    match deployment(ledger, key, false).await {
+        Err(problem) if problem.status == 404 => Ok(None),
+        found => Ok(Some(found?.deployment)),
+    }
 }
 
 pub(crate) async fn task(ledger: &UserLedger, key: &Key, stale: bool) -> Result<TaskStatus, Problem> {

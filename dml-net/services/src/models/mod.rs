@@ -1,6 +1,7 @@
 //! Lists, shows, exports and evaluates models.
 
 pub(crate) mod ensembles;
+pub(crate) mod export_notes;
 pub(super) mod model_loader;
 pub(super) mod model_resolution;
 pub(super) mod resolved_model;
@@ -63,6 +64,8 @@ pub struct ExportedModel {
     pub digest: Digest,
     /// The content.
     pub bytes: Bytes,
+    /// Warnings about what the file lacks.
+    pub notes: Vec<dml_core::Note>,
 }
 
 impl Models<'_> {
@@ -157,6 +160,7 @@ impl Models<'_> {
                 }
             });
             view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
+            details.export_notes = export_notes::of(model, false);
             details.threshold = model.threshold().map(|threshold| threshold.probability);
             details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
         }
@@ -189,6 +193,13 @@ impl Models<'_> {
             }
             ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
         };
+        let mut notes = Vec::new();
+        // The native file of a model can be downloaded even if this worker lacks its algorithm.
+        if !resolved.is_onnx()
+            && let Ok(predictor) = load(&cx, resolved.digest).await
+        {
+            notes = export_notes::of(predictor.model(), format == "native");
+        }
         let (digest, bytes) = if format == "native" || resolved.is_onnx() {
             let digest = match &resolved.source {
                 ModelSource::Training { snapshot, .. } => {
@@ -214,7 +225,7 @@ impl Models<'_> {
             let bytes = converted?;
             (Digest::of(&bytes), bytes.into())
         };
-        Ok(ExportedModel { file_name: format!("{name}.{extension}"), media_type, digest, bytes })
+        Ok(ExportedModel { file_name: format!("{name}.{extension}"), media_type, digest, bytes, notes })
     }
 
     /// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the

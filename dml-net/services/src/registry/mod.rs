@@ -1,6 +1,7 @@
 //! Registered models, their versions, aliases and annotations.
 
 mod baseline;
+pub(crate) mod contract;
 pub(crate) mod registration;
 pub(crate) mod versions;
 
@@ -20,6 +21,7 @@ use dml_net_protocol::{
 use self::versions::version_view;
 use crate::{
     Requester, Services,
+    deployments::review::Followers,
     idempotency::IdempotencyKey,
     ledger::{UserLedger, bad_name},
 };
@@ -151,8 +153,8 @@ impl Registry<'_> {
     ) -> Result<NamedVersion, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let NewAlias { version, expect, .. } = change;
-        let operation = Operation::SetAlias { alias, version: Some(version), expect };
-        ledger.write(idempotency, &ledger.key(Model, name)?, operation).await
+        let operation = Operation::SetAlias { alias: alias.clone(), version: Some(version), expect };
+        move_alias(&ledger, idempotency, name, &alias, operation).await
     }
 
     /// Removes an alias, and keeps its history.
@@ -177,7 +179,7 @@ impl Registry<'_> {
         idempotency: &IdempotencyKey,
     ) -> Result<NamedVersion, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
-        ledger.write(idempotency, &ledger.key(Model, name)?, Operation::RollBack { alias }).await
+        move_alias(&ledger, idempotency, name, &alias, Operation::RollBack { alias: alias.clone() }).await
     }
 
     /// Grants or revokes another owner's read access.
@@ -193,6 +195,21 @@ impl Registry<'_> {
         let share = Operation::Share { reader, is_granted };
         ledger.write(idempotency, &ledger.key(Model, name)?, share).await.map(drop)
     }
+}
+
+/// Moves an alias, and reports the effect on the deployments that follow it.
+async fn move_alias(
+    ledger: &UserLedger,
+    idempotency: &IdempotencyKey,
+    name: &str,
+    alias: &str,
+    operation: Operation,
+) -> Result<NamedVersion, Problem> {
+    let key = ledger.key(Model, name)?;
+    let followers = Followers::of(ledger, &key, alias).await?;
+    let mut moved = ledger.write(idempotency, &key, operation).await?;
+    moved.notes = followers.review(ledger, &key, moved.version).await?;
+    Ok(moved)
 }
 
 fn alias_view(ledger: &UserLedger, key: &Key, alias: String, state: Alias) -> AliasView {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
-    Digest, ErrorCode, Params, RecordKind, Scope,
+    Digest, ErrorCode, Note, Params, RecordKind, Scope,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
@@ -23,7 +23,10 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-use super::{Registry, baseline};
+use super::{
+    Registry, baseline,
+    contract::{Contract, StoredContract},
+};
 use crate::{
     Context, Requester,
     byte_stream::{self, ByteStream},
@@ -41,8 +44,11 @@ const MAX_METRICS_BYTES: usize = 8 << 10;
 /// The size above which the list of an imported model's inputs, or that of its outputs, is left out of its lineage.
 const MAX_SIGNATURE_BYTES: usize = 16 << 10;
 
+/// The size of a version's details above which its contract is left out, and derived from the file when it is needed.
+const MAX_DETAILS_BYTES: usize = 48 << 10;
+
 /// Limits the number of uploaded models that are loaded at once, because each is held in memory whole.
-static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
+pub(super) static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
 
 impl Registry<'_> {
     /// Registers an uploaded model file, or else the model that `new` names.
@@ -67,13 +73,15 @@ impl Registry<'_> {
                 (writer.upload(body).await?, origin)
             }
         };
-        let details = details(cx, &uploaded, origin).await?;
+        let (details, notes) = details(cx, &uploaded, origin).await?;
         // The source's name may refer to another model by the time the request is repeated.
         let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
         let request = Digest::of_value(&(source, &annotations, new.expect));
         let (content, _) = writer.replicate(uploaded).await?;
         let append = Operation::Append { content, details, annotations, expect: new.expect };
-        ledger.write_for(idempotency, request, &key, append).await
+        let mut added = ledger.write_for(idempotency, request, &key, append).await?;
+        added.notes = notes;
+        Ok(added)
     }
 }
 
@@ -94,7 +102,7 @@ pub(crate) async fn register_unless_latest(
         Err(problem) if problem.status != 404 => return Err(problem),
         Ok(_) | Err(_) => {}
     }
-    let details = details(&ledger.cx, &uploaded, origin).await?;
+    let (details, _) = details(&ledger.cx, &uploaded, origin).await?;
     let (content, _) = writer.replicate(uploaded).await?;
     let append = Operation::Append { content, details, annotations: Annotations::default(), expect: None };
     Ok(ledger.write(&IdempotencyKey::default(), key, append).await?.version)
@@ -171,29 +179,46 @@ async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Origin {
     }
 }
 
-/// Returns what the ledger stores about an uploaded model: its lineage, and the baseline for drift.
-async fn details(cx: &Context, uploaded: &UploadedChunks, mut origin: Origin) -> Result<String, Problem> {
+/// Returns what the ledger stores about an uploaded model: its lineage, its contract and the baseline for drift. Also
+/// returns the notes on it.
+async fn details(
+    cx: &Context,
+    uploaded: &UploadedChunks,
+    mut origin: Origin,
+) -> Result<(String, Vec<Note>), Problem> {
     #[derive(Serialize)]
     struct Details {
         #[serde(flatten)]
         lineage: Lineage,
         #[serde(flatten)]
         serving: VersionDetails,
+        #[serde(flatten)]
+        contract: StoredContract,
     }
     let mut baseline = origin.baseline.take();
-    let lineage = lineage(cx, uploaded, origin).await?;
+    let (lineage, contract) = lineage(cx, uploaded, origin).await?;
     if let (None, Some(dataset), Some(blob)) = (&baseline, lineage.dataset, uploaded.chunks.first()) {
         // The dataset may have been deleted since the training, and the model is useful without drift.
         let measured = baseline::measure(cx, load(cx, blob.digest).await?, dataset).await;
         baseline =
             measured.inspect_err(|error| tracing::info!(%error, "registering without a baseline")).ok();
     }
-    Ok(serde_json::to_string(&Details { lineage, serving: VersionDetails { baseline } })
-        .expect("details have string keys"))
+    let notes = contract.as_ref().map(Contract::notes).unwrap_or_default();
+    let mut details =
+        Details { lineage, serving: VersionDetails { baseline }, contract: StoredContract { contract } };
+    let to_json = |details: &Details| serde_json::to_string(details).expect("details have string keys");
+    if to_json(&details).len() > MAX_DETAILS_BYTES {
+        details.contract = StoredContract::default();
+    }
+    Ok((to_json(&details), notes))
 }
 
 /// Loads the uploaded model, which proves that it can be served, and describes it.
-async fn lineage(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
+async fn lineage(
+    cx: &Context,
+    uploaded: &UploadedChunks,
+    origin: Origin,
+) -> Result<(Lineage, Option<Contract>), Problem> {
     let blob = uploaded.chunks.first().ok_or_else(|| bad_model("it is empty"))?.digest;
     let _permit = LOAD_PERMITS.acquire().await;
     // A single chunk is read as it is. If it looked like a manifest, assembling it would load other blobs.
@@ -202,14 +227,15 @@ async fn lineage(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Res
         _ => cx.worker.blob(blob).await?,
     };
     if onnx::has_magic(&bytes) {
-        return imported_lineage(cx, bytes, origin.source).await;
+        let model = load_imported(cx, bytes).await?;
+        return Ok((imported_lineage(&model, origin.source), Some(Contract::of_imported(&model))));
     }
     let cache = cx.worker.serving.model_cache();
     let loaded = cache.insert(blob, bytes).await.map_err(|problem| bad_model(problem.detail))?;
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
-    Ok(literal!(Lineage {
+    let lineage = literal!(Lineage {
         kind: kind.clone(),
         task: *task,
         target: target.clone(),
@@ -223,19 +249,24 @@ async fn lineage(cx: &Context, uploaded: &UploadedChunks, origin: Origin) -> Res
         source: origin.source,
         inputs: Vec::new(),
         outputs: Vec::new(),
-    }))
+    });
+    // The feature set may be restored later.
+    Ok((lineage, Contract::of_native(cx, &loaded).await.ok()))
 }
 
-async fn imported_lineage(cx: &Context, bytes: Bytes, source: Option<String>) -> Result<Lineage, Problem> {
-    let model = OnnxModel::load(cx.worker.serving.onnx(), 1, bytes).await.map_err(|error| match error {
+pub(super) async fn load_imported(cx: &Context, bytes: Bytes) -> Result<OnnxModel, Problem> {
+    OnnxModel::load(cx.worker.serving.onnx(), 1, bytes).await.map_err(|error| match error {
         LoadError::Unsupported(why) => Problem::of(ErrorCode::NoOnnxRuntime, why),
         LoadError::Invalid(why) => Problem::of(ErrorCode::BadModel, why),
-    })?;
+    })
+}
+
+fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
     let if_small = |specs: &[TensorSpec]| {
         let is_small = serde_json::to_vec(specs).is_ok_and(|json| json.len() <= MAX_SIGNATURE_BYTES);
         if is_small { specs.to_vec() } else { Vec::new() }
     };
-    Ok(literal!(Lineage {
+    literal!(Lineage {
         kind: Lineage::ONNX.into(),
         task: model.task(),
         target: String::new(),
@@ -249,7 +280,7 @@ async fn imported_lineage(cx: &Context, bytes: Bytes, source: Option<String>) ->
         source,
         inputs: if_small(model.inputs()),
         outputs: if_small(model.outputs()),
-    }))
+    })
 }
 
 /// Drops the tables of a large report, such as the confusion matrix of many classes.

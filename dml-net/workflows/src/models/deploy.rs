@@ -38,6 +38,8 @@ pub(crate) struct DeployArguments {
     canary: Option<u8>,
     /// The number of workers that keep the model loaded while it is idle. Defaults to the current setting, or to 2.
     min_workers: Option<u16>,
+    /// Refuse this and later versions if they would alter or break existing requests. Defaults to the current setting, or to false.
+    strict_inputs: Option<bool>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -69,7 +71,7 @@ impl Step for Deploy {
         arguments: DeployArguments,
         context: &StepContext,
     ) -> Result<DeployOutputs, StepError> {
-        let DeployArguments { name, model, canary, min_workers } = arguments;
+        let DeployArguments { name, model, canary, min_workers, strict_inputs } = arguments;
         if canary.is_some() {
             // A canary needs an existing deployment, so fail before a version is registered in vain.
             context.client().deployment(&name, Duration::ZERO).await?;
@@ -84,7 +86,8 @@ impl Step for Deploy {
         let new = literal!(NewDeployment {
             model: reference.unwrap_or_else(|| model.clone()),
             canary,
-            min_workers
+            min_workers,
+            strict_inputs
         });
         let deployment =
             once(context, &(&name, &new), |client| roll_out(context, client, &name, &new, &model)).await?;

@@ -30,8 +30,8 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::model::CategoryReport;
-use dml_core::{ErrorCode, Task};
+use dml_compute::{model::CategoryReport, table::InputSignature};
+use dml_core::{ErrorCode, Note, Task};
 use dml_net_protocol::{
     format::size,
     problem::Problem,
@@ -42,6 +42,7 @@ use futures_util::future::BoxFuture;
 use self::{
     pool::Pool,
     signature::Signature,
+    table_input::TableInput,
     wire::{ImagePipeline, Request},
 };
 use super::runtime::{ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput};
@@ -102,6 +103,45 @@ impl OnnxModel {
     /// Returns classification if the predictions are classes, and otherwise regression.
     pub fn task(&self) -> Task {
         self.signature.predictions.task()
+    }
+
+    /// Returns the columns, if the model takes them by name.
+    pub fn columns(&self) -> Option<&Arc<InputSignature>> {
+        self.signature.columns.as_ref()
+    }
+
+    /// Returns `true` if the model takes several columns by position.
+    pub fn is_positional(&self) -> bool {
+        self.signature.table.as_ref().is_some_and(TableInput::is_positional)
+    }
+
+    /// Returns the warning about a model that [`Self::is_positional`].
+    pub fn positional_note() -> Note {
+        Note::warning(
+            "columns-by-position",
+            "the model has no column names, so it takes columns and JSON keys in the order in which they are sent; \
+             register it with the names as `columns` in its declaration",
+        )
+    }
+
+    /// Returns `true` if the model declares the preprocessing of image files.
+    pub fn takes_images(&self) -> bool {
+        self.signature.image.is_some()
+    }
+
+    /// Returns the names of the classes, if they are known.
+    pub fn classes(&self) -> &[String] {
+        self.signature.predictions.classes()
+    }
+
+    /// Returns `true` for a classifier whose scores are not known to be probabilities.
+    pub fn has_raw_scores(&self) -> bool {
+        self.signature.predictions.has_raw_scores()
+    }
+
+    /// Returns the declared `output` and `top_k`.
+    pub fn selection(&self) -> (Option<String>, Option<usize>) {
+        self.signature.selection.clone()
     }
 
     /// Runs the graph and returns all its outputs. An image model also accepts one `BYTES` tensor of image files.
@@ -182,7 +222,7 @@ impl ModelRuntime for OnnxModel {
             outputs: self.outputs(),
             columns: self.signature.table.as_ref().and_then(|table| table.columns()),
             label_type: self.signature.label_type,
-            takes_images: self.signature.image.is_some(),
+            takes_images: self.takes_images(),
             ..Default::default()
         }
     }

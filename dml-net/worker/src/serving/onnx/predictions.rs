@@ -108,10 +108,6 @@ impl PredictionColumns {
         classifier.labels.as_deref().or(classifier.classes.as_deref()).unwrap_or_default()
     }
 
-    pub(super) fn top_k(&self) -> Option<usize> {
-        if let Self::Classifier(classifier) = self { classifier.top_k } else { None }
-    }
-
     /// Returns the output whose values are the predictions, unless those are derived from it.
     pub(super) fn source(&self) -> Option<usize> {
         match self {

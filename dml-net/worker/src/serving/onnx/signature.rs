@@ -1,6 +1,9 @@
 //! What a model takes and returns: its graph's inputs and outputs, combined with its declaration.
 
+use std::sync::Arc;
+
 use arrow_array::RecordBatch;
+use dml_compute::table::InputSignature;
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{
     problem::Problem,
@@ -27,6 +30,10 @@ pub(super) struct Signature {
     pub(super) batch_size: Option<usize>,
     /// `None` if an input has more than two dimensions.
     pub(super) table: Option<TableInput>,
+    /// `None` unless the model takes columns by name.
+    pub(super) columns: Option<Arc<InputSignature>>,
+    /// The declared `output` and `top_k`.
+    pub(super) selection: (Option<String>, Option<usize>),
     pub(super) image: Option<ImagePipeline>,
     pub(super) predictions: PredictionColumns,
     /// The type of the graph's labels, if it defines that of the predictions.
@@ -55,6 +62,11 @@ impl Signature {
         let exported: Vec<_> = exported.into_iter().map(|column| (column.name, column.r#type)).collect();
         let table =
             TableInput::new(&model.inputs, declaration.columns.as_deref(), &exported).map_err(mismatch)?;
+        let columns = table
+            .as_ref()
+            .and_then(TableInput::columns)
+            .map(|columns| input_signature(&model, columns).into());
+        let selection = (declaration.output.clone(), declaration.top_k);
         let image = declaration.image.as_ref().map(|image| image_input::pipeline(image, &model.inputs));
         let image = image.transpose().map_err(mismatch)?;
         let exported_classes: Option<Vec<String>> = metadata(&model, "dml.classes");
@@ -74,6 +86,8 @@ impl Signature {
             inputs: model.inputs,
             outputs: model.outputs,
             batch_size,
+            columns,
+            selection,
             table,
             image,
             predictions,

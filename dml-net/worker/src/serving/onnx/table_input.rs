@@ -63,6 +63,11 @@ impl TableInput {
         self.columns.as_deref()
     }
 
+    /// Returns `true` if the order of a table's columns matters.
+    pub(super) fn is_positional(&self) -> bool {
+        self.columns.is_none() && self.widths.as_deref() != Some(&[1])
+    }
+
     /// Returns one tensor for each of `inputs`.
     pub(super) fn tensors(&self, inputs: &[TensorSpec], rows: &RecordBatch) -> Result<Vec<Tensor>, Problem> {
         let all = [rows.num_columns()];

@@ -1,0 +1,186 @@
+//! Compares the version of a rollout with the serving one, and enforces strict inputs.
+
+use dml_core::{
+    ErrorCode, Note,
+    ledger::{Deployment, DeploymentChange, Item, Key, ModelVersion, Operation, Selector},
+    serving::DeploymentStatus,
+};
+use dml_net_protocol::{problem::Problem, serving::StatusQuery};
+
+use super::{
+    differences,
+    status::{self, version_name},
+};
+use crate::{idempotency::IdempotencyKey, ledger::UserLedger, registry::contract::Contract};
+
+/// The number of deployments that are read at a time in the search for an alias's followers.
+const PAGE_SIZE: usize = 100;
+
+/// The comparisons for the deployment `key`.
+pub(super) struct Review<'a> {
+    pub(super) ledger: &'a UserLedger,
+    pub(super) key: &'a Key,
+}
+
+impl Review<'_> {
+    async fn item(&self, version: &ModelVersion) -> Result<Item, Problem> {
+        self.ledger.get(version.key(self.key), Selector::Number(version.number)).await
+    }
+
+    /// Returns the warnings about replacing `old` by `new`. Fails only if a retry may succeed.
+    async fn compare(&self, old: Option<&ModelVersion>, new: &Item) -> Result<Vec<Note>, Problem> {
+        let Self { ledger, key } = *self;
+        let Some(old) = old else { return Ok(Vec::new()) };
+        let from = version_name(key, old, ledger.own());
+        let to = ledger.named(&new.key, new.version.number).to_string();
+        if from == to {
+            return Ok(Vec::new());
+        }
+        let compare = async {
+            let old = Contract::of_version(&ledger.cx, &self.item(old).await?).await?;
+            let new = Contract::of_version(&ledger.cx, new).await?;
+            Ok::<_, Problem>(differences::between((&from, &old), (&to, &new)))
+        };
+        match Box::pin(compare).await {
+            Err(problem) if problem.status < 500 => Ok(not_compared(problem)),
+            result => result,
+        }
+    }
+
+    /// Returns the notes on deploying `new`. If `is_strict`, any difference from the serving version is an error.
+    pub(super) async fn admit(
+        &self,
+        serving: Option<&ModelVersion>,
+        new: &Item,
+        is_strict: bool,
+    ) -> Result<Vec<Note>, Problem> {
+        let compared = self.compare(serving, new).await;
+        let mut notes = if is_strict { compared? } else { compared.unwrap_or_else(not_compared) };
+        if let Some(reason) = refusal(&notes).filter(|_| is_strict) {
+            let remedy = "deploy it under another name, or update the clients and turn strict inputs off";
+            return Err(Problem::of(ErrorCode::InputsChanged, format!("{reason}; {remedy}")));
+        }
+        notes.extend(self.own_notes(new).await);
+        Ok(notes)
+    }
+
+    async fn own_notes(&self, version: &Item) -> Vec<Note> {
+        let contract = Box::pin(Contract::of_version(&self.ledger.cx, version)).await;
+        contract.map(|contract| contract.notes()).unwrap_or_default()
+    }
+
+    /// Returns the notes on a deployment's latest step: the rollout in progress, or else the canary, or else the change
+    /// to the serving version.
+    pub(super) async fn latest_step(&self, deployment: &Deployment) -> Vec<Note> {
+        let held =
+            deployment.held.as_ref().map(|held| held_note(&version_name(self.key, held, self.ledger.own())));
+        let mut notes = Vec::from_iter(held);
+        let Some(new) = deployment.models().last() else { return notes };
+        let old = deployment.serving.as_ref().filter(|serving| *serving != new).or(deployment.history.last());
+        notes.extend(self.step(old, new).await);
+        notes
+    }
+
+    /// Returns the notes on a rollback from the state `before`. Strict inputs never refuse one.
+    pub(super) async fn rollback(&self, before: &Deployment) -> Vec<Note> {
+        match before.history.last().filter(|_| before.rollout.is_none() && before.canary.is_none()) {
+            Some(previous) => self.step(before.serving.as_ref(), previous).await,
+            None => Vec::new(),
+        }
+    }
+
+    async fn step(&self, old: Option<&ModelVersion>, new: &ModelVersion) -> Vec<Note> {
+        match self.item(new).await {
+            Ok(new) => self.admit(old, &new, false).await.unwrap_or_else(not_compared),
+            Err(problem) => not_compared(problem),
+        }
+    }
+
+    /// Compares an alias's new target with the version that it replaces, and decides on it if it is held.
+    async fn follow(&self, before: &Deployment, target: &Item) -> Result<Vec<Note>, Problem> {
+        if !before.strict_inputs {
+            return Ok(self.compare(before.serving.as_ref(), target).await.unwrap_or_else(not_compared));
+        }
+        let deployment = status::find_deployment(self.ledger, self.key).await?.unwrap_or_default();
+        let is_target = |version: &&ModelVersion| {
+            version.number == target.version.number && version.key(self.key) == target.key
+        };
+        let Some(held) = deployment.held.as_ref().filter(is_target) else { return Ok(Vec::new()) };
+        let mut notes = self.compare(deployment.serving.as_ref(), target).await?;
+        let refusal = refusal(&notes);
+        let verdict = DeploymentChange::review(held.clone(), refusal.as_deref());
+        self.ledger.write(&IdempotencyKey::default(), self.key, Operation::Deployment(verdict)).await?;
+        self.ledger.cx.worker.serving.wake();
+        notes.extend(refusal.map(|_| held_note(&version_name(self.key, held, self.ledger.own()))));
+        Ok(notes)
+    }
+}
+
+fn refusal(differences: &[Note]) -> Option<String> {
+    let messages: Vec<&str> = differences.iter().map(|note| note.message.as_str()).collect();
+    (!messages.is_empty()).then(|| format!("the deployment has strict inputs, and {}", messages.join("; ")))
+}
+
+fn not_compared(problem: Problem) -> Vec<Note> {
+    vec![Note::warning(
+        "inputs-not-compared",
+        format!("the signatures of the versions cannot be compared: {}", problem.detail),
+    )]
+}
+
+fn held_note(version: &str) -> Note {
+    Note::warning(
+        "rollout-held",
+        format!(
+            "strict inputs hold back {version}, so the current version keeps serving; move the alias again, or turn strict inputs off"
+        ),
+    )
+}
+
+/// The deployments that follow an alias, as they were before it moved.
+pub(crate) struct Followers(Vec<DeploymentStatus>);
+
+impl Followers {
+    pub(crate) async fn of(ledger: &UserLedger, model: &Key, alias: &str) -> Result<Self, Problem> {
+        let followed = Some((model.name().to_string(), alias.to_string()));
+        let mut followers = Vec::new();
+        let mut after = None;
+        let mut has_more = ledger.may_write(model);
+        while has_more {
+            let owner = Some(model.owner().into());
+            let query = StatusQuery::Deployments {
+                owner,
+                prefix: String::new(),
+                after,
+                limit: PAGE_SIZE,
+                samples: false,
+            };
+            let page = status::read(&ledger.cx, query, false).await?;
+            has_more = page.has_more;
+            after = page.deployments.last().map(|last| last.key.clone());
+            followers
+                .extend(page.deployments.into_iter().filter(|status| status.deployment.follows == followed));
+        }
+        Ok(Self(followers))
+    }
+
+    /// Reviews the rollouts after the alias has moved to version `number`. The ledger holds back those of strict
+    /// deployments until then, so a failure here lets nothing through, and a repeated request completes the work.
+    pub(crate) async fn review(
+        self,
+        ledger: &UserLedger,
+        model: &Key,
+        number: u64,
+    ) -> Result<Vec<Note>, Problem> {
+        let mut notes = Vec::new();
+        for DeploymentStatus { key, deployment, .. } in self.0 {
+            let target = ledger.get(model.clone(), Selector::Number(number)).await?;
+            for mut note in (Review { ledger, key: &key }).follow(&deployment, &target).await? {
+                note.message =
+                    format!("in the deployment '{}', {}", key.relative_to(ledger.own()), note.message);
+                notes.push(note);
+            }
+        }
+        Ok(notes)
+    }
+}

@@ -1,0 +1,28 @@
+//! Warnings about what an exported model lacks.
+
+use dml_compute::Model;
+use dml_core::Note;
+use dml_net_sql::FeatureSetVersion;
+
+/// Returns the warnings for a model's file. Only the native format applies the formats of the training file.
+pub(super) fn of(model: &Model, is_native: bool) -> Vec<Note> {
+    let mut notes = Vec::from_iter(FeatureSetVersion::of_model(model).as_ref().map(without_feature_set));
+    if !is_native && !model.formats().is_empty() {
+        notes.push(Note::warning(
+            "export-without-formats",
+            "outside DML, an export applies neither the number and date formats of the training file nor its \
+             missing-value markers; convert the values as the model's signature says, and pass a missing number as NaN",
+        ));
+    }
+    notes
+}
+
+pub(crate) fn without_feature_set(version: &FeatureSetVersion) -> Note {
+    Note::warning(
+        "export-without-feature-set",
+        format!(
+            "the exported file lacks the feature set '{version}', so by itself it takes the derived columns, not raw \
+             rows; apply the feature set first, or deploy the original model"
+        ),
+    )
+}

@@ -1,0 +1,183 @@
+//! A version's contract: what its clients rely on in requests and responses.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use dml_compute::table::{InputSignature, SignatureColumn, ValueFormat};
+use dml_core::{ColumnType, Digest, Note, Task, ledger::Item};
+use dml_net_protocol::{problem::Problem, tensor::TensorSpec};
+use dml_net_sql::FeatureSetVersion;
+use dml_net_worker::serving::{LoadedModel, onnx::OnnxModel};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    registration::{LOAD_PERMITS, load_imported},
+    versions::version_view,
+};
+use crate::{Context, content::ContentReader, models::model_loader::load};
+
+/// The most categories of a column that are compared. A column with more, such as an ID, changes with every training.
+const MAX_CATEGORIES: usize = 16;
+
+/// The number of entries at which [`DERIVED`] is emptied.
+const MAX_DERIVED: usize = 64;
+
+/// The contracts that were derived from model files, by the digests of those.
+static DERIVED: Mutex<BTreeMap<Digest, Contract>> = Mutex::new(BTreeMap::new());
+
+/// The field with the contract in a version's details. Its name has the format's version, so a reader that does not know
+/// the format derives the contract from the model file.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct StoredContract {
+    #[serde(default, rename = "contract_1", skip_serializing_if = "Option::is_none")]
+    pub(super) contract: Option<Contract>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Contract {
+    /// The columns of a query, in the order of a matrix. Empty if they have no names.
+    pub(crate) columns: Vec<ContractColumn>,
+    pub(crate) missing: Vec<String>,
+    pub(crate) is_classifier: bool,
+    /// Empty for an imported model.
+    pub(crate) target: String,
+    pub(crate) classes: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) graph: Option<GraphContract>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ContractColumn {
+    pub(crate) name: String,
+    pub(crate) r#type: ColumnType,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unused: bool,
+    #[serde(default, skip_serializing_if = "ValueFormat::is_empty")]
+    pub(crate) format: ValueFormat,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) categories: Vec<String>,
+}
+
+/// The part of a contract that only an imported model has.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GraphContract {
+    pub(crate) inputs: Vec<TensorSpec>,
+    pub(crate) outputs: Vec<TensorSpec>,
+    pub(crate) takes_images: bool,
+    pub(crate) is_positional: bool,
+    pub(crate) has_raw_scores: bool,
+    /// The declared `output` and `top_k`.
+    pub(crate) selection: (Option<String>, Option<usize>),
+}
+
+impl Contract {
+    /// Returns the stored contract of a version, or else derives it from the model file.
+    pub(crate) async fn of_version(cx: &Context, item: &Item) -> Result<Self, Problem> {
+        if let Ok(StoredContract { contract: Some(stored) }) = serde_json::from_str(&item.version.details) {
+            return Ok(stored);
+        }
+        let version = version_view(item, "")?;
+        let cache = || DERIVED.lock().expect("lock poisoned");
+        if let Some(cached) = cache().get(&version.digest) {
+            return Ok(cached.clone());
+        }
+        let blob = ContentReader::open(cx, item).await?.model_blob()?;
+        let _permit = LOAD_PERMITS.acquire().await;
+        let contract = match version.lineage.is_onnx() {
+            true => Self::of_imported(&load_imported(cx, cx.worker.blob(blob).await?).await?),
+            false => Self::of_native(cx, &*load(cx, blob).await?).await?,
+        };
+        let mut cache = cache();
+        if cache.len() >= MAX_DERIVED {
+            cache.clear();
+        }
+        cache.insert(version.digest, contract.clone());
+        Ok(contract)
+    }
+
+    /// Fails if the model's feature set is unavailable.
+    pub(super) async fn of_native(cx: &Context, loaded: &LoadedModel) -> Result<Self, Problem> {
+        let model = loaded.model();
+        let inputs = match cx.worker.serving.feature_sets().of(&[model]).await? {
+            Some(set) => {
+                Self::of_inputs(&InputSignature::of_columns(&set.required, |_| true, &model.formats()))
+            }
+            None => Self::of_inputs(loaded.signature()),
+        };
+        let is_classifier = model.task == Task::Classification;
+        Ok(Self { is_classifier, target: model.target.clone(), classes: model.classes.clone(), ..inputs })
+    }
+
+    pub(super) fn of_imported(model: &OnnxModel) -> Self {
+        let graph = GraphContract {
+            inputs: model.inputs().into(),
+            outputs: model.outputs().into(),
+            takes_images: model.takes_images(),
+            is_positional: model.is_positional(),
+            has_raw_scores: model.has_raw_scores(),
+            selection: model.selection(),
+        };
+        Self {
+            is_classifier: model.task() == Task::Classification,
+            classes: model.classes().into(),
+            graph: Some(graph),
+            ..model.columns().map(|columns| Self::of_inputs(columns)).unwrap_or_default()
+        }
+    }
+
+    fn of_inputs(signature: &InputSignature) -> Self {
+        let column = |column: &SignatureColumn| ContractColumn {
+            name: column.name.clone(),
+            // A trained model takes any number for an integer, and the tensors have an imported model's exact types.
+            r#type: if column.r#type == ColumnType::Integer { ColumnType::Float } else { column.r#type },
+            is_unused: !column.required,
+            format: column.format.clone(),
+            categories: Some(&column.categories)
+                .filter(|all| all.len() <= MAX_CATEGORIES)
+                .cloned()
+                .unwrap_or_default(),
+        };
+        let mut missing = signature.missing.clone();
+        missing.sort();
+        Self { columns: signature.columns.iter().map(column).collect(), missing, ..Self::default() }
+    }
+
+    pub(crate) fn names(&self) -> Vec<&str> {
+        self.columns.iter().map(|column| column.name.as_str()).collect()
+    }
+
+    /// Returns what clients should know about this version, whichever it replaces.
+    pub(crate) fn notes(&self) -> Vec<Note> {
+        let mut notes = Vec::new();
+        let Some(graph) = &self.graph else { return notes };
+        if let Some(version) = FeatureSetVersion::find(self.names()) {
+            notes.push(crate::models::export_notes::without_feature_set(&version));
+        }
+        if graph.is_positional {
+            notes.push(OnnxModel::positional_note());
+        }
+        if graph.has_raw_scores {
+            notes.push(Note::warning(
+                "raw-scores",
+                "the graph does not show that its scores are probabilities, so their columns are named `score_*`; declare \
+                 `softmax` if they are logits, or `probabilities` if they are probabilities",
+            ));
+        }
+        notes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_golden() {
+        let golden = include_str!("contract-1.json").trim_end();
+        let stored: StoredContract = serde_json::from_str(golden).unwrap();
+        assert_eq!(serde_json::to_string(&stored).unwrap(), golden);
+        let codes = Vec::from_iter(stored.contract.unwrap().notes().into_iter().map(|note| note.code));
+        assert_eq!(codes, ["columns-by-position", "raw-scores"]);
+    }
+}
