@@ -130,6 +130,23 @@ fn two_penguins() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_null_in_a_bool_tensor_is_a_missing_value() {
+    let rows: String = (0..90).map(|n| ["true,a\n", "false,b\n", ",c\n"][n % 3]).collect();
+    let server = Server::new(format!("flag,y\n{rows}").into(), training("table", "y")).await;
+    let rows = json!({ "dataframe_records": [{"flag": true}, {"flag": null}, {"flag": false}] });
+    let path = format!("{INVOCATIONS}?predict_method=predict_proba");
+    let expected = server.post(&path, &rows).await.ok()["predictions"].take();
+    let expected: Vec<Vec<Value>> = serde_json::from_value(expected).unwrap();
+    for input in [
+        tensor("flag", "BOOL", &[3], json!([true, null, false])),
+        tensor("rows", "BOOL", &[3, 1], json!([[true], [null], [false]])),
+    ] {
+        let response = server.post(INFER, &json!({ "inputs": [input] })).await.ok();
+        assert_eq!(response["outputs"][1]["data"], json!(expected.concat()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn own_protocol_responds_as_the_model_route_does() {
     let server = Server::penguins().await;
     let rows = r#"{"rows": [{"island": "Atlantis", "bill_length_mm": 47.5}, {"island": "Dream"}]}"#;
