@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{ColumnType, Note, Truncated};
+use dml_core::{Note, Truncated};
 use dml_net_protocol::tensor::TensorSpec;
 
 use crate::registry::contract::{Contract, ContractColumn};
@@ -86,10 +86,8 @@ fn columns(old: &Contract, new: &Contract) -> Vec<String> {
 
 fn column(old: &ContractColumn, new: &ContractColumn) -> Option<String> {
     let lost: Vec<&String> = old.categories.iter().filter(|known| !new.categories.contains(known)).collect();
-    // ISO 8601 is read under any date format.
-    let was_iso = old.format.is_empty() && matches!(old.r#type, ColumnType::Date | ColumnType::DateTime);
     let format = |column: &ContractColumn| match column.format.is_empty() {
-        true => "plain".into(),
+        true => "plain".to_string(),
         false => column.format.to_string(),
     };
     if new.is_unused {
@@ -97,9 +95,12 @@ fn column(old: &ContractColumn, new: &ContractColumn) -> Option<String> {
     } else if old.is_unused {
         Some("is now required".into())
     } else if old.r#type != new.r#type {
-        Some(format!("has the type {} instead of {}", new.r#type, old.r#type))
-    } else if old.format != new.format && !was_iso {
-        Some(replaced("has the format", &[format(new)], &[format(old)]))
+        Some(format!("has the type {} instead of {}", new.r#type.name(), old.r#type.name()))
+    } else if !new.format.reads(&old.format) {
+        Some(match [format(new), format(old)] {
+            [now, then] if now == then => "reads a number such as 1.125 differently".into(),
+            [now, then] => replaced("has the format", &[now], &[then]),
+        })
     } else if !new.categories.is_empty() && 2 * lost.len() > old.categories.len() {
         // Single categories come and go between trainings. Losing most of them means that they were recoded.
         Some(format!("no longer has the categories {}", list(&lost)))
@@ -169,7 +170,7 @@ mod tests {
     fn changed(pointer: &str, value: Value) -> String {
         let old = json!({
             "columns": [
-                {"name": "age", "type": "float", "is_unused": false},
+                {"name": "age", "type": "float", "is_unused": false, "format": {}},
                 {"name": "sex", "type": "text", "categories": ["female", "male", "other"]},
                 {"name": "day", "type": "date", "format": {"date_format": "dmy"}},
                 {"name": "id", "type": "float", "is_unused": true},
@@ -187,6 +188,7 @@ mod tests {
     fn changes_that_affect_existing_requests_are_named() {
         for (pointer, value, words) in [
             ("/columns/0/name", json!("years"), "it adds the column 'years'; it drops the column 'age'"),
+            ("/columns/0/format", json!({"decimal": "comma"}), "column 'age' has the format"),
             ("/columns/0/type", json!("text"), "column 'age' has the type"),
             ("/columns/1/categories", json!(["F", "M", "other"]), "categories 'female', 'male'"),
             ("/columns/2/format/date_format", json!("mdy"), "column 'day' has the format"),
@@ -207,6 +209,7 @@ mod tests {
     #[test]
     fn changes_that_keep_requests_working_are_not_reported() {
         for (pointer, value) in [
+            ("/columns/0/format", json!({"decimal": "point", "unit": "€"})),
             ("/columns/0/is_unused", json!(true)),
             ("/columns/1/categories", json!(["female", "male", "unknown"])),
             ("/columns/3/type", json!("text")),
