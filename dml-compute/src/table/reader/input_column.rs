@@ -24,6 +24,11 @@ pub struct InputColumn {
 }
 
 impl InputColumn {
+    /// Creates a column without literals.
+    pub fn new(name: impl Into<String>, r#type: ColumnType) -> Self {
+        Self { name: name.into(), r#type, literals: Vec::new() }
+    }
+
     /// Describes a column, or returns `None` if its type is unsupported.
     pub fn describe(name: &str, values: &dyn Array) -> Option<Self> {
         let occurs = |marker: &&&str| {

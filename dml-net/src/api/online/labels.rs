@@ -27,6 +27,14 @@ impl LabelType {
         }
     }
 
+    /// Returns the type of the labels in a graph's output.
+    pub(crate) fn of_output(datatype: ElementType) -> Self {
+        [Self::Boolean, Self::Text]
+            .into_iter()
+            .find(|other| other.datatype() == datatype)
+            .unwrap_or(Self::Integer)
+    }
+
     pub(crate) fn datatype(self) -> ElementType {
         match self {
             Self::Integer => ElementType::Int64,

@@ -21,6 +21,7 @@ use serde_json::json;
 use crate::api::{
     call::Call,
     extract::QueryParams,
+    note_headers,
     online::{model_file, predict},
     operations::{
         Operations,
@@ -150,7 +151,11 @@ async fn download(
     let file = services.models().export(&user, &id, query.format.as_deref().unwrap_or("native")).await?;
     let disposition = format!("attachment; filename=\"{}\"", file.file_name);
     let fields = [(header::CONTENT_TYPE, file.media_type.into()), (header::CONTENT_DISPOSITION, disposition)];
-    Download::new(&file.digest.to_string(), fields).bytes(&headers, file.bytes).await
+    let mut response = Download::new(&file.digest.to_string(), fields).bytes(&headers, file.bytes).await?;
+    if !file.notes.is_empty() {
+        note_headers::insert(response.headers_mut(), &file.notes);
+    }
+    Ok(response)
 }
 
 async fn evaluate(

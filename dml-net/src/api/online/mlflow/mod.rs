@@ -73,7 +73,9 @@ async fn invoke_on(
         notes.extend(unseen.notes());
         target.record_warnings(&notes);
         match predicted {
-            Predictions::Table(table) => response::from_table(&table, method, &notes),
+            Predictions::Table(table) => {
+                response::from_table(&table, target.signature().label_type, method, &notes)
+            }
             Predictions::Tensors(tensors) => response::from_tensors(&tensors, &notes),
         }
     };

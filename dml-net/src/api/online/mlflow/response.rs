@@ -6,7 +6,12 @@ use arrow_array::{
     types::{Float64Type, Int64Type},
 };
 use axum::response::{IntoResponse, Response};
-use dml_net_protocol::{json::Json, problem::Problem, tensor::Tensor, view::Note};
+use dml_net_protocol::{
+    json::Json,
+    problem::Problem,
+    tensor::{ElementType, Tensor},
+    view::Note,
+};
 use serde::Serialize;
 
 use crate::api::{
@@ -63,6 +68,7 @@ impl IntoResponse for Predictions<'_> {
 /// gives one object per row, as a data frame does in MLflow.
 pub(crate) fn from_table(
     predicted: &RecordBatch,
+    label_output: Option<ElementType>,
     method: PredictMethod,
     notes: &[Note],
 ) -> Result<Response, Problem> {
@@ -72,7 +78,9 @@ pub(crate) fn from_table(
         .iter()
         .filter_map(|(name, column)| Some((name.strip_prefix("probability_")?, *column)))
         .unzip();
-    let label_type = LabelType::of(&classes);
+    let scored = columns.iter().filter_map(|(name, _)| name.strip_prefix("score_"));
+    let labels: Vec<&str> = scored.chain(classes.iter().copied()).collect();
+    let label_type = label_output.map_or_else(|| LabelType::of(&labels), LabelType::of_output);
     let rows = 0..predicted.num_rows();
     let document = match (method, predicted.column_by_name("prediction")) {
         (PredictMethod::PredictProba, _) if classes.is_empty() => {

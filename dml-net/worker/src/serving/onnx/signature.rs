@@ -10,7 +10,7 @@ use dml_net_protocol::{
     tensor::{ElementType, Tensor, TensorSpec},
 };
 use dml_net_sql::FeatureSetVersion;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
     declaration::Declaration,
@@ -41,6 +41,13 @@ pub(super) struct Signature {
     pub(super) label_type: Option<ElementType>,
 }
 
+/// An entry of `dml.schema`, in a model that DML exported.
+#[derive(Deserialize)]
+struct ExportedColumn {
+    name: String,
+    r#type: ColumnType,
+}
+
 impl Signature {
     /// Fails if the declaration is invalid or contradicts the graph.
     pub(super) fn new(model: ModelDescription) -> Result<Self, String> {
@@ -52,7 +59,7 @@ impl Signature {
             .map_err(|error| format!("the model's declaration ({}) is invalid: {error}", Declaration::KEY))?;
         let mismatch = |why| format!("the declaration does not fit the model: {why}");
 
-        let exported: Vec<InputColumn> = metadata(&model, "dml.schema").unwrap_or_default();
+        let exported: Vec<ExportedColumn> = metadata(&model, "dml.schema").unwrap_or_default();
         let exported: Vec<_> = exported.into_iter().map(|column| (column.name, column.r#type)).collect();
         let table =
             TableInput::new(&model.inputs, declaration.columns.as_deref(), &exported).map_err(mismatch)?;
@@ -137,15 +144,15 @@ impl Signature {
 
 /// Returns the signature of named columns. DML's own exports have the formats of their training files.
 fn input_signature(model: &ModelDescription, columns: &[(String, ColumnType)]) -> InputSignature {
-    let exported: Vec<InputColumn> = metadata(model, "dml.schema").unwrap_or_default();
-    if !exported.iter().map(|column| (column.name.clone(), column.r#type)).eq(columns.iter().cloned()) {
+    if !model.metadata.contains_key("dml.schema") {
         return InputSignature::declared(columns.iter().cloned());
     }
     let params: Params = metadata(model, "dml.params").unwrap_or_default();
     // With a feature set, the formats are those of its raw columns.
     let is_raw = FeatureSetVersion::find(columns.iter().map(|(name, _)| name.as_str())).is_none();
     let formats = params.formats().and_then(InputFormats::from_json).filter(|_| is_raw);
-    InputSignature::of_columns(&exported, |_| true, &formats.unwrap_or_default())
+    let columns: Vec<_> = columns.iter().map(|(name, r#type)| InputColumn::new(name, *r#type)).collect();
+    InputSignature::of_columns(&columns, |_| true, &formats.unwrap_or_default())
 }
 
 /// ONNX Runtime reports an unknown rank like a scalar, so it is left to check inputs without dimensions.
