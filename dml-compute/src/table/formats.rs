@@ -113,6 +113,15 @@ impl ValueFormat {
         self.decimal == Some(DecimalMark::Comma)
     }
 
+    /// Returns true if values that are written in the format `other` mean the same in this one.
+    pub fn reads(&self, other: &Self) -> bool {
+        let separators = |format: &Self| (format.has_decimal_comma(), format.thousands_point);
+        // Numbers without a unit and ISO 8601 dates are read in any format.
+        separators(self) == separators(other)
+            && (other.unit.is_none() || self.unit == other.unit)
+            && (other.date_format.is_none() || self.date_format == other.date_format)
+    }
+
     /// Returns true if nothing is stated about the column.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
