@@ -3,7 +3,7 @@
 use arrow_array::RecordBatch;
 use dml_compute::table::{DecodedRows, Limits, Note, ReadOptions, RowDecoder};
 use dml_net_protocol::problem::Problem;
-use dml_net_worker::serving::{ModelSignature, Queries};
+use dml_net_worker::serving::{ModelSignature, Queries, onnx::OnnxModel};
 
 use super::{
     body::too_large,
@@ -44,7 +44,11 @@ pub(super) fn from_frame(
         }
         (Some(feature_set), _) => frame.into_raw_columns(feature_set)?,
         (None, Some(model)) => frame.into_features(model)?,
-        (None, None) => ImportedColumns::of(signature).select(frame)?,
+        (None, None) => {
+            let columns = ImportedColumns::of(signature);
+            notes.extend(columns.ignored_names(&frame));
+            columns.select(frame)?
+        }
     };
     let decoded = frame.decode(&signature.decoder(ReadOptions::default()), &[])?;
     notes.extend(decoded.notes);
@@ -67,6 +71,12 @@ impl ImportedColumns {
         let width = signature.inputs.first().and_then(|input| input.shape.get(1));
         let width = width.and_then(|width| usize::try_from(*width).ok());
         Self::Positional(width.filter(|width| *width <= Limits::default().max_columns))
+    }
+
+    /// Returns a warning if a frame has names, but only their order counts. Many JSON libraries sort keys.
+    fn ignored_names(&self, frame: &Frame<'_>) -> Option<Note> {
+        let has_order = matches!(self, Self::Positional(None | Some(2..)));
+        (has_order && frame.names().len() > 1).then(OnnxModel::positional_note)
     }
 
     /// Returns the model's columns of a frame.
@@ -111,6 +121,9 @@ impl ImportedColumns {
             (_, Self::Named(names)) => Frame::from_records(rows)?.completed(names, keep)?,
             (_, Self::Positional(_)) => self.select(Frame::from_records(rows)?)?,
         };
-        frame.decode(decoder, keep)
+        let note = self.ignored_names(&frame);
+        let mut decoded = frame.decode(decoder, keep)?;
+        decoded.notes.extend(note);
+        Ok(decoded)
     }
 }

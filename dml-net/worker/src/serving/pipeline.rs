@@ -69,14 +69,7 @@ impl InferencePipeline {
         feature_set: Option<Arc<FeatureTransform>>,
         details: Option<Arc<VersionDetails>>,
     ) -> Self {
-        let own = runtime.signature();
-        let table = match (&feature_set, own.table) {
-            (Some(feature_set), _) => Some(feature_set.signature.clone()),
-            (None, Some(table)) => Some(table.clone()),
-            (None, None) => {
-                own.columns.map(|columns| InputSignature::declared(columns.iter().cloned()).into())
-            }
-        };
+        let table = feature_set.as_ref().map(|set| &set.signature).or(runtime.signature().table).cloned();
         Self { runtime, feature_set, table, details, cost: AtomicU64::new(0) }
     }
 

@@ -221,6 +221,7 @@ impl ModelRuntime for OnnxModel {
             inputs: self.inputs(),
             outputs: self.outputs(),
             columns: self.signature.table.as_ref().and_then(|table| table.columns()),
+            table: self.columns(),
             label_type: self.signature.label_type,
             takes_images: self.takes_images(),
             ..Default::default()
