@@ -68,6 +68,10 @@ pub struct DeploymentView {
     pub state: DeploymentState,
     /// The version that serves queries. Null while the deployment is undeployed.
     pub serving: Option<String>,
+    /// The serving version's input columns and formats, without ranges and long lists of categories. Absent in lists.
+    #[cfg(feature = "compute")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<super::InputSignature>,
     /// The version that serves a percentage of the online requests.
     pub canary: Option<CanaryView>,
     /// The version that the assigned workers are loading. Null unless a rollout is in progress.

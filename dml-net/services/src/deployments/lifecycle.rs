@@ -184,7 +184,10 @@ async fn settled_view(
     };
     let status = status::poll(&ledger.cx, || status::deployment(ledger, key, stale), is_done).await?;
     let notes = if stale { Vec::new() } else { Review { ledger, key }.latest_step(&status.deployment).await };
+    let signature =
+        if stale { None } else { Review { ledger, key }.serving_signature(&status.deployment).await };
     let mut view = view(status, ledger.own());
+    view.signature = signature;
     view.notes = notes;
     Ok(view)
 }
@@ -218,6 +221,7 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
             DeploymentState::Undeployed
         },
         serving: deployment.serving.as_ref().map(name),
+        signature: None,
         canary: deployment
             .canary
             .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),

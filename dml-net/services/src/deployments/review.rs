@@ -1,5 +1,6 @@
 //! Compares the version of a rollout with the serving one, and enforces strict inputs.
 
+use dml_compute::table::InputSignature;
 use dml_core::{
     ErrorCode, Note,
     ledger::{Deployment, DeploymentChange, Item, Key, ModelVersion, Operation, Selector},
@@ -79,6 +80,13 @@ impl Review<'_> {
         let old = deployment.serving.as_ref().filter(|serving| *serving != new).or(deployment.history.last());
         notes.extend(self.step(old, new).await);
         notes
+    }
+
+    /// Returns the input signature of the serving version, if it is available and names columns.
+    pub(super) async fn serving_signature(&self, deployment: &Deployment) -> Option<InputSignature> {
+        let version = self.item(deployment.serving.as_ref()?).await.ok()?;
+        let contract = Box::pin(Contract::of_version(&self.ledger.cx, &version)).await.ok()?;
+        (!contract.columns.is_empty()).then(|| contract.into_signature())
     }
 
     /// Returns the notes on a rollback from the state `before`. Strict inputs never refuse one.

@@ -143,6 +143,19 @@ impl Contract {
         Self { columns: signature.columns.iter().map(column).collect(), missing, ..Self::default() }
     }
 
+    /// Returns the part of the input signature that a contract records.
+    pub(crate) fn into_signature(self) -> InputSignature {
+        let types = self.columns.iter().map(|column| (column.name.clone(), column.r#type));
+        let mut signature = InputSignature::declared(types);
+        for (entry, column) in signature.columns.iter_mut().zip(self.columns) {
+            entry.required = !column.is_unused;
+            entry.format = column.format;
+            entry.categories = column.categories;
+        }
+        signature.missing = self.missing;
+        signature
+    }
+
     pub(crate) fn names(&self) -> Vec<&str> {
         self.columns.iter().map(|column| column.name.as_str()).collect()
     }
