@@ -18,6 +18,7 @@ from ._display import Listing, Plot
 from ._download import save
 from ._files import Files
 from ._http import Answer, Problem, Workers, left, segment, with_query
+from ._index import for_upload, index_levels, with_levels, without_index
 from ._notes import warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict
@@ -76,6 +77,8 @@ class Cluster:
         """Uploads a table. The same table is the same dataset.
 
         ``reading`` has options for a file, such as ``delimiter=";"``, ``sheet="2026"`` or ``type={"zip": "category"}``."""
+        named = [str(value).rsplit("=", 1)[0] for option, value in read_options(reading) if option in ("keep", "type")]
+        table = for_upload(table, named)
         return self._upload("/v1/datasets", table, name or None, reading)
 
     def _upload(self, route: str, table: Table, name: str | None, reading: Mapping[str, Any]) -> Dataset:
@@ -136,6 +139,8 @@ class Cluster:
         probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see Training.predict.
         ``recipe=1`` selects the procedure of release 0.1.0."""
+        features = None if features is None else list(features)
+        dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
         dataset, task = with_task(dataset, target, task)
         new = _asked(self, dataset, target, models, features, holdout, folds, group)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
@@ -185,6 +190,8 @@ class Cluster:
         A model is a kind, or ``{"kind": …, "params": {what is fixed}, "space": {what is looked for}}``: for each parameter a
         list of values or ``{"low": …, "high": …, "log": True}``. ``strategy`` is tpe, random, latin_hypercube, grid or
         halving. The other arguments are those of :meth:`train`."""
+        features = None if features is None else list(features)
+        dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
         dataset, task = with_task(dataset, target, task)
         new = _asked(self, dataset, target, models, features, holdout, folds, group)
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
@@ -394,7 +401,7 @@ class Training(_Thing):
     def predict(self, rows: Iterable[Mapping[str, Any]] | Any) -> dict[str, Any]:
         """What the members of an ensemble say together: ``predictions``, a dictionary a row, and what evaluate() tells of
         those members that took part. ``rows`` may be a data frame."""
-        frame = as_frame(rows)
+        frame = as_frame(with_levels(rows, lambda: index_levels(rows)))
         if frame is not None:
             path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.prediction_options()])
             with self._cluster._workers.send("POST", path, frame.chunks, frame.media_type, "application/json") as answer:
@@ -489,12 +496,16 @@ class Model(_Thing):
         options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
         pairs = [*options.items(), ("max_failed", max_failed), *read_options(reading)]
         path = with_query(f"/v1/models/{segment(self._reference)}/predict", pairs)
+        table = with_levels(table, self._feature_names)
         return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
 
     @property
     def signature(self) -> dict[str, Any] | None:
         """The ``columns`` that the model reads, with their types, formats, ranges and categories, and the ``missing`` markers."""
         return self.view.get("signature") or self._cluster.model(self._reference).view.get("signature")
+
+    def _feature_names(self) -> list[str]:
+        return [column["name"] for column in (self.signature or {}).get("columns", ())]
 
     def _input(self, dataset: Dataset | Table, reading: Mapping[str, Any], max_failed: float | None = None) -> str:
         """Returns the name or ID of a dataset. A file or a list of rows is first stored as the model reads it."""
@@ -505,7 +516,8 @@ class Model(_Thing):
             return stored
         if library_of(dataset):
             # A frame has its own types, so nothing is inferred.
-            return self._cluster.upload(dataset, **reading).id
+            frame = without_index(dataset, lambda: [*self._feature_names(), self.view.get("target")])
+            return self._cluster.upload(frame, **reading).id
         if max_failed is None:
             return self._cluster.upload(dataset, model=self._reference, **reading).id
         route = f"/v1/models/{segment(self._reference)}/inputs"

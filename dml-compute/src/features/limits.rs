@@ -5,8 +5,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::LearningProblem};
 
-use super::identifier::is_identifier_name;
 use crate::prepare::MAX_CATEGORY_BYTES;
+use crate::table::is_identifier_name;
 
 /// The number of folds within the training rows for out-of-fold encoding.
 pub(crate) const INNER_FOLDS: usize = 5;

@@ -12,7 +12,6 @@
 pub(crate) mod calendar;
 mod derived;
 mod fit;
-mod identifier;
 mod limits;
 mod plan;
 mod sketch;

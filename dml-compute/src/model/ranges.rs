@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};
 
 use super::Model;
@@ -32,6 +33,9 @@ pub(super) fn estimate_from_moments(model: &Model, columns: &mut [SignatureColum
         if let FeatureEncoding::Standard { mean, std } = feature.code
             && (mean, std) != (0.0, 1.0)
         {
+            if column.r#type == ColumnType::DateTime {
+                column.format.recover_time_of_day(mean, mean);
+            }
             add_estimate(column, (mean - 2.0 * std, mean + 2.0 * std), (deviations - 2.0) * std);
         }
     }
@@ -59,6 +63,12 @@ pub(super) fn estimate_from_splits(model: &Model, fitted: &dyn AnyModel, columns
             && distinct.len() == MIN_THRESHOLDS
         {
             add_estimate(column, (*min, *max), SPLIT_MARGIN * (max - min));
+        }
+        if let Some((min, max, _)) = thresholds.get(encoded)
+            && feature.code == FeatureEncoding::Number
+            && column.r#type == ColumnType::DateTime
+        {
+            column.format.recover_time_of_day(*min, *max);
         }
         encoded += model.pipeline.feature_width(at);
     }

@@ -47,6 +47,8 @@ pub(super) struct BlockExtent {
     pub(super) rows: u64,
     /// The number of lines, including blank ones.
     pub(super) lines: u64,
+    /// The number of rows that omit named columns.
+    pub(super) short_rows: u64,
 }
 
 impl BlockExtent {
@@ -54,6 +56,7 @@ impl BlockExtent {
         self.bytes += other.bytes;
         self.rows += other.rows;
         self.lines += other.lines;
+        self.short_rows += other.short_rows;
     }
 }
 
@@ -108,7 +111,8 @@ impl<'a> CsvBlock<'a> {
             is_bare[width - 1] &= values.len() == line.len();
             rows.push(RowPosition { line: row as u64 + 1, end: end as u64 });
         }
-        let extent = BlockExtent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64 };
+        let extent =
+            BlockExtent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64, short_rows: 0 };
         let mut block = Self { text: text.into(), starts, width, is_bare, rows, extent };
         // The index assumed that every quote opens or closes a field. That holds only if the quoted fields
         // account for all quotes.
@@ -147,7 +151,12 @@ impl<'a> CsvBlock<'a> {
             rows.push(RowPosition { line: records.line() - first_line, end: records.consumed() });
         }
         let lines = records.lines() - first_line;
-        let extent = BlockExtent { bytes: records.consumed(), rows: rows.len() as u64, lines };
+        let extent = BlockExtent {
+            bytes: records.consumed(),
+            rows: rows.len() as u64,
+            lines,
+            short_rows: records.short_rows(),
+        };
         Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
     }
 

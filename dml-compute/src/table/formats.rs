@@ -42,7 +42,7 @@ pub struct ValueFormat {
     /// A currency, or `%`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unit: Option<String>,
-    /// `dmy`, `mdy`, `ymd` or a strftime pattern.
+    /// `dmy`, `mdy`, `ymd`, `time` for times of day, or a strftime pattern.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
     pub(super) date_format: Option<DateFormat>,
@@ -122,6 +122,14 @@ impl ValueFormat {
             && (other.date_format.is_none() || self.date_format == other.date_format)
     }
 
+    /// Accepts times of day if the training timestamps, from `min` to `max`, fall on 1970-01-01. A table that was
+    /// derived from an upload has no formats that say so.
+    pub(crate) fn recover_time_of_day(&mut self, min: f64, max: f64) {
+        if 0.0 < min && min <= max && max < super::value::midnight(1) as f64 {
+            self.date_format.get_or_insert(DateFormat::TimeOfDay);
+        }
+    }
+
     /// Returns true if nothing is stated about the column.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -135,6 +143,7 @@ impl fmt::Display for ValueFormat {
         let dates = self.date_format.as_ref().map(|format| match format {
             DateFormat::Order(order) => order.description().to_owned(),
             DateFormat::Pattern(pattern) => pattern.to_string(),
+            DateFormat::TimeOfDay => "time of day".to_owned(),
         });
         let markers = self.quoted_markers.then(|| "unquoted markers are missing".to_owned());
         let parts: Vec<String> = [decimal, unit, dates, markers].into_iter().flatten().collect();
@@ -150,19 +159,27 @@ fn markers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D:
     Ok(markers)
 }
 
+/// The stored name of [`DateFormat::TimeOfDay`], which is not a reading option.
+const TIME_OF_DAY: &str = "time";
+
 impl Serialize for DateFormat {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(match self {
             Self::Order(order) => order.name(),
             Self::Pattern(pattern) => pattern,
+            Self::TimeOfDay => TIME_OF_DAY,
         })
     }
 }
 
 impl<'de> Deserialize<'de> for DateFormat {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let options = ReadOptions::from_pairs([("date_format", String::deserialize(deserializer)?)]);
+        let name = String::deserialize(deserializer)?;
+        if name == TIME_OF_DAY {
+            return Ok(Self::TimeOfDay);
+        }
+        let options = ReadOptions::from_pairs([("date_format", name)]);
         let format = options.ok().and_then(|options| options.date_format);
-        format.ok_or_else(|| D::Error::custom("use dmy, mdy, ymd or a pattern with a year and a month"))
+        format.ok_or_else(|| D::Error::custom("use dmy, mdy, ymd, time or a pattern with a year and a month"))
     }
 }

@@ -6,6 +6,8 @@
 mod by_record;
 mod evidence;
 mod formats;
+mod padding;
+mod partial_dates;
 mod resolve;
 mod rules;
 
@@ -18,7 +20,7 @@ use rayon::prelude::*;
 pub(super) use self::{
     by_record::RecordInference,
     evidence::Occurrences,
-    resolve::{PlannedColumn, format_of_strings, types},
+    resolve::{PlannedColumn, format_of_strings, stray_note, types},
     rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
 };
 use self::{
@@ -36,10 +38,14 @@ use super::{
     notes::Note,
     number::NumberParser,
     records::RecordReader,
+    value,
 };
 
 /// Number of bytes to parse in one parallel batch of blocks.
 pub(super) const BATCH_BYTES: usize = 16 * boundaries::BLOCK_BYTES;
+
+/// Maximum number of rows at the end of a table that can be left out afterwards.
+pub(super) const MAX_SUMMARY_ROWS: usize = 8;
 
 /// One column of a block, from which evidence is collected.
 struct BlockColumn<'a> {
@@ -92,6 +98,24 @@ impl BlockColumn<'_> {
         }
     }
 
+    /// Observes trailing zeros. The vectorized parser does not report them, so after the first block of a CSV file
+    /// only a fixed number of rows per block is inspected.
+    fn observe_padding(&self, evidence: &mut ColumnEvidence, is_first_block: bool) {
+        const SAMPLED_ROWS: usize = 16;
+        // A prime, so that the sample does not follow a cycle in the rows.
+        const MIN_STRIDE: usize = 67;
+        let is_csv = self.rules.source == TextSource::Csv;
+        let has_spellings = evidence.numbers.plain_decimal && (is_csv || evidence.strings.quoted);
+        if !has_spellings || self.rules.columns[self.index].r#type != TypeRule::Inferred {
+            return;
+        }
+        let rows = self.block.rows.len();
+        let stride = if is_first_block || !is_csv { 1 } else { MIN_STRIDE.max(rows / SAMPLED_ROWS) };
+        for row in (stride / 2..rows).step_by(stride) {
+            evidence.numbers.padding.observe(value::trim(self.block.value(row, self.index).0));
+        }
+    }
+
     fn observe_plain_numbers(
         &self,
         evidence: &mut ColumnEvidence,
@@ -117,8 +141,8 @@ pub(super) struct TypeInference {
     evidence: Vec<ColumnEvidence>,
     blocks: Vec<BlockExtent>,
     total: BlockExtent,
-    /// The offsets in the spool at which the last two rows end.
-    last_row_ends: [u64; 2],
+    /// The offsets in the spool at which the last rows end, starting with the very last.
+    last_row_ends: [u64; MAX_SUMMARY_ROWS + 1],
     speculation: SpeculativeChunks,
 }
 
@@ -138,7 +162,7 @@ struct BlockScan {
     evidence: Vec<ColumnEvidence>,
     /// The parsed rows, if they fit the speculative chunks.
     segment: Option<RowSegment>,
-    /// The offsets in the block at which its last rows end, at most two.
+    /// The offsets in the block at which its last rows end.
     last_row_ends: Vec<u64>,
 }
 
@@ -154,8 +178,10 @@ pub(super) struct InferredTable {
     /// The blocks in the spool, in order.
     pub(super) blocks: Vec<BlockExtent>,
     pub(super) total: BlockExtent,
-    /// The offset in the spool of the end of the last row but one.
-    pub(super) last_row_start: u64,
+    /// At index `n`, the length of the spool without its last `n` rows.
+    pub(super) last_row_ends: [u64; MAX_SUMMARY_ROWS + 1],
+    /// The fields that were read as floats, but may have several spellings of one number.
+    pub(super) irregular_floats: Vec<usize>,
     /// The chunker, if the speculative chunks are valid.
     pub(super) chunks: Option<Chunker>,
 }
@@ -173,7 +199,7 @@ impl TypeInference {
             evidence: Vec::new(),
             blocks: Vec::new(),
             total: BlockExtent::default(),
-            last_row_ends: [0; 2],
+            last_row_ends: [0; MAX_SUMMARY_ROWS + 1],
             speculation: SpeculativeChunks::NotStarted,
         }
     }
@@ -233,8 +259,21 @@ impl TypeInference {
             SpeculativeChunks::Active(_, chunks) => Some(*chunks),
             SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
         };
-        let Self { header_reader, blocks, total, last_row_ends: [last_row_start, _], .. } = self;
-        Ok(InferredTable { header_reader, plan, notes, formats, blocks, total, last_row_start, chunks })
+        let floats = plan.iter().filter(|column| column.format.r#type == ColumnType::Float);
+        let irregular = floats.filter(|column| self.evidence[column.source].numbers.padding.is_irregular());
+        let irregular_floats = irregular.map(|column| column.source).collect();
+        let Self { header_reader, blocks, total, last_row_ends, .. } = self;
+        Ok(InferredTable {
+            header_reader,
+            plan,
+            notes,
+            formats,
+            blocks,
+            total,
+            last_row_ends,
+            irregular_floats,
+            chunks,
+        })
     }
 
     /// Parses all complete pending records. If several blocks have errors, returns that of the first.
@@ -254,7 +293,8 @@ impl TypeInference {
             let BlockScan { extent, evidence, segment, last_row_ends } =
                 read.or_else(|_| self.read_block(first, self.total, range))?;
             for end in last_row_ends {
-                self.last_row_ends = [self.last_row_ends[1], self.total.bytes + end];
+                self.last_row_ends.rotate_right(1);
+                self.last_row_ends[0] = self.total.bytes + end;
             }
             self.evidence.iter_mut().zip(evidence).for_each(|(all, block)| all.merge(block));
             self.blocks.push(extent);
@@ -323,12 +363,15 @@ impl TypeInference {
                 None if rule.presence == Presence::Skipped => {}
                 None => column.observe(evidence, &mut parser),
             }
+            column.observe_padding(evidence, self.blocks.is_empty() && range.start == 0);
         }
         let start = self.header_reader.consumed() + first.bytes + range.start as u64;
         let is_complete = !plan.is_empty() && arrays.len() == plan.len();
         let segment = is_complete.then(|| RowSegment::new(arrays, &block, start));
-        let last_row_ends =
-            block.rows[block.rows.len().saturating_sub(2)..].iter().map(|row| row.end).collect();
+        let last_row_ends = block.rows[block.rows.len().saturating_sub(MAX_SUMMARY_ROWS + 1)..]
+            .iter()
+            .map(|row| row.end)
+            .collect();
         Ok(BlockScan { extent: block.extent, evidence, segment, last_row_ends })
     }
 

@@ -58,6 +58,9 @@ pub(super) struct RecordReader {
     names: Arc<[String]>,
     /// The number of fields that a row needs. The remaining columns have no name, and default to empty.
     min_fields: usize,
+    /// The number of fields from which a row with fewer than `min_fields` is accepted, and counted in `short_rows`.
+    min_short_fields: usize,
+    short_rows: u64,
     /// True if no line is a header, and records may have any number of fields.
     is_raw: bool,
     /// The start of a line whose end has not arrived yet.
@@ -103,6 +106,8 @@ impl RecordReader {
             delimiter: None,
             names: Arc::default(),
             min_fields: 0,
+            min_short_fields: usize::MAX,
+            short_rows: 0,
             is_raw: false,
             carry: Vec::new(),
             buffer: Vec::new(),
@@ -140,6 +145,16 @@ impl RecordReader {
         }
     }
 
+    /// Accepts rows that omit named columns, if they have at least this many fields.
+    pub(super) fn accepting_short_rows(self, min_short_fields: usize) -> Self {
+        Self { min_short_fields, ..self }
+    }
+
+    /// Returns the number of rows so far that omitted named columns.
+    pub(super) fn short_rows(&self) -> u64 {
+        self.short_rows
+    }
+
     /// Returns the column names, which are empty until the header is complete.
     pub(super) fn names(&self) -> &[String] {
         &self.names
@@ -167,6 +182,7 @@ impl RecordReader {
             delimiter: self.delimiter,
             names: self.names.clone(),
             min_fields: self.min_fields,
+            min_short_fields: self.min_short_fields,
             rows: self.rows + rows,
             lines: self.lines + lines,
             ..Self::new(self.limits.clone())
@@ -336,7 +352,8 @@ impl RecordReader {
             return Ok(LineOutcome::NoRecord);
         }
         self.rows += 1;
-        while (self.min_fields..self.names.len()).contains(&self.fields) {
+        while self.fields < self.names.len() && self.fields >= self.min_fields.min(self.min_short_fields) {
+            self.short_rows += u64::from(self.fields + 1 == self.min_fields);
             let end = self.spans.last().map_or(0, |last| last.end);
             self.push_field(end..end);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::table::value;
+use crate::table::{is_identifier_name, names::is_generated_index_name, value};
 
 /// Maximum size of the metadata. Ten thousand columns take about 2 MiB.
 const MAX_METADATA_BYTES: usize = 8 << 20;
@@ -13,7 +13,10 @@ const MAX_METADATA_BYTES: usize = 8 << 20;
 /// The columns to which pandas gives a special meaning.
 #[derive(Debug, Default)]
 pub(super) struct PandasColumns {
+    /// The levels of the index that only identify rows. The others are data.
     pub(super) index: BTreeSet<String>,
+    /// The name of an index that is data, but is stored as a range instead of a column.
+    pub(super) named_range: Option<String>,
     pub(super) categories: BTreeSet<String>,
 }
 
@@ -47,8 +50,18 @@ impl PandasColumns {
             .into_iter()
             .filter(|column| column.pandas_type.as_ref().is_some_and(|ty| ty == "categorical"))
             .filter_map(|column| column.field_name.or(column.name));
+        let levels = metadata.index_columns;
+        // Identifiers among several levels repeat, so they are the keys of groups.
+        let is_composite =
+            levels.iter().filter_map(Value::as_str).filter(|name| !is_generated_index_name(name)).count() > 1;
+        let is_row_label =
+            |name: &String| is_generated_index_name(name) || !is_composite && is_identifier_name(name);
         Some(Self {
-            index: metadata.index_columns.into_iter().filter_map(name).collect(),
+            named_range: levels
+                .iter()
+                .filter_map(|level| name(level.get("name")?.clone()))
+                .find(|name| !is_row_label(name)),
+            index: levels.into_iter().filter_map(name).filter(is_row_label).collect(),
             categories: categories.filter_map(name).collect(),
         })
     }

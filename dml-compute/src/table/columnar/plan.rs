@@ -137,6 +137,11 @@ fn candidates(
         }
         None => PandasColumns::default(),
     };
+    if let Some(name) = pandas.named_range.as_ref().filter(|name| !names.contains(name)) {
+        let message = "left out, because pandas did not store this index as a column; to keep it, call reset_index() \
+                       before saving";
+        notes.push(Note::warning("index-column", message).in_column(name));
+    }
     let mut candidates = Vec::with_capacity(names.len());
     for (column, name) in schema.columns.iter().zip(names) {
         let is_level = is_index_level(&column.name);

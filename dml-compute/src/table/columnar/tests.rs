@@ -217,6 +217,15 @@ fn a_pandas_index_is_left_out_unless_it_is_requested() {
 }
 
 #[test]
+fn a_pandas_index_that_holds_data_is_kept() {
+    let rows = batch([("x", integers()), ("store_id", integers()), ("week", integers())]);
+    let indexed = |levels| import(&with_pandas(rows.clone(), &format!(r#"{{"index_columns": [{levels}]}}"#)));
+    assert_eq!(indexed(r#""store_id", "week""#), import(&rows));
+    assert_eq!(indexed(r#""week""#), import(&rows));
+    assert_eq!(indexed(r#"{"kind": "range", "name": "year"}"#).notes, ["index-column year"]);
+}
+
+#[test]
 fn an_export_keeps_every_column() {
     let text = b"__index_level_0__,t,m\n1,\"NA\",2026-01-31T10:00\n,,\n";
     let rows = crate::table::read_rows(text, &Limits::default()).unwrap();

@@ -18,7 +18,7 @@ impl CellDecoder<'_> {
     pub(super) fn stated_order(&self) -> Option<DateOrder> {
         self.stated_formats().find_map(|format| match format {
             DateFormat::Order(order) => Some(*order),
-            DateFormat::Pattern(_) => None,
+            DateFormat::Pattern(_) | DateFormat::TimeOfDay => None,
         })
     }
 

@@ -198,6 +198,54 @@ fn a_model_without_formats_follows_the_file_only_with_a_warning() {
 }
 
 #[test]
+fn months_times_and_dashes_are_decoded_cell_by_cell() {
+    let decode = |trained: &str, rows: &str| {
+        read(&trained_on(&format!("k,x\n1,{trained}\n"), &[]), &format!("k,x\n1,{rows}\n"))
+    };
+    assert_eq!(decode("2019-02", "2010-11\n1,2019-13\n1,2019-03-01"), "2010-11-01 ! 2019-03-01");
+    assert_eq!(decode("13:08:45", "1:20\n1,25:00"), "1970-01-01T01:20:00 !");
+    assert_eq!(decode("2024-01-31T13:08", "13:08"), "!");
+    assert_eq!(decode("$ 1.50", "$ -"), "0");
+    assert_eq!(
+        upload("x,k\n13:08,1\n", &[]).1.formats.to_json(),
+        r#"{"columns":{"x":{"date_format":"time"}}}"#
+    );
+    let derived = table("x,y", |n| format!("1970-01-01T13:{n:02},{n}"));
+    for kind in ["linear", "decision_tree"] {
+        let decoder = RowDecoder::new(train(&derived, &[], &[kind], "fast").signature(), options(&[]));
+        assert_eq!(read(&decoder, "x\n13:08\n"), "1970-01-01T13:08:00");
+    }
+}
+
+#[test]
+fn a_model_that_knows_months_times_or_dashes_as_text_keeps_its_categories() {
+    let spellings: [fn(usize) -> String; 3] = [
+        |n| format!("20{n:02}-02"),
+        |n| format!("13:{n:02}"),
+        |n| if n == 0 { "$ -".into() } else { format!("$ {n}.50") },
+    ];
+    for (spell, distinct) in spellings.into_iter().flat_map(|spell| [(spell, 3), (spell, 30)]) {
+        let file = table("x,y", |n| format!("{},{}.5", spell(n % distinct), n % distinct));
+        let as_text = [("type", "x=text")];
+        let model = train(&file, &as_text, &["ridge"], "fast");
+        let predict = |rows: RecordBatch| model.predict(&Registry::default(), &rows).unwrap();
+        let expected = predict(upload(&file, &as_text).0);
+        assert_eq!(
+            predict(model.reader(options(&[])).read_batch(file.as_bytes(), 1 << 20).unwrap().0),
+            expected
+        );
+        assert_eq!(predict(upload(&file, &[]).0), expected, "{file}");
+    }
+}
+
+#[test]
+fn a_second_header_row_is_joined_only_if_the_model_needs_its_names() {
+    let file = "x,Sales,\n,a,b\n1,2,3\n4,5,6\n";
+    assert_eq!(read(&trained_on(file, &[]), file), "1 4 two-row-header");
+    assert_eq!(read(&trained_on("x,Sales\n1,2\n", &[]), file).split(' ').take(3).collect::<String>(), "!14");
+}
+
+#[test]
 fn formats_reach_the_final_model_at_every_effort() {
     let file = table("x;id;y", |n| {
         if n % 9 == 0 { format!("-999;r{n};-999") } else { format!("{n}.000,5;r{n};{n}.000") }

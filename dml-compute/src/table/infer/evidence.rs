@@ -6,7 +6,11 @@ use std::sync::Arc;
 
 use dml_core::ColumnType;
 
-use super::rules::{InferenceRules, TextSource};
+use super::{
+    padding::ZeroPadding,
+    partial_dates::PartialDateEvidence,
+    rules::{InferenceRules, TextSource},
+};
 use crate::table::{
     error::Truncated,
     value::{
@@ -60,6 +64,7 @@ pub(super) struct ColumnEvidence {
     pub(super) strings: StringEvidence,
     /// Values that have no type but text.
     pub(super) strays: Occurrences,
+    pub(super) partial_dates: PartialDateEvidence,
     /// Numbers with a leading zero and a fraction, such as `007.1`.
     pub(super) padded_decimals: Occurrences,
     /// Values such as `-` and `#DIV/0!`, which are missing unless the column is text.
@@ -91,6 +96,8 @@ pub(super) struct NumberEvidence {
     pub(super) other_unit: Option<Arc<str>>,
     pub(super) unitless: bool,
     pub(super) unparenthesized: bool,
+    pub(super) has_accounting_zero: bool,
+    pub(super) padding: ZeroPadding,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -248,6 +255,7 @@ impl ColumnEvidence {
             ValueType::Text => {
                 if !self.numbers.observe_formatted(text) && !self.dates.observe_formatted(text) {
                     self.strays.add(text);
+                    self.partial_dates.observe(text);
                 }
             }
         }
@@ -257,7 +265,8 @@ impl ColumnEvidence {
     fn settle(&mut self) {
         // A value that only the user's pattern can parse counts as a stray, until another value fails it.
         let may_match_pattern = self.dates.pattern_match && !self.dates.pattern_mismatch;
-        self.is_settled |= self.strays.count > MAX_STRAYS && !may_match_pattern;
+        self.is_settled |=
+            self.strays.count > MAX_STRAYS && !may_match_pattern && self.partial_dates.is_excluded();
     }
 
     /// Merges the evidence of the next block, which started from [`Self::continued`].
@@ -268,6 +277,7 @@ impl ColumnEvidence {
         self.dates.merge(later.dates);
         self.strings.merge(later.strings);
         self.strays.merge(later.strays);
+        self.partial_dates.merge(later.partial_dates);
         self.padded_decimals.merge(later.padded_decimals);
         self.placeholders.merge(later.placeholders);
         self.infinities.merge(later.infinities);
@@ -315,6 +325,8 @@ impl NumberEvidence {
             self.separated.add(text);
         }
         self.unparenthesized |= !number.parenthesized;
+        self.has_accounting_zero |=
+            number.mantissa == "0" && FormattedNumber::accounting_zero(text).is_some();
         self.observe_unit(number.unit);
         true
     }
@@ -339,6 +351,8 @@ impl NumberEvidence {
         merge_flags(&mut self.is_float, later.is_float);
         later.unit.iter().chain(&later.other_unit).for_each(|unit| self.observe_unit(unit));
         self.unitless |= later.unitless;
+        self.has_accounting_zero |= later.has_accounting_zero;
+        self.padding.merge(later.padding);
         self.unparenthesized |= later.unparenthesized;
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn found_formats(
                     && (!numbers.has_thousandths || is_csv && delimiter == b',');
             }
             ColumnType::Date | ColumnType::DateTime => {
-                let is_decided = dates.order_matters || matches!(format.dates, DateFormat::Pattern(_));
+                let is_decided = dates.order_matters || !matches!(format.dates, DateFormat::Order(_));
                 found.date_format = is_decided.then(|| format.dates.clone()).or(rules.date_format.clone());
             }
             ColumnType::Text => {

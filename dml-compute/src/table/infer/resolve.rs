@@ -220,6 +220,8 @@ impl ColumnResolver<'_> {
                     && dates.pattern_match
                 {
                     format.dates = pattern.clone();
+                } else if r#type == ColumnType::DateTime && self.evidence.partial_dates.time && !dates.any() {
+                    format.dates = DateFormat::TimeOfDay;
                 } else if let Some(order) = self.date_order() {
                     format.dates = DateFormat::Order(order);
                 } else if !candidate_orders(dates).is_empty() {
@@ -250,10 +252,35 @@ impl ColumnResolver<'_> {
             Some(other) => Some(ColumnFormat::new(other)),
             None => {
                 self.explain_text();
-                None
+                self.infer_partial_dates()
             }
         };
         typed.unwrap_or_else(|| ColumnFormat::new(ColumnType::Text))
+    }
+
+    /// Returns the format of a column that has only months, or only times of day.
+    fn infer_partial_dates(&mut self) -> Option<ColumnFormat> {
+        let ColumnEvidence { partial_dates, numbers, dates, boolean, is_settled, .. } = self.evidence;
+        let has_other_values = *is_settled || *boolean || numbers.any() || dates.any();
+        // Classes and copied columns keep their spelling.
+        let may_convert = self.table.rules.infers_partial_dates
+            && self.rule.r#type == TypeRule::Inferred
+            && self.rule.known_markers.is_none()
+            && !self.rule.is_target;
+        let (format, meaning) = if has_other_values || !may_convert {
+            return None;
+        } else if partial_dates.are_months() {
+            (ColumnFormat::new(ColumnType::Date), "months, each on its first day")
+        } else if partial_dates.are_times() {
+            let format =
+                ColumnFormat { dates: DateFormat::TimeOfDay, ..ColumnFormat::new(ColumnType::DateTime) };
+            (format, "times of day, on 1970-01-01")
+        } else {
+            return None;
+        };
+        let message = format!("read as {meaning}; to keep the column as written, use --type COLUMN=text");
+        self.notes.push(Note::info("date-format", message));
+        Some(format)
     }
 
     /// Adds a note if a column that looks mostly typed is text.
@@ -266,13 +293,7 @@ impl ColumnResolver<'_> {
         let has_few_strays = strays.any() && !self.evidence.is_settled && strays.count * 10 <= values;
         if has_few_strays && numbers.any() != dates.any() {
             let expected = if numbers.any() { "a number" } else { "a date" };
-            let message = format!(
-                "read as text, because '{}' is not {expected} ({} in all); correct such values, or declare them \
-                 with --missing",
-                strays.example(),
-                counted(strays.count, "value"),
-            );
-            self.notes.push(Note::warning("stray-values", message));
+            self.notes.push(stray_note(strays.example(), expected, strays.count));
         }
     }
 
@@ -352,7 +373,8 @@ impl ColumnResolver<'_> {
                 Some(unit) => format!("; '{unit}' is removed"),
                 None => String::new(),
             };
-            let message = format!("read as numbers{separator}{unit}");
+            let dash = if numbers.has_accounting_zero { ", and a dash beside it is 0" } else { "" };
+            let message = format!("read as numbers{separator}{unit}{dash}");
             self.notes.push(match self.may_be_lists() {
                 true => Note::warning(
                     "number-format",
@@ -513,6 +535,16 @@ impl ColumnResolver<'_> {
         }
         literal
     }
+}
+
+/// Returns the warning for a column that is text because of `count` values such as `example`.
+pub(in crate::table) fn stray_note(example: &str, expected: &str, count: u64) -> Note {
+    let message = format!(
+        "read as text, because '{example}' is not {expected} ({} in all); correct such values, or declare them with \
+         --missing",
+        counted(count, "value"),
+    );
+    Note::warning("stray-values", message)
 }
 
 fn date_type(has_time: bool) -> ColumnType {

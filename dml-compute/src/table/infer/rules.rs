@@ -31,6 +31,8 @@ pub(in crate::table) struct InferenceRules {
     /// columns.
     pub(super) custom_markers: Arc<[String]>,
     pub(super) has_numeric_marker: bool,
+    /// True if months and times of day are inferred. The readers for single formats leave them as text.
+    pub(super) infers_partial_dates: bool,
     /// The rule of each column in the file. Columns beyond the last rule have the default.
     pub(super) columns: Vec<ColumnRule>,
 }
@@ -44,6 +46,7 @@ impl InferenceRules {
             date_format: options.date_format.clone(),
             has_numeric_marker: custom_markers.iter().any(|marker| value::parse_float(marker).is_some()),
             custom_markers,
+            infers_partial_dates: true,
             columns,
         }
     }

@@ -8,6 +8,7 @@ use super::{
     ReadContext,
     lookahead::Lookahead,
     sample::{Sample, SampledRecord, ValueClass},
+    short_rows,
 };
 use crate::table::{error::TableError, infer::TextSource, notes::Note, records::DELIMITERS};
 
@@ -28,6 +29,7 @@ pub(super) fn detect<'a>(
         return split_on_spaces(context, input);
     }
     let (first_guess, length) = take_sample(context, &mut input, chosen)?;
+    let first_guess = short_rows::pad(first_guess);
     let text = input.peek(length)?;
     let is_declared = text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text).starts_with(b"sep=");
     if chosen.is_some() || is_declared {
@@ -42,7 +44,7 @@ pub(super) fn detect<'a>(
         let message = format!("fields are separated by '{}'", char::from(sample.delimiter).escape_default());
         context.note(Note::info("delimiter", message));
     }
-    Ok((sample, input))
+    Ok((short_rows::pad(sample), input))
 }
 
 fn split_on_spaces<'a>(

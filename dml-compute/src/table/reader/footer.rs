@@ -5,7 +5,7 @@ use std::io::Read;
 use super::{
     ReadContext,
     layout::Layout,
-    sample::{Sample, SampledRecord, ValueClass},
+    sample::{Sample, SampledRecord, ValueClass, is_typed},
 };
 use crate::table::{
     error::{TableError, Truncated},
@@ -18,6 +18,36 @@ const MAX_FOOTER_BYTES: usize = 64 << 10;
 
 /// Number of bytes to read at a time.
 const READ_BYTES: usize = 1 << 20;
+
+/// Words that introduce a remark, if a colon follows them.
+const KEYWORDS: &str =
+    "source|sources|data source|note|notes|footnote|quelle|anmerkung|fuente|fonte|nota|bron";
+
+/// The values of a table's first column, from which a remark below the table must differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FirstColumn {
+    /// Numbers, dates or booleans.
+    Typed,
+    Names,
+    /// Sentences, or any text in a table without typed values.
+    Prose,
+}
+
+impl FirstColumn {
+    /// Classifies the column by the first rows that have typed values.
+    pub(super) fn of(rows: &[&SampledRecord]) -> Self {
+        let has_type = |field: &str| is_typed(ValueClass::of(field));
+        let data = rows.iter().filter(|row| row.fields.iter().take(8).any(|field| has_type(field)));
+        let values: Vec<&str> = data.map(|row| row.fields[0].as_str()).collect();
+        if values.is_empty() || values.iter().any(|value| is_sentence(value)) {
+            Self::Prose
+        } else if values.iter().all(|value| has_type(value)) {
+            Self::Typed
+        } else {
+            Self::Names
+        }
+    }
+}
 
 /// Passes the rows of a table to `consume` in chunks, without the footer.
 pub(super) fn read_rows(
@@ -65,7 +95,7 @@ fn skip_lines(lines: &[&[u8]], count: u64) -> Result<usize, TableError> {
 
 /// Returns the number of lines before the footer.
 ///
-/// A footnote must follow an empty line or be marked as a comment. Otherwise it may be a truncated row, which has to
+/// A footnote must follow an empty line or be a comment or prose. Otherwise it may be a truncated row, which has to
 /// be reported.
 fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
     let width = layout.names.len();
@@ -86,7 +116,11 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
         match record {
             _ if is_row && context.reader.is_for_prediction() => break,
             Some(record) if record.filled() > 0 => {
-                let is_marked = !is_row && is_marked_footnote(&record);
+                let is_marked = !is_row && is_marked_footnote(&record)
+                    || match context.reader.is_for_prediction() {
+                        true => starts_with_keyword(&record.fields[0]),
+                        false => is_prose(&record, is_row, layout.first_column),
+                    };
                 let first = &record.fields[0];
                 // A single word in the first column is more likely a row whose other values are missing.
                 let is_phrase = record.filled() == 1 && first.trim().contains([' ', ':']);
@@ -125,4 +159,38 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
 fn is_marked_footnote(record: &SampledRecord) -> bool {
     let first = &record.fields[0];
     record.is_comment() || record.width() == 1 && first.starts_with('(') && first.contains(" row")
+}
+
+/// Returns true for a remark that cannot be mistaken for a row. `is_row` is set if it has the width of one.
+fn is_prose(record: &SampledRecord, is_row: bool, first_column: FirstColumn) -> bool {
+    let text = record.fields[0].trim();
+    let words = text.split_whitespace().count();
+    // In prose, a space follows a comma or a semicolon.
+    let is_one_text =
+        record.fields[1..].iter().all(|field| field.is_empty() || !is_row && field.starts_with(' '));
+    let is_remark = match first_column {
+        FirstColumn::Typed => {
+            words > 1 && !text.starts_with(|c: char| c.is_ascii_digit()) || is_sentence(text)
+        }
+        FirstColumn::Names => is_sentence(text) || !is_row && words > 3,
+        FirstColumn::Prose => false,
+    };
+    starts_with_keyword(text) && (!is_row || first_column != FirstColumn::Prose)
+        || is_one_text && is_remark && ValueClass::of(text) == ValueClass::Text
+}
+
+fn starts_with_keyword(text: &str) -> bool {
+    let is_keyword =
+        |word: &str| KEYWORDS.split('|').any(|keyword| word.trim().eq_ignore_ascii_case(keyword));
+    text.split_once(':').is_some_and(|(word, _)| is_keyword(word))
+}
+
+/// Returns true for text that is unlike even a long name, such as `Saint Vincent and the Grenadines`.
+fn is_sentence(text: &str) -> bool {
+    let words = text.split_whitespace().count();
+    let lowercase = text.split_whitespace().filter(|word| word.starts_with(char::is_lowercase)).count();
+    text.contains(": ")
+        || words > 1 && text.starts_with(['*', '†', '©'])
+        || lowercase > 1 && text.ends_with('.')
+        || lowercase > 4
 }

@@ -1,11 +1,15 @@
 //! Detection of where a text table starts: title and comment lines, the header, and a row index.
 
+mod labels;
+
 use std::{collections::BTreeSet, io::BufRead};
 
 use super::{
     ReadContext, delimiter,
+    footer::FirstColumn,
     lookahead::Lookahead,
     sample::{Sample, SampledRecord, ValueClass, is_typed},
+    short_rows::{self, MAX_OMITTED_FIELDS},
 };
 use crate::table::{
     Limits,
@@ -19,10 +23,6 @@ use crate::table::{
 
 /// Number of records after a plausible header that are searched for a better one.
 const MAX_METADATA_RECORDS: usize = 20;
-
-/// Maximum number of unnamed trailing fields that a row may omit. Adding them takes memory that the row's size does
-/// not account for.
-const MAX_OMITTED_FIELDS: usize = 32;
 
 /// The classification of a column's header cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,9 @@ pub(super) struct Layout {
     pub(super) roles: Vec<ColumnRole>,
     /// The position at which the rows start.
     pub(super) start: TextPosition,
+    /// The number of fields that a row needs if it omits its empty last values.
+    pub(super) required_fields: usize,
+    pub(super) first_column: FirstColumn,
 }
 
 impl Layout {
@@ -96,8 +99,25 @@ impl Layout {
             lines: skipped.lines + header.rows_start.lines,
             bytes: skipped.bytes + header.rows_start.bytes,
         };
+        let mut rows = sample.regular();
+        rows.retain(|row| row.end.bytes > header.rows_start.bytes);
+        // Whether a row is predicted must not depend on other rows.
+        let required_fields = match context.reader.is_for_prediction() {
+            true => names.len(),
+            false => short_rows::required_fields(&rows, names.len()),
+        };
+        let first_column = FirstColumn::of(&rows);
         Ok((
-            Self { source, delimiter: sample.delimiter, source_names: names.clone(), names, roles, start },
+            Self {
+                source,
+                delimiter: sample.delimiter,
+                source_names: names.clone(),
+                names,
+                roles,
+                start,
+                required_fields,
+                first_column,
+            },
             input,
         ))
     }
@@ -108,6 +128,7 @@ impl Layout {
             self.roles.iter().rposition(|role| *role != ColumnRole::Unnamed).map_or(1, |last| last + 1);
         let min_fields = min_fields.max(self.names.len().saturating_sub(MAX_OMITTED_FIELDS));
         RecordReader::after_header(limits.clone(), self.delimiter, (&self.names, min_fields), self.start)
+            .accepting_short_rows(self.required_fields)
     }
 }
 
@@ -180,13 +201,18 @@ impl<'a> HeaderSearch<'a> {
     fn run(&self) -> Header {
         let at = if self.context.options.skip_rows.is_some() { 0 } else { self.table_start() };
         let record = &self.records[at];
-        if at > 0 {
+        let two_rows = self.two_row_header(at);
+        let first = two_rows.as_ref().map_or(at, |(first, _)| *first);
+        if first > 0 {
             let message = format!(
                 "skipped {} above the table, starting with '{}'; to choose the number, use --skip-rows",
-                counted(record.start.lines, "line"),
+                counted(self.records[first].start.lines, "line"),
                 Truncated(self.records[0].fields.join(" ").trim()),
             );
             self.context.note(Note::warning("skipped-lines", message));
+        }
+        if let Some((_, header)) = two_rows {
+            return header;
         }
         if !self.context.options.header.unwrap_or_else(|| self.is_header(at)) {
             return Header { cells: None, rows_start: record.start };
@@ -308,7 +334,9 @@ impl<'a> HeaderSearch<'a> {
             return later;
         }
         let start = &self.records[first];
-        if self.resemblance(&start.fields) == Resemblance::Header && first < last {
+        let has_labels =
+            first > 0 && self.labels(first).is_some_and(|labels| labels > usize::from(!start.follows_gap));
+        if (has_labels || self.resemblance(&start.fields) == Resemblance::Header) && first < last {
             return first;
         }
         // A skipped line above what may be data may be a header that does not fit its rows. Keep it, so that the
@@ -342,11 +370,15 @@ impl<'a> HeaderSearch<'a> {
     /// Returns true if a record is the real header, below lines of metadata that happen to fit the rows.
     fn is_better_header(&self, at: usize, first: usize) -> bool {
         let record = &self.records[at];
-        (record.follows_gap || record.filled() > self.records[first].filled() + 1)
+        let is_fuller = |margin| record.filled() > self.records[first].filled() + margin;
+        // Metadata consists of keys and values.
+        let follows_pairs =
+            is_fuller(0) && self.records[first..at].iter().all(|above| above.filled_width() <= 2);
+        (record.follows_gap || is_fuller(1) || follows_pairs && self.names_periods(at))
             && record.fields != self.records[first].fields
-            && record.is_all_text()
             && self.may_start_table(at)
-            && self.resemblance(&record.fields) == Resemblance::Header
+            && (record.is_all_text() && self.resemblance(&record.fields) == Resemblance::Header
+                || self.names_periods(at))
             && self.resemblance(&self.records[at + 1].fields) == Resemblance::Data
     }
 

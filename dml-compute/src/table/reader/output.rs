@@ -3,7 +3,7 @@
 use arrow_array::RecordBatch;
 
 use super::{
-    ChunkSink, ReadContext, TableSummary,
+    ChunkSink, ReadContext, TableSummary, doubtful_types,
     retype::Retyper,
     spellings,
     totals::{self, LastRow},
@@ -100,6 +100,14 @@ impl<'a> Output<'a> {
         // A model matches the spellings itself.
         if !self.context.reader.is_for_prediction() {
             notes.extend(spellings::warnings(statistics));
+            for (name, counts) in statistics.string_counts().filter(|_| !self.is_typed) {
+                if let Some(warning) = doubtful_types::mostly_numbers(name, counts)
+                    && !self.context.options.types.contains_key(name)
+                    && !notes.iter().any(|note| note.code == warning.code && note.columns == warning.columns)
+                {
+                    notes.push(warning);
+                }
+            }
         }
         for (name, chosen) in &self.context.options.types {
             notes.push(
@@ -123,8 +131,9 @@ impl<'a> Output<'a> {
     pub(super) fn warn_about(&self, last_row: LastRow, rows: u64, can_skip: bool) {
         if last_row != LastRow::Ordinary && self.context.options.skip_footer.is_none() {
             let remedy = if can_skip { "use --skip-footer 1" } else { "remove it from the file" };
-            let message =
-                format!("the last row (row {rows}) may hold totals, but was kept; to leave it out, {remedy}");
+            let message = format!(
+                "the last row (row {rows}) may hold totals or averages, but was kept; to leave it out, {remedy}"
+            );
             self.context.note(Note::warning("total-row", message));
         }
     }

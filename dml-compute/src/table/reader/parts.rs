@@ -18,7 +18,7 @@ use super::{
     footer,
     layout::{ColumnRole, Layout},
     lookahead::Lookahead,
-    output, text,
+    output, short_rows, text,
 };
 use crate::table::{
     error::{NameList, TableError},
@@ -220,6 +220,7 @@ impl DelimitedParts {
         if let Some(found) = reader.finish()? {
             write(reader.record(found))?;
         }
+        context.notes.borrow_mut().extend(short_rows::note(reader.short_rows()));
         // Long directory names are repeated in every row.
         context.byte_limit().check("the zip archive", context.stored.get(), self.rows.stream_position()?)
     }

@@ -1,13 +1,14 @@
 //! Reading the rows of a text table whose layout is known.
 
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, BufReader, Read, Seek, Write};
 
 use super::{
     ChunkSink, ReadContext, TableSummary,
     decode::SpooledRows,
-    footer,
+    doubtful_types, footer,
     layout::{ColumnRole, Layout},
     output::Output,
+    short_rows,
     totals::LastRow,
 };
 use crate::table::{
@@ -60,24 +61,29 @@ pub(super) fn read_from(
         drain(&mut inference, &mut output)
     })?;
     let inferred = inference.finish(&mut spool)?;
-    let last_row_start = inferred.last_row_start;
+    let last_row_ends = inferred.last_row_ends;
     let (summary, last_row) = finish(inferred, &mut spool, &mut output)?;
 
     let may_drop_rows = context.options.skip_footer.is_none() && layout.source != TextSource::Json;
-    if last_row != LastRow::Totals || !may_drop_rows {
+    let (LastRow::Summary(count), true) = (last_row, may_drop_rows) else {
         output.warn_about(last_row, summary.rows, layout.source != TextSource::Json);
         return Ok(summary);
-    }
+    };
     // The row of totals may have changed a column's type, so infer the types again without it.
-    let message = format!(
-        "left out the last row (row {}), because it holds totals; to keep it, use --skip-footer 0",
-        summary.rows
-    );
+    let last = summary.rows;
+    let message = match count {
+        1 => format!(
+            "left out the last row (row {last}), because it holds totals or averages; to keep it, use --skip-footer 0"
+        ),
+        _ => format!(
+            "left out the last {count} rows, because they hold totals or averages; to keep them, use --skip-footer 0"
+        ),
+    };
     context.note(Note::warning("total-row", message));
     output.restart();
     let mut inference = new_inference();
     spool.rewind()?;
-    let mut rows = (&mut spool).take(last_row_start);
+    let mut rows = (&mut spool).take(last_row_ends[count]);
     let mut buffer = vec![0; BUFFER_BYTES];
     while let count @ 1.. = rows.read(&mut buffer)? {
         inference.push(&buffer[..count], &mut io::sink())?;
@@ -111,10 +117,17 @@ fn drain(inference: &mut TypeInference, output: &mut Output) -> Result<(), Table
 
 /// Passes on the remaining chunks, or all chunks again if the provisional ones turned out to be invalid.
 fn finish(
-    inferred: InferredTable,
+    mut inferred: InferredTable,
     spool: &mut Box<dyn TemporaryFile>,
     output: &mut Output,
 ) -> Result<(TableSummary, LastRow), TableError> {
+    inferred.notes.extend(short_rows::note(inferred.total.short_rows));
+    if !inferred.irregular_floats.is_empty() {
+        spool.rewind()?;
+        let rows = BufReader::new(spool.take(inferred.total.bytes));
+        let reader = inferred.header_reader.resume_at(0, 0);
+        inferred.notes.extend(doubtful_types::merged_numbers(reader, rows, &inferred.irregular_floats)?);
+    }
     spool.rewind()?;
     let formats = InputFormats::new(output.context.options, inferred.formats.clone());
     let mut table = CsvTable::new(spool, inferred);

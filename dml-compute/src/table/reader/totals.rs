@@ -1,4 +1,6 @@
-//! Detection of a final row that holds the totals of the rows above it.
+//! Detection of final rows that hold the totals or averages of the rows above them.
+
+mod summary_rows;
 
 use arrow_array::RecordBatch;
 use dml_core::{Column, Summary};
@@ -39,13 +41,21 @@ const MIN_UNLABELED_ROWS: u64 = 6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastRow {
     Ordinary,
-    /// It is labeled as a total, but none of its numbers is a sum.
+    /// It is labeled as a total or an average, but its numbers do not confirm that.
     Labeled,
-    Totals,
+    /// It ends a block of this many rows of totals or other statistics.
+    Summary(usize),
 }
 
-/// Compares the last row of `last_chunk` with the statistics of the whole table, which include it.
+/// Compares the last rows of `last_chunk` with the statistics of the whole table, which include them.
 pub(super) fn examine(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -> LastRow {
+    match (summary_rows::examine(last_chunk, columns, rows), examine_sums(last_chunk, columns, rows)) {
+        (verdict @ LastRow::Summary(_), _) | (verdict, LastRow::Ordinary) | (_, verdict) => verdict,
+    }
+}
+
+/// Looks for sums in the last row alone, which may have any label or none.
+fn examine_sums(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -> LastRow {
     let row = last_chunk.num_rows() - 1;
     let mut is_labeled = false;
     let mut has_missing = false;
@@ -76,11 +86,11 @@ pub(super) fn examine(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -
     };
     // Displayed values are rounded, so their sum may differ a little from the displayed total.
     if is_labeled {
-        return if has_sum(1e-2) { LastRow::Totals } else { LastRow::Labeled };
+        return if has_sum(1e-2) { LastRow::Summary(1) } else { LastRow::Labeled };
     }
     let are_all_sums = has_sum(1e-4) && numbers.iter().all(|(difference, _)| *difference <= 1e-4);
     let is_totals = are_all_sums && rows >= MIN_UNLABELED_ROWS && (numbers.len() > 1 || has_missing);
-    if is_totals { LastRow::Totals } else { LastRow::Ordinary }
+    if is_totals { LastRow::Summary(1) } else { LastRow::Ordinary }
 }
 
 /// Returns a warning if a few rows are labeled as totals, as subtotals and the ends of several parts are.

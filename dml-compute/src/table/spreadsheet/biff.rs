@@ -46,6 +46,8 @@ const STRING_OVERHEAD_BYTES: u64 = 16;
 #[derive(Debug)]
 pub(super) struct StreamSummary {
     pub(super) sheets: Vec<SheetSummary>,
+    /// The position of the empty sheet at which all sheets point.
+    pub(super) empty_sheet: u32,
     /// The memory for the shared string table.
     pub(super) shared_string_bytes: u64,
 }
@@ -62,6 +64,8 @@ pub(super) struct SheetSummary {
     pub(super) empty_strings: u64,
     pub(super) string_bytes: u64,
     pub(super) formulas: FormulaCounts,
+    /// The first and last row and the first and last column of each merged range.
+    pub(super) merged: Vec<[u16; 4]>,
     /// The rows and the columns that have cells.
     bounds: Option<(Range<u64>, Range<u64>)>,
 }
@@ -135,7 +139,7 @@ pub(super) fn prepare(stream: &mut [u8]) -> Result<StreamSummary, TableError> {
         at = sheet.start as usize;
         measure_sheet(stream, &mut at, &string_lengths, sheet)?;
     }
-    Ok(StreamSummary { sheets, shared_string_bytes })
+    Ok(StreamSummary { sheets, empty_sheet: globals_eof, shared_string_bytes })
 }
 
 fn measure_sheet(
@@ -185,7 +189,13 @@ fn measure_sheet(
                 // Only the result is needed, so the expression's length becomes zero.
                 data.get_mut(20..).ok_or_else(truncated)?.fill(0);
             }
-            DIMENSIONS | MERGE_CELLS | SHARED_FORMULA | ARRAY => disable(stream, &record),
+            MERGE_CELLS => {
+                for range in data.get(2..).unwrap_or_default().as_chunks::<8>().0 {
+                    sheet.merged.push([0, 2, 4, 6].map(|at| u16::from_le_bytes([range[at], range[at + 1]])));
+                }
+                disable(stream, &record);
+            }
+            DIMENSIONS | SHARED_FORMULA | ARRAY => disable(stream, &record),
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::SpooledTempFile;
 
-use super::{ExpansionBudget, cell::CellValue, corrupt, refusal};
+use super::{ExpansionBudget, cell::CellValue, corrupt, cover::SheetShape, merged::MergedCells, refusal};
 use crate::table::{Limits, error::TableError};
 
 /// Size up to which the rows are kept in memory.
@@ -38,6 +38,8 @@ pub(super) struct SheetGrid {
     filled_rows: u64,
     /// The size of their fields, without delimiters.
     field_bytes: u64,
+    pub(super) merged: MergedCells,
+    pub(super) shape: SheetShape,
 }
 
 impl SheetGrid {
@@ -53,7 +55,14 @@ impl SheetGrid {
             columns: None,
             filled_rows: 0,
             field_bytes: 0,
+            merged: MergedCells::default(),
+            shape: SheetShape::default(),
         }
+    }
+
+    /// Returns an empty grid with the same limits.
+    pub(super) fn empty_copy(&self) -> Self {
+        Self::new(&self.limits, self.budget)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -97,13 +106,18 @@ impl SheetGrid {
             if self.cells.len() > self.limits.max_columns {
                 return Err(self.repeated_cell());
             }
-            if self.text.len() > self.limits.max_record_bytes {
-                let max = self.limits.max_record_bytes;
-                return Err(refusal(format!(
-                    "row {} is longer than {max} bytes: shorten it",
-                    self.rows.start + 1
-                )));
-            }
+            self.check_row_length()?;
+        }
+        Ok(())
+    }
+
+    fn check_row_length(&self) -> Result<(), TableError> {
+        let max = self.limits.max_record_bytes;
+        if self.text.len() > max {
+            return Err(refusal(format!(
+                "row {} is longer than {max} bytes: shorten it",
+                self.rows.start + 1
+            )));
         }
         Ok(())
     }
@@ -151,8 +165,12 @@ impl SheetGrid {
     }
 
     /// Moves the current run to the spool.
-    fn end_run(&mut self) -> Result<(), TableError> {
+    pub(super) fn end_run(&mut self) -> Result<(), TableError> {
         self.cells.sort_by_key(|(column, _)| *column);
+        if !self.cells.is_empty() {
+            self.merged.fill(&self.rows, &mut self.cells, &mut self.text);
+            self.check_row_length()?;
+        }
         let (Some((first, _)), Some((last, _))) = (self.cells.first(), self.cells.last()) else {
             return Ok(());
         };
@@ -161,6 +179,7 @@ impl SheetGrid {
         }
         let count = self.rows.end - self.rows.start;
         self.filled_rows += count;
+        self.shape.add(count, self.cells.iter().map(|(_, place)| &self.text[place.clone()]));
         self.field_bytes = self.field_bytes.saturating_add(count.saturating_mul(self.text.len() as u64));
         let commas = self.columns.as_ref().map_or(0, |columns| columns.end - columns.start - 1);
         let delimiters = self.filled_rows.saturating_mul(commas).saturating_add(self.rows.end);

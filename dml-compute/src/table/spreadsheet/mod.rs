@@ -5,7 +5,9 @@
 
 mod biff;
 mod cell;
+mod cover;
 mod grid;
+mod merged;
 mod ods;
 mod ods_styles;
 mod package;
@@ -70,7 +72,7 @@ pub(super) fn is_compound_file(prefix: &[u8]) -> bool {
 }
 
 /// Writes a sheet as CSV. `sheet` is a name or a number from 1, and defaults to the first visible sheet with
-/// values. Nothing is written unless the whole sheet can be read.
+/// values that is not a cover sheet. Nothing is written unless the whole sheet can be read.
 pub(super) fn sheet_to_csv(
     mut file: File,
     format: WorkbookFormat,

@@ -81,6 +81,9 @@ impl Workbook for OdsWorkbook {
             if cell.has_formula {
                 formulas.count(value);
             }
+            if let Some((rows, columns)) = cell.merged.clone() {
+                grid.merged.add(rows, columns)?;
+            }
             grid.fill(cell.rows.clone(), cell.columns.clone(), value)?;
         }
         Ok(formulas)
@@ -151,6 +154,8 @@ fn has_values(part: &mut XmlPart<'_>, styles: &OdsStyles) -> Result<bool, TableE
 struct OdsCell {
     rows: Range<u64>,
     columns: Range<u64>,
+    /// The rows and the columns that a merged cell spans.
+    merged: Option<(Range<u64>, Range<u64>)>,
     value_type: String,
     /// The attribute that holds the value for this type.
     stored: Option<String>,
@@ -256,6 +261,10 @@ fn read_attributes(tag: &BytesStart<'_>, styles: &OdsStyles, cell: &mut OdsCell)
         match name {
             "value-type" if value == "error" => cell.is_error = true,
             "value-type" => cell.value_type = value.into_owned(),
+            "number-rows-spanned" | "number-columns-spanned" if value != "1" => {
+                let rows = repeated(tag, "number-rows-spanned", cell.rows.start)?;
+                cell.merged = Some((rows, repeated(tag, "number-columns-spanned", cell.columns.start)?));
+            }
             "formula" => cell.has_formula = true,
             "style-name" => cell.is_elapsed_time = styles.is_elapsed_time(&value),
             _ => {}

@@ -9,6 +9,9 @@ use crate::table::{
     notes::{Note, counted},
 };
 
+/// Maximum number of sheets that are passed over in search of a table.
+const MAX_COVER_SHEETS: usize = 4;
+
 /// A tab of a workbook.
 #[derive(Debug, Clone)]
 pub(super) struct SheetInfo {
@@ -71,16 +74,45 @@ pub(super) fn read(
         return Err(corrupt("two sheets have the same name"));
     }
     let mut notes = Vec::new();
-    let chosen = match requested {
-        Some(requested) => find(&sheets, requested, &mut notes)?,
-        None => choose_default(workbook, &sheets, &mut notes)?,
+    let candidates = match requested {
+        Some(requested) => vec![find(&sheets, requested, &mut notes)?],
+        None => sheets_with_values(workbook, &sheets)?,
     };
-    let formulas =
-        if sheets[chosen].is_worksheet { workbook.read(chosen, grid)? } else { FormulaCounts::default() };
+    let mut read_sheet = |sheet: usize, grid: &mut SheetGrid| {
+        let formulas =
+            if sheets[sheet].is_worksheet { workbook.read(sheet, grid)? } else { FormulaCounts::default() };
+        grid.end_run().map(|()| formulas)
+    };
+    let mut chosen = candidates[0];
+    let mut formulas = read_sheet(chosen, grid)?;
+    if grid.shape.is_cover(&sheets[chosen].name) {
+        for next in candidates.iter().skip(1).take(MAX_COVER_SHEETS) {
+            let mut other = grid.empty_copy();
+            // A fault in a later sheet leaves the first one, and the warning names the others.
+            let Ok(counts) = read_sheet(*next, &mut other) else { break };
+            if other.shape.outweighs(grid.shape) && !other.shape.is_cover(&sheets[*next].name) {
+                chosen = *next;
+                formulas = counts;
+                *grid = other;
+                break;
+            }
+        }
+    }
     if grid.is_empty() {
         let name = Truncated(&sheets[chosen].name);
         return Err(refusal(format!("sheet '{name}' has no values: {}", choice_hint(&sheets))));
     }
+    let others: Vec<String> =
+        candidates.iter().filter(|at| **at != chosen).map(|at| sheets[*at].name.clone()).collect();
+    if !others.is_empty() {
+        let message = format!(
+            "read sheet '{}' and left out {}; choose a sheet with --sheet",
+            Truncated(&sheets[chosen].name),
+            NameList(&others)
+        );
+        notes.push(Note::warning("other-sheets", message));
+    }
+    notes.extend(grid.merged.notes());
     notes.extend(formula_note(formulas));
     Ok(notes)
 }
@@ -100,33 +132,21 @@ fn find(sheets: &[SheetInfo], requested: &str, notes: &mut Vec<Note>) -> Result<
     Ok(number - 1)
 }
 
-fn choose_default(
-    workbook: &mut dyn Workbook,
-    sheets: &[SheetInfo],
-    notes: &mut Vec<Note>,
-) -> Result<usize, TableError> {
-    let mut chosen = None;
-    let mut others = Vec::new();
-    for (at, sheet) in sheets.iter().enumerate().filter(|(_, sheet)| sheet.visible && sheet.is_worksheet) {
-        if chosen.is_none() {
-            chosen = workbook.has_values(at)?.then_some(at);
-        } else if workbook.has_values(at).unwrap_or(true) {
+/// Returns the visible sheets that have values, or an error if there is none.
+fn sheets_with_values(workbook: &mut dyn Workbook, sheets: &[SheetInfo]) -> Result<Vec<usize>, TableError> {
+    let mut found = Vec::new();
+    for (at, _) in sheets.iter().enumerate().filter(|(_, sheet)| sheet.visible && sheet.is_worksheet) {
+        match workbook.has_values(at) {
+            Ok(false) => {}
+            Err(error) if found.is_empty() => return Err(error),
             // A fault in a sheet that is not read does not block the table.
-            others.push(sheet.name.clone());
+            Ok(true) | Err(_) => found.push(at),
         }
     }
-    let Some(chosen) = chosen else {
+    if found.is_empty() {
         return Err(refusal(format!("no visible sheet has any values: {}", choice_hint(sheets))));
-    };
-    if !others.is_empty() {
-        let message = format!(
-            "read sheet '{}' and left out {}; choose a sheet with --sheet",
-            Truncated(&sheets[chosen].name),
-            NameList(&others)
-        );
-        notes.push(Note::warning("other-sheets", message));
     }
-    Ok(chosen)
+    Ok(found)
 }
 
 fn choice_hint(sheets: &[SheetInfo]) -> String {

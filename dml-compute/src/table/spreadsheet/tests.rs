@@ -335,3 +335,35 @@ fn damaged_workbooks_are_refused() {
         assert_refused(convert(&bytes, None), "bad-spreadsheet", "damaged");
     }
 }
+
+#[test]
+fn a_merged_cell_fills_the_rows_that_it_spans() {
+    let cells = [(0_u8, 0_u8, 7.0_f64), (0, 1, 1.0), (1, 1, 1.0), (2, 1, 1.0)];
+    let number = |(row, column, value): (u8, u8, f64)| {
+        biff_record(0x0203, &[&[row, 0, column, 0, 0, 0][..], &value.to_le_bytes()].concat())
+    };
+    let records = [cells.map(number).concat(), biff_record(0x00E5, &[1, 0, 0, 0, 1, 0, 0, 0, 0, 0])].concat();
+    let xlsx_rows = r#"<row><c r="A1"><v>7</v></c><c r="B1"><v>1</v></c></row>
+        <row><c r="B2"><v>1</v></c></row><row><c r="B3"><v>1</v></c></row>
+        </sheetData><mergeCells><mergeCell ref="A1:A2"/></mergeCells><sheetData>"#;
+    let ods_row = r#"<table-row><table-cell number-rows-spanned="2" value-type="float" value="7"/>
+        <table-cell value-type="float" value="1"/></table-row>"#;
+    let ods_rows = [ods_row, &ods_ones(1, 1, 1).repeat(2)].concat();
+    for bytes in [xlsx(xlsx_rows, &[]), xls(&[], &records), ods(&ods_rows)] {
+        let note = Note::info("merged-cells", "filled 1 merged cell with the value above");
+        assert_eq!(convert(&bytes, None).unwrap(), ("7,1\n7,1\n,1\n".into(), vec![note]));
+    }
+}
+
+#[test]
+fn a_cover_sheet_is_passed_over() {
+    let before_table = |first: &str| {
+        ods(&format!(r#"{first}</table:table><table:table table:name="Monthly">{}"#, ods_ones(9, 0, 2)))
+    };
+    let covered = before_table(&"<table-row><table-cell><p>A remark</p></table-cell></table-row>".repeat(3));
+    let (csv, notes) = convert(&covered, None).unwrap();
+    assert_eq!(csv, "1,1\n".repeat(9));
+    assert!(notes[0].message.starts_with("read sheet 'Monthly' and left out 'S'"));
+    assert_eq!(convert(&covered, Some("S")).unwrap().0, "\"A remark\"\n".repeat(3));
+    assert_eq!(convert(&before_table(&ods_ones(2, 0, 1)), None).unwrap().0, "1\n1\n");
+}

@@ -97,18 +97,16 @@ impl Workbook for XlsWorkbook {
         check_memory(&what, self.memory(summary))?;
 
         // Restoring this one pointer makes calamine load this sheet only.
-        let mut container = CompoundFile::open(&mut self.copy)?;
-        let mut records = container.open_stream(STREAM_NAME)?;
-        records.seek(SeekFrom::Start(summary.pointer as u64))?;
-        records.write_all(&summary.start.to_le_bytes())?;
-        records.flush()?;
-        drop(records);
-        drop(container);
-
+        set_pointer(&mut self.copy, summary.pointer, summary.start)?;
         let mut workbook = load(&mut self.copy)?;
         let is_1904 = workbook.has_1904_epoch();
         let range = workbook.worksheet_range(&self.sheets[sheet].name).map_err(corrupt)?;
         drop(workbook);
+        set_pointer(&mut self.copy, summary.pointer, self.summary.empty_sheet)?;
+        for merged in &summary.merged {
+            let [top, bottom, left, right] = merged.map(u64::from);
+            grid.merged.add(top..bottom + 1, left..right + 1)?;
+        }
         let (first_row, first_column) = range.start().unwrap_or_default();
         for (row, column, data) in range.used_cells() {
             let error_code;
@@ -150,6 +148,14 @@ fn read_stream(file: File, file_bytes: u64) -> Result<Vec<u8>, TableError> {
         .read_to_end(&mut stream)
         .map_err(corrupt)?;
     Ok(stream)
+}
+
+fn set_pointer(copy: &mut SpooledTempFile, position: usize, target: u32) -> Result<(), TableError> {
+    let mut container = CompoundFile::open(copy)?;
+    let mut records = container.open_stream(STREAM_NAME)?;
+    records.seek(SeekFrom::Start(position as u64))?;
+    records.write_all(&target.to_le_bytes())?;
+    Ok(records.flush()?)
 }
 
 fn load(copy: &mut SpooledTempFile) -> Result<Xls<&mut SpooledTempFile>, TableError> {

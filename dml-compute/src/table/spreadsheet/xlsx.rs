@@ -19,30 +19,33 @@ use super::{
 use crate::table::error::TableError;
 
 /// An xlsx or xlsm workbook whose parts are within the limits.
-pub(super) struct XlsxWorkbook(Xlsx<BufReader<File>>);
+pub(super) struct XlsxWorkbook {
+    reader: Xlsx<BufReader<File>>,
+    has_merged_cells: bool,
+}
 
 impl XlsxWorkbook {
     pub(super) fn open(file: File, budget: ExpansionBudget) -> Result<Self, TableError> {
         let mut package = WorkbookPackage::open(file, budget)?;
-        xlsx_limits::check(&mut package)?;
+        let has_merged_cells = xlsx_limits::check(&mut package)?;
         let mut file = package.into_consistent_file()?;
         file.rewind()?;
-        Xlsx::new(file).map(Self).map_err(corrupt)
+        Ok(Self { reader: Xlsx::new(file).map_err(corrupt)?, has_merged_cells })
     }
 
     fn name(&self, sheet: usize) -> String {
-        self.0.sheets_metadata()[sheet].name.clone()
+        self.reader.sheets_metadata()[sheet].name.clone()
     }
 }
 
 impl Workbook for XlsxWorkbook {
     fn sheets(&self) -> Vec<SheetInfo> {
-        self.0.sheets_metadata().iter().map(SheetInfo::from).collect()
+        self.reader.sheets_metadata().iter().map(SheetInfo::from).collect()
     }
 
     fn has_values(&mut self, sheet: usize) -> Result<bool, TableError> {
         let name = self.name(sheet);
-        let mut cells = self.0.worksheet_cells_reader(&name).map_err(corrupt)?;
+        let mut cells = self.reader.worksheet_cells_reader(&name).map_err(corrupt)?;
         while let Some(cell) = cells.next_cell().map_err(corrupt)? {
             if !cell_value(cell.get_value(), false, &mut String::new()).is_blank() {
                 return Ok(true);
@@ -53,10 +56,17 @@ impl Workbook for XlsxWorkbook {
 
     fn read(&mut self, sheet: usize, grid: &mut SheetGrid) -> Result<FormulaCounts, TableError> {
         let name = self.name(sheet);
-        let is_1904 = self.0.has_1904_epoch();
+        // The ranges follow the cells in the file, so they take a pass of their own.
+        if self.has_merged_cells {
+            let span = |first: u32, last: u32| u64::from(first)..u64::from(last) + 1;
+            for range in self.reader.merge_cells_by_sheet_name(&name).map_err(corrupt)? {
+                grid.merged.add(span(range.start.0, range.end.0), span(range.start.1, range.end.1))?;
+            }
+        }
+        let is_1904 = self.reader.has_1904_epoch();
         let mut formulas = FormulaCounts::default();
         let mut error_code = String::new();
-        let mut cells = self.0.worksheet_cells_reader(&name).map_err(corrupt)?;
+        let mut cells = self.reader.worksheet_cells_reader(&name).map_err(corrupt)?;
         while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(corrupt)? {
             let value = cell_value(&cell.value, is_1904, &mut error_code);
             if cell.formula.is_some() {

@@ -8,6 +8,7 @@ use quick_xml::events::Event;
 
 use super::{
     check_memory, check_sheet_count, corrupt,
+    merged::RANGE_BYTES,
     package::{self, MAX_ITEM_BYTES, WorkbookPackage},
     too_large,
 };
@@ -33,10 +34,12 @@ struct PartSize {
     records: u64,
     /// The size of the largest tag or text inside such an element, including its own tag.
     largest_event: u64,
+    merged_ranges: u64,
 }
 
-/// Fails if reading the workbook would exceed the memory limit or the expansion limit.
-pub(super) fn check(package: &mut WorkbookPackage) -> Result<(), TableError> {
+/// Fails if reading the workbook would exceed the memory limit or the expansion limit. Returns true if it has merged
+/// cells.
+pub(super) fn check(package: &mut WorkbookPackage) -> Result<bool, TableError> {
     let documents = relationships(package, "_rels/.rels", "/relationships/officeDocument")?;
     let Some(workbook) = documents.first().filter(|path| documents.len() == 1 && !path.ends_with('/')) else {
         return Err(corrupt("it does not name one workbook part"));
@@ -60,15 +63,17 @@ pub(super) fn check(package: &mut WorkbookPackage) -> Result<(), TableError> {
     memory += strings.text_bytes + strings.records * STRING_OVERHEAD_BYTES;
     check_memory("its distinct strings", memory)?;
 
+    let mut merged_ranges = 0;
     let mut sheet_paths = BTreeSet::new();
     for target in relationships(package, &format!("{directory}_rels/{name}.rels"), "worksheet")? {
         let path = target.strip_prefix('/').map_or_else(|| format!("{directory}{target}"), Into::into);
         if !sheet_paths.insert(package::normalize_path(&path)) {
             return Err(corrupt("two sheets share a part"));
         }
-        measure(package, &path, &["c"], u64::MAX)?;
+        merged_ranges = measure(package, &path, &["c"], u64::MAX)?.merged_ranges.max(merged_ranges);
     }
-    Ok(())
+    check_memory("its merged cells", memory + merged_ranges * RANGE_BYTES)?;
+    Ok(merged_ranges > 0)
 }
 
 /// Fails if there are too many sheets, or if two share a part, which would be measured once and read twice.
@@ -145,6 +150,8 @@ fn measure(
         let start = part.position();
         let depth = part.depth();
         let Some(event) = part.next_event()? else { return Ok(size) };
+        size.merged_ranges +=
+            u64::from(matches!(&event, Event::Start(tag) if tag.local_name().as_ref() == "mergeCell"));
         let is_tag = matches!(event, Event::Start(_) | Event::End(_));
         if matches!(&event, Event::Start(tag) if records.contains(&tag.local_name().as_ref())) {
             size.records += 1;

@@ -1,9 +1,9 @@
 //! Dates and times as people write them: `18/05/2004`, `5/18/04 2:30 PM`, `2004.05.18` and `18-May-2004`.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use chrono::{
-    Datelike, NaiveDate, NaiveTime, Timelike, Weekday,
+    Datelike, Month, NaiveDate, NaiveTime, Timelike, Weekday,
     format::{self, Parsed, StrftimeItems},
 };
 
@@ -11,6 +11,9 @@ use super::{is_valid_timestamp, midnight};
 
 /// Two-digit years below this are in the 21st century, as in POSIX `strptime`.
 const CENTURY_PIVOT: u32 = 69;
+
+/// The numbers that are taken for years where they could also be codes or amounts.
+pub(in crate::table) const PLAUSIBLE_YEARS: Range<i32> = 1800..2200;
 
 /// Maximum length of a date in bytes.
 const MAX_BYTES: usize = 64;
@@ -69,13 +72,19 @@ pub(in crate::table) enum DateFormat {
     Order(DateOrder),
     /// A `strftime` pattern.
     Pattern(Arc<str>),
+    /// Times without a date, which fall on 1970-01-01.
+    TimeOfDay,
 }
 
 impl DateFormat {
     /// Parses a date or a date-time as milliseconds since 1970-01-01T00:00 UTC.
     pub(in crate::table) fn parse(&self, text: &str) -> Option<i64> {
         match self {
-            Self::Order(order) => FormattedDate::parse(text)?.timestamp(*order),
+            Self::Order(order) => match FormattedDate::parse(text) {
+                Some(date) => date.timestamp(*order),
+                None => parse_month(text).map(|date| midnight(date.to_epoch_days())),
+            },
+            Self::TimeOfDay => parse_time_of_day(text),
             Self::Pattern(pattern) => parse_with_pattern(text, pattern).map(|(ms, _)| ms),
         }
     }
@@ -150,6 +159,28 @@ impl FormattedDate {
             (1000..10_000).contains(&date.year()).then_some((parsed, rest))
         })
     }
+}
+
+/// Parses a month such as `2019-02`, `2019M02`, `02/2019` or `Feb 2019` as its first day.
+pub(in crate::table) fn parse_month(text: &str) -> Option<NaiveDate> {
+    let (first, second) = text.split_once(['-', '/', ' ']).or_else(|| text.split_once('M'))?;
+    let is_number = |text: &str, digits| text.len() == digits && split_digits(text).1.is_empty();
+    let (year, month) = if is_number(first, 4) { (first, second) } else { (second, first) };
+    // With one digit, `2019-1` is more likely a semester or a quarter.
+    let month = match is_number(month, 2) && !text.contains(' ') {
+        true => month.parse().ok()?,
+        false => month.parse::<Month>().ok()?.number_from_month(),
+    };
+    let year = year.parse().ok().filter(|number| is_number(year, 4) && PLAUSIBLE_YEARS.contains(number))?;
+    NaiveDate::from_ymd_opt(year, month, 1)
+}
+
+/// Parses a time such as `13:08:45` or `1:08 PM` as milliseconds since midnight.
+pub(in crate::table) fn parse_time_of_day(text: &str) -> Option<i64> {
+    // A score or a ratio such as `16:9` has only one digit after the colon.
+    let (minutes, _) = split_digits(split_digits(text).1.strip_prefix(':')?);
+    let mut patterns = TIME_PATTERNS.iter().rev().filter(|_| minutes.len() == 2);
+    patterns.find_map(|pattern| NaiveTime::parse_from_str(text, pattern).ok()).map(milliseconds)
 }
 
 fn split_digits(text: &str) -> (&str, &str) {

@@ -53,7 +53,9 @@ pub(in crate::table) struct FormattedNumber<'a> {
 impl<'a> FormattedNumber<'a> {
     /// Splits `text` into its parts, or returns `None` if anything but a sign or a unit surrounds the digits.
     pub(in crate::table) fn split(text: &'a str) -> Option<Self> {
-        let first_digit = text.find(|c: char| c.is_ascii_digit())?;
+        let Some(first_digit) = text.find(|c: char| c.is_ascii_digit()) else {
+            return Self::accounting_zero(text);
+        };
         let start = first_digit - usize::from(text[..first_digit].ends_with(['.', ',']));
         let end = text.rfind(|c: char| c.is_ascii_digit())? + 1;
         let prefix = &text[..start];
@@ -86,6 +88,15 @@ impl<'a> FormattedNumber<'a> {
             || is_spaced && CURRENCY_WORDS.contains(&unit);
         let negative = parenthesized || leading_minus + trailing_minus > 0;
         is_known.then_some(Self { negative, parenthesized, mantissa, exponent, unit })
+    }
+
+    /// Parses a dash beside a currency, such as `$ -`, which is how accounting formats show zero.
+    pub(in crate::table) fn accounting_zero(text: &'a str) -> Option<Self> {
+        const DASHES: [char; 4] = ['-', '\u{2212}', '–', '—'];
+        let text = text.trim();
+        let unit = text.strip_prefix(DASHES).or_else(|| text.strip_suffix(DASHES))?.trim();
+        let zero = Self { negative: false, parenthesized: false, mantissa: "0", exponent: None, unit };
+        (is_currency_symbol(unit) || CURRENCY_WORDS.contains(&unit)).then_some(zero)
     }
 
     /// Returns `None` if the number is invalid with this decimal separator, and otherwise whether it is a float.

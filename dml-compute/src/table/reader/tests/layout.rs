@@ -232,9 +232,7 @@ fn a_row_of_totals_is_left_out() {
     let doubtful = read(format!("{CLEAN}Total,89.25,2\n"));
     assert!(doubtful.summary.rows == 5 && doubtful.note("total-row").contains("--skip-footer 1"));
     assert!(
-        read(format!("{CLEAN}Total,357,10\nAverage,89.25,2.5\n"))
-            .note("total-row")
-            .contains("'Total' in 1 row")
+        read(format!("{CLEAN}Total,357,10\nQuito,89.25,2\n")).note("total-row").contains("'Total' in 1 row")
     );
     let category = read("sex,n\nTotal,9\nmale,1\nfemale,2\nTotal,12\n");
     assert_eq!((category.summary.rows, category.codes()), (4, vec![]));
@@ -253,4 +251,92 @@ fn odd_layouts_take_bounded_work() {
     assert_eq!(table.summary.rows, 20_000);
     let unnamed = format!("a{}\n{}", ",".repeat(9_999), "1\n".repeat(5_000));
     assert_eq!(try_read(unnamed, &[("delimiter", ",")]).unwrap_err().code(), "ragged-row");
+}
+
+#[test]
+fn rows_of_statistics_are_left_out() {
+    for below in [
+        "Average,89.3,2.5\n",
+        "Total,357,10\nAverage,89.25,2.5\n",
+        "Min,60.5,1\nMax,120.5,4\nMean:,89.25,\nStd. dev.,25.3,1.3\n",
+    ] {
+        assert_same(format!("{CLEAN}{below}"), CLEAN, &["total-row"]);
+    }
+    assert_same(format!("{CLEAN}Avg,89.25,2.5\nSource: a survey\n"), CLEAN, &["skipped-footer", "total-row"]);
+    for (last, codes) in [
+        ("Average,70,1", vec!["total-row"]),
+        ("Median,88,2.5", vec!["total-row"]),
+        ("Max,1,1\nTotal,358,11", vec!["total-row"]),
+        ("Max,120.5,4", vec![]),
+        ("Mean Streets,89.25,2.5", vec![]),
+    ] {
+        let table = read(format!("{CLEAN}{last}\n"));
+        assert_eq!((table.summary.rows, table.codes()), (5, codes), "{last}");
+    }
+}
+
+#[test]
+fn prose_directly_below_the_table_is_skipped() {
+    for below in [
+        "Source: a survey\nNote: provisional\n",
+        "Source: a survey,,\n",
+        "Source: surveys, registers, estimates\n",
+        "Figures for June are provisional\n",
+        "* estimated,,\nAll figures are rounded.,,\n",
+    ] {
+        assert_same(format!("{CLEAN}{below}"), CLEAN, &["skipped-footer"]);
+    }
+    assert_eq!(read(format!("{CLEAN}Saint Vincent and the Grenadines,,\n")).summary.rows, 5);
+    assert_eq!(read("text,n\nRe: lunch,1\nHello,2\nNote: call me,\n").summary.rows, 3);
+    assert_eq!(try_read(format!("{CLEAN}New York"), &[]).unwrap_err().code(), "ragged-row");
+}
+
+#[test]
+fn metadata_above_a_header_of_years_is_skipped() {
+    let table = "country,2019,2020\nPeru,1.5,7.5\nChad,2.5,0.5\nFiji,3.5,1.5\nMali,0.5,2.5\n";
+    for above in [
+        "Source,Census\n\nUpdated,2025-03-01\n\n",
+        "Source,Census\n",
+        "Source,Census,\n,,\n",
+        "Source,Census,\nUnit,t,\n",
+    ] {
+        assert_same(format!("{above}{table}"), table, &["skipped-lines", "numeric-header"]);
+    }
+    let padded = format!("\"Source\",\"Census\",\n\n{}", table.replace('\n', ",\n"));
+    assert_same(padded, table, &["skipped-lines", "numeric-header", "empty-column"]);
+}
+
+#[test]
+fn a_header_of_two_rows_is_joined() {
+    let rows = "north,7,3,9,1\nsouth,4,8,1,6\n".repeat(4);
+    for (header, names) in [
+        ("Area,Year,Sales,,\n,,a,b,c", "Area,Year,Sales a,Sales b,Sales c"),
+        ("Area,Sales,,,\n,a,b,c,d", "Area,Sales a,Sales b,Sales c,Sales d"),
+        ("Area,In,,Out,\nArea,a,b,a,b", "Area,In a,In b,Out a,Out b"),
+        (",In,,Out,\nArea,a,b,a,b", "Area,In a,In b,Out a,Out b"),
+        (",In,In,Out,Out\n,a,b,a,b\nArea,,,,", "Area,In a,In b,Out a,Out b"),
+        ("Area,In,,Out,\n,2019,2020,2019,2020", "Area,In 2019,In 2020,Out 2019,Out 2020"),
+        ("Area,2019,,2020,\n,a,b,a,b", "Area,2019 a,2019 b,2020 a,2020 b"),
+    ] {
+        let clean = format!("{names}\n{rows}");
+        assert_same(format!("{header}\n{rows}"), &clean, &["two-row-header"]);
+        assert_same(format!("Report,,,,\n{header}\n{rows}"), &clean, &["two-row-header", "skipped-lines"]);
+    }
+    let complete = format!("Area,a,b,c,d\n{rows}");
+    assert_same(format!(",In,,Out,\n{complete}"), &complete, &["skipped-lines"]);
+    let known_by_one_row = read_with(format!("Area,Sales,,,\n,a,b,c,d\n{rows}"), &[("target", "d")]);
+    assert!(known_by_one_row.csv().starts_with("a,b,c,d\n"));
+}
+
+#[test]
+fn rows_may_omit_their_empty_last_values() {
+    assert_same("a,b,c\n1,2,\n3,4\n5,6,\n", "a,b,c\n1,2,\n3,4,\n5,6,\n", &["short-rows"]);
+    let mostly_short = read("a;b;c;d\n1,5;2\n3,5;4;x;y\n5,5;6\n7,5;8;z\n");
+    assert_eq!(mostly_short.csv(), "a,b,c,d\n1.5,2,,\n3.5,4,x,y\n5.5,6,,\n7.5,8,z,\n");
+    assert!(mostly_short.note("short-rows").contains("3 rows"));
+    let truncated = format!("{CLEAN}Quito,7");
+    let shifted = format!("{CLEAN}7.5,1\n8.5,2\n");
+    for file in [truncated, shifted] {
+        assert_eq!(try_read(file, &[]).unwrap_err().code(), "ragged-row");
+    }
 }

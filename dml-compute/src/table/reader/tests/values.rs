@@ -197,3 +197,48 @@ fn overrides_apply_to_files_that_declare_their_types() {
     assert_eq!(table.csv(), "zip,day,price,n\n10115,2004-05-18,1.5,\n80331,2004-02-01,2.5,4\n");
     assert_eq!((table.summary.columns[0].r#type, table.summary.columns[3].nulls), (ColumnType::Text, 1));
 }
+
+#[test]
+fn months_are_dates() {
+    for month in ["2019-03", "2019/03", "2019M03", "03/2019", "Mar 2019", "March-2019"] {
+        assert_values(&[month; 30].join("|"), &["2019-03-01"; 30].join("|"), &["date-format"]);
+    }
+    for codes in ["2009-10|2010-11", "2019-12|2019-13", "4711-01|4711-02", "2019-1|2019-2"] {
+        assert_text(codes, &[]);
+    }
+    assert_eq!(first_column(&read_with(column("2019-02|2019-03"), &[("target", "x")])).1, "2019-02|2019-03");
+}
+
+#[test]
+fn times_of_day_are_datetimes() {
+    let clean = "1970-01-01T13:08:45|1970-01-01T09:30|1970-01-01T14:05|".repeat(10);
+    assert_values(&"13:08:45|9:30|2:05 PM|".repeat(10), &clean, &["date-format"]);
+    for others in ["1:10|1:20", "16:10|16:9", "12:30|45:10"] {
+        assert_text(others, &[]);
+    }
+    assert_eq!(first_column(&read_with(column("1:10"), &[("type", "x=datetime")])).1, "1970-01-01T01:10:00");
+}
+
+#[test]
+fn a_dash_beside_a_currency_is_zero() {
+    assert_values(" $ 3.17 | $ -   |$-|$ (2.50)", "3.17|0|0|-2.5", &["number-format"]);
+    assert_values("1.234,50 €|– €", "1234.5|0", &["number-format"]);
+}
+
+#[test]
+fn a_frequent_string_among_numbers_is_named() {
+    let values: Vec<_> = (0..30).map(|n| format!("{n}.5|{n}.75|<0.1")).collect();
+    assert_text(&values.join("|"), &["stray-values"]);
+}
+
+#[test]
+fn spellings_that_become_one_number_are_reported() {
+    assert!(read(column("1.1|1.2|1.10")).note("merged-numbers").starts_with("column 'x': '1.1' and '1.10'"));
+    assert_eq!(read(r#"[{"v": "3.10"}, {"v": "3.1"}]"#).codes(), ["merged-numbers"]);
+    let late = format!("v,n\n{}{}", "1.1,1\n".repeat(60_000), "1.10,1\n".repeat(3_000));
+    assert_eq!(read(late).codes(), ["merged-numbers"]);
+    for numbers in ["1.10|1.25|1.10", "1.5|2.50", "1|1.0|1.25"] {
+        assert_values(numbers, numbers, &[]);
+    }
+    assert!(!read_with(column("1.1|1.10"), &[("type", "x=float")]).codes().contains(&"merged-numbers"));
+}
