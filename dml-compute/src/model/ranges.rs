@@ -22,7 +22,7 @@ const EXACT_MARGIN: f64 = 3.0;
 const SPLIT_MARGIN: f64 = 20.0;
 
 /// Number of distinct thresholds below which they say too little about a feature's range.
-const MIN_THRESHOLDS: usize = 8;
+const MIN_THRESHOLDS: usize = 5;
 
 /// Estimates the ranges of standardized features.
 pub(super) fn estimate_from_moments(model: &Model, columns: &mut [SignatureColumn]) {

@@ -417,7 +417,6 @@ fn the_format_with_input_formats_is_golden() {
     recipe.formats = Some(r#"{"missing":["-999"],"decimal":"comma"}"#.into());
     let with_formats = Model { params: recipe.apply(&Params::default()), ..model() };
     let golden = include_bytes!("../../tests/fixtures/formats-v5.dml");
-    std::fs::write("/tmp/sigr/v5.dml", with_formats.to_bytes()).unwrap();
     assert_eq!(with_formats.to_bytes(), golden);
     let read = Model::from_bytes(golden).unwrap();
     let ensemble = Model::ensemble(dml_core::Method::Averaging, &[(&read, 1.0)]).unwrap();

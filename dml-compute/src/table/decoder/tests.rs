@@ -155,7 +155,8 @@ fn every_row_gets_a_value_or_an_error() {
     assert_eq!(read(&decoder, &file), "! 7 7 7 7 7 7 ! ! null ! 5");
     assert_eq!(read(&decoder, "x,k\n1,2,3\n2,3,4\n3,4,5\n7,1\n"), "! ! ! 7");
     assert_eq!(read(&decoder, "x\tk\n1\t2\t3\n5\t3\t4\n3\t4\t5\n7\t1\n"), "! ! ! 7");
-    assert!(read(&decoder, "x,k\n\"a\",7,1\n").starts_with("7 index-column"));
+    assert_eq!(read(&decoder, "x,k\n\"a\",7,1\n"), "!");
+    assert!(read(&decoder, "x,k\n\"a\",7,1\n\"b\",8,1\n").starts_with("7 8 index-column"));
     assert_eq!(read(&decoder, "Report\n\nx,k\nopen,open\n"), "! skipped-lines");
     assert_eq!(read(&trained_on("x\n1\n", &[]), "x\n1\n\n2\n"), "1 2 skipped-lines");
 
