@@ -79,6 +79,7 @@ def test_columns_by_position_are_reported(server):
     path = "/v1/deployments/unnamed/predict"
     assert codes(server.post(path, {"rows": [{"b": 1, "a": 2}]})) == ["columns-by-position"]
     assert codes(server.post(path, {"rows": [[1, 2]]})) == []
+    assert codes(server.post(path, {"rows": [{"0": 1, "1": 2}]})) == []
 
 
 def export(server, name, *options):

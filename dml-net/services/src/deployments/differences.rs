@@ -90,11 +90,13 @@ fn column(old: &ContractColumn, new: &ContractColumn) -> Option<String> {
         true => "plain".to_string(),
         false => column.format.to_string(),
     };
+    // A trained model takes any number for an integer, and the tensors have an imported model's exact types.
+    let are_numbers = old.r#type.is_numeric() && new.r#type.is_numeric();
     if new.is_unused {
         None
     } else if old.is_unused {
         Some("is now required".into())
-    } else if old.r#type != new.r#type {
+    } else if old.r#type != new.r#type && !are_numbers {
         Some(format!("has the type {} instead of {}", new.r#type.name(), old.r#type.name()))
     } else if !new.format.reads(&old.format) {
         Some(match [format(new), format(old)] {
@@ -211,6 +213,7 @@ mod tests {
         for (pointer, value) in [
             ("/columns/0/format", json!({"decimal": "point", "unit": "€"})),
             ("/columns/0/is_unused", json!(true)),
+            ("/columns/0/type", json!("integer")),
             ("/columns/1/categories", json!(["female", "male", "unknown"])),
             ("/columns/3/type", json!("text")),
             ("/graph/inputs/0/shape/0", json!(-1)),

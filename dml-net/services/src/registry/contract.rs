@@ -84,6 +84,10 @@ impl Contract {
         }
         let blob = ContentReader::open(cx, item).await?.model_blob()?;
         let _permit = LOAD_PERMITS.acquire().await;
+        // Another request may have derived it during the wait.
+        if let Some(cached) = cache().get(&version.digest) {
+            return Ok(cached.clone());
+        }
         let contract = match version.lineage.is_onnx() {
             true => Self::of_imported(&load_imported(cx, cx.worker.blob(blob).await?).await?),
             false => Self::of_native(cx, &*load(cx, blob).await?).await?,
@@ -129,8 +133,7 @@ impl Contract {
     fn of_inputs(signature: &InputSignature) -> Self {
         let column = |column: &SignatureColumn| ContractColumn {
             name: column.name.clone(),
-            // A trained model takes any number for an integer, and the tensors have an imported model's exact types.
-            r#type: if column.r#type == ColumnType::Integer { ColumnType::Float } else { column.r#type },
+            r#type: column.r#type,
             is_unused: !column.required,
             format: column.format.clone(),
             categories: Some(&column.categories)
@@ -184,6 +187,12 @@ impl Contract {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_integer_column_keeps_its_type() {
+        let signature = InputSignature::declared([("count".to_string(), ColumnType::Integer)]);
+        assert_eq!(Contract::of_inputs(&signature).columns[0].r#type, ColumnType::Integer);
+    }
 
     #[test]
     fn format_1_is_golden() {

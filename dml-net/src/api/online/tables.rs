@@ -76,7 +76,9 @@ impl ImportedColumns {
     /// Returns a warning if a frame has names, but only their order counts. Many JSON libraries sort keys.
     fn ignored_names(&self, frame: &Frame<'_>) -> Option<Note> {
         let has_order = matches!(self, Self::Positional(None | Some(2..)));
-        (has_order && frame.names().len() > 1).then(OnnxModel::positional_note)
+        // pandas numbers the columns of a frame that has no names.
+        let has_names = || frame.names().iter().enumerate().any(|(at, name)| name.parse::<usize>() != Ok(at));
+        (has_order && frame.names().len() > 1 && has_names()).then(OnnxModel::positional_note)
     }
 
     /// Returns the model's columns of a frame.
