@@ -18,11 +18,6 @@ pub(crate) async fn import(
     session: &Session<'_>,
     args: DatasetImportArgs,
 ) -> Result<DatasetDetails, CliError> {
-    let options = args.read.options(&[])?;
-    let mut read = BTreeMap::<_, Vec<_>>::new();
-    for (name, value) in options.pairs() {
-        read.entry(name).or_default().push(value);
-    }
     let arguments = json!({
         "name": args.name.clone().or_else(|| default_name(&args)),
         "connection": args.connection,
@@ -31,7 +26,7 @@ pub(crate) async fn import(
         "path": args.path,
         "url": args.url,
         "allow_unknown_length": args.allow_unknown_length,
-        "read": read,
+        "read": args.read.to_object()?,
     });
     let params = args.params.into_iter().collect();
     let outputs = one_step::run(session, "dataset-import", "import", arguments, params).await?;

@@ -65,6 +65,10 @@ pub enum Feature {
     InputFormats,
     /// Deployments that refuse a version with another signature.
     StrictInputs,
+    /// The notes of tasks and of workflow steps in the ledger.
+    StoredNotes,
+    /// Tasks whose input has a limit on failed rows, or rows that could not be read.
+    TaskInput2,
 }
 
 impl Feature {
@@ -72,7 +76,7 @@ impl Feature {
     pub const fn level(self) -> FeatureLevel {
         match self {
             Self::Recipe2 | Self::ObjectStorage | Self::Annotations => FeatureLevel(2),
-            Self::Restore | Self::InputFormats | Self::StrictInputs => FeatureLevel(3),
+            Self::Restore | Self::InputFormats | Self::StrictInputs | Self::StoredNotes | Self::TaskInput2 => FeatureLevel(3),
         }
     }
 }
@@ -86,6 +90,8 @@ impl fmt::Display for Feature {
             Self::Restore => "restores from snapshots",
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
+            Self::StoredNotes => "notes of tasks and steps",
+            Self::TaskInput2 => "limits on the failed rows of a task",
         })
     }
 }

@@ -4,8 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 use dml_compute::table::OutputFormat;
+use dml_net::view::MaxFailed;
 
-use super::names::{DeclarationArgs, NamesArgs};
+use super::{
+    names::{DeclarationArgs, NamesArgs},
+    table::ReadArgs,
+};
 
 /// Serve a model under a name, or roll out a new version
 ///
@@ -183,6 +187,13 @@ pub(crate) struct SubmitArgs {
     /// Print the task's ID and return without waiting
     #[arg(long, conflicts_with = "output")]
     pub(crate) detach: bool,
+    /// Fail without an output if more than this share of the queries fails, such as 0.01 or 1%
+    ///
+    /// By default, the task fails only if every query does.
+    #[arg(long, value_name = "SHARE")]
+    pub(crate) max_failed: Option<MaxFailed>,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
 }
 
 /// A value of `--format`.

@@ -76,6 +76,16 @@ impl ReadArgs {
         let single = single.into_iter().filter_map(|(name, value)| Some((name, value?)));
         ReadOptions::from_pairs(lists.chain(single)).map_err(|error| CliError::usage(error.to_string()))
     }
+
+    /// Validates the options, and returns them as the field `read` of a task or a step.
+    pub(crate) fn to_object(&self) -> Result<BTreeMap<String, serde_json::Value>, CliError> {
+        let options = self.options(&[])?;
+        let mut lists = BTreeMap::<_, Vec<_>>::new();
+        for (name, value) in options.pairs() {
+            lists.entry(name).or_default().push(value);
+        }
+        Ok(lists.into_iter().map(|(name, values)| (name.into(), values.into())).collect())
+    }
 }
 
 /// The destination and the columns of predicted rows.

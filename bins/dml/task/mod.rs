@@ -35,7 +35,9 @@ pub(crate) async fn run(session: &Session<'_>, command: TaskCommand) -> Result<(
         }
         TaskCommand::Show(task) => {
             let task = find(session, &task.id).await?;
-            console.show(&task, || describe(&task))
+            console.show(&task, || describe(&task))?;
+            console.notes(&task.notes);
+            Ok(())
         }
         TaskCommand::Watch(task) => {
             let task = wait_for_success(session, find(session, &task.id).await?).await?;
@@ -75,10 +77,13 @@ async fn submit(session: &Session<'_>, options: SubmitArgs) -> Result<(), CliErr
     if let Some((destination, format)) = destination.as_ref().zip(format) {
         destination.check_format(format)?;
     }
+    let read = options.read.to_object()?;
     let mut new = match options.dataset {
         Some(dataset) => NewTask::dataset(dataset),
         None => NewTask::files(inputs::store(session, &options.files).await?),
     };
+    new.read = read;
+    new.max_failed = options.max_failed;
     new.keep = options.keep;
     new.format = format.map(|format| output::extension(format).into());
     let spinner = progress::spinner(console, "submitting".into());
@@ -89,6 +94,7 @@ async fn submit(session: &Session<'_>, options: SubmitArgs) -> Result<(), CliErr
         let task = wait_for_success(session, task).await?;
         return report_success(session, &task, destination).await;
     }
+    console.notes(&task.notes);
     if session.connection.is_embedded() {
         let watch = command(session, "watch", &task);
         console.eprint(&format!(
@@ -148,6 +154,7 @@ async fn wait_for_success(session: &Session<'_>, mut task: TaskView) -> Result<T
         bar.finish_and_clear();
         task = ended?;
     }
+    session.console.notes(&task.notes);
     match &task.error {
         _ if task.state == TaskState::Success => Ok(task),
         Some(error) => Err(CliError::failed(format!("the task {} failed: {error}", task.id))),
@@ -174,9 +181,7 @@ async fn report_success(
             format!("{summary} into the file {}. Print it with\n  {fetch}", task.outputs.join(", "))
         })?,
     }
-    if task.queries_failed > 0 {
-        console.eprint(&output::failure_report(session, task).await);
-    }
+    console.eprint(&output::failure_report(session, task).await);
     Ok(())
 }
 
@@ -204,13 +209,16 @@ async fn list(session: &Session<'_>, query: &TaskQuery) -> Result<(), CliError> 
 
 fn describe(task: &TaskView) -> String {
     let joined = |names: &[String]| (!names.is_empty()).then(|| names.join(", "));
-    let failed = format!("{}; the output's `error` column has the reasons", count(task.queries_failed));
+    let mut failed = count(task.queries_failed);
+    if task.queries_failed > 0 && !task.outputs.is_empty() {
+        failed += "; the output's `error` column has the reasons";
+    }
     let duration = |finished_ms: u64| span(finished_ms.saturating_sub(task.created_ms).div_ceil(1000));
     let fields = field_list([
         ("deployment", Some(task.deployment.clone())),
         ("model", Some(task.model.clone())),
         ("queries", Some(format!("{} of {} done", count(task.queries_done), count(task.queries)))),
-        ("failed", (task.queries_failed > 0).then_some(failed)),
+        ("failed", Some(failed)),
         ("workers", joined(&task.workers)),
         ("output", joined(&task.outputs)),
         ("error", task.error.clone()),

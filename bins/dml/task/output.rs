@@ -90,8 +90,11 @@ async fn download(session: &Session<'_>, name: &str, out: &mut impl Write) -> Re
     transfer::download(session.console, name, file.body, (file.bytes, file.digest), out).await
 }
 
-/// Returns a warning about a task's failed queries, with the first reasons if the output is small.
+/// Returns the count of a task's failed queries, with the first reasons if the output is small.
 pub(super) async fn failure_report(session: &Session<'_>, task: &TaskView) -> String {
+    if task.queries_failed == 0 {
+        return format!("0 of {} failed", counted(task.queries, "query"));
+    }
     let mut lines = vec![format!(
         "warning: {} of {} failed; the output's `error` column has the reasons",
         count(task.queries_failed),

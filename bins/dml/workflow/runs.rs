@@ -12,6 +12,7 @@ use super::{
 use crate::{
     args::RunCommand,
     connect::{Session, quote},
+    console::labeled_note,
     error::CliError,
     listing,
 };
@@ -38,12 +39,16 @@ pub(crate) async fn run(session: &Session<'_>, command: RunCommand) -> Result<()
         }
         RunCommand::Show { run, step: None } => {
             let run = find(&run.id).await?;
-            console.show(&run, || describe::run(console, &run))
+            console.show(&run, || describe::run(console, &run))?;
+            print_notes(session, &run);
+            Ok(())
         }
         RunCommand::Show { run, step: Some(name) } => {
             let run = find(&run.id).await?;
             let step = run.steps.get(&name).ok_or_else(|| unknown_step(&run, &name))?;
-            console.show(step, || describe::step(console, &name, step))
+            console.show(step, || describe::step(console, &name, step))?;
+            console.notes(&step.status.notes);
+            Ok(())
         }
         RunCommand::Watch { run, .. } => follow(session, find(&run.id).await?, false).await,
         RunCommand::Logs { run, step, item } => {
@@ -62,6 +67,15 @@ pub(crate) async fn run(session: &Session<'_>, command: RunCommand) -> Result<()
                 true => format!("the run {} had already ended: {}", before.id, state.name()),
                 false => format!("cancelled the run {}", before.id),
             })
+        }
+    }
+}
+
+/// Prints the notes of each step after its name.
+fn print_notes(session: &Session<'_>, run: &RunView) {
+    for (name, step) in run.ordered_steps() {
+        for note in &step.status.notes {
+            session.console.eprint(&format!("{name}: {}", labeled_note(note)));
         }
     }
 }
@@ -149,6 +163,7 @@ pub(super) async fn follow(session: &Session<'_>, started: RunView, detach: bool
     if stopped_by.is_none() || console.json {
         console.show(&run, || describe::run(console, &run))?;
     }
+    print_notes(session, &run);
     if run.summary.state == RunState::Succeeded {
         return Ok(());
     }

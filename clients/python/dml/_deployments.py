@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
+import os
+import uuid
 import warnings
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ._api import Annotated, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
+from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
-from ._http import Problem, segment, with_query
+from ._http import Problem, encoded, segment, with_query
 from ._predict import predict
 from ._registry import ModelVersion
-from ._tables import Downloadable, Library
+from ._tables import Downloadable, Library, as_frame
 from ._training_request import read_options
 from ._types import DataFrame
-from ._upload import Table
+from ._upload import Table, json_rows
 
 if TYPE_CHECKING:
-    import os
-
-    from ._cluster import Dataset, Model, Training
+    from ._cluster import Cluster, Dataset, Model, Training
 
 
 class Task(Resource, Annotated, Downloadable):
@@ -114,11 +115,23 @@ class Deployment(Resource, Annotated):
         files: Iterable[str] | None = None,
         keep: Iterable[str] = (),
         format: str = "parquet",
+        max_failed: float | None = None,
+        **reading: Json,
     ) -> Task:
-        """Starts a task on a table, a dataset or versioned ``files``. The output has the ``keep`` columns."""
-        dataset = None if table is None else self._cluster._reference(table)
-        body = given(dataset=dataset, files=files and list(files), keep=list(keep), format=format)
-        return Task(self._cluster, write(self._cluster._workers, "POST", f"{_path(self.name)}/tasks", body))
+        """Starts a task on a table, a dataset or versioned ``files``. The output has the ``keep`` columns.
+
+        The task fails if every row does, or more than the share ``max_failed``. A file is read in the formats
+        of the model's training file, unless ``reading`` has options such as ``decimal=","``.
+        """
+        read: dict[str, list[str]] = {}
+        for name, value in read_options(reading):
+            if value is not None:
+                read.setdefault(name, []).append(str(value))
+        body = given(files=files and list(files), keep=list(keep), format=format, max_failed=max_failed)
+        with _task_source(self._cluster, table) as source:
+            body |= given(**source, read=read or None)
+            view = write(self._cluster._workers, "POST", f"{_path(self.name)}/tasks", body)
+        return Task(self._cluster, view)
 
     def drift(self) -> Listing[View]:
         """Returns the ``psi`` and ``bins`` of each version's prediction and features, or warns why not."""
@@ -206,6 +219,29 @@ class Tasks(Routes):
             Task(self._cluster, view) for view in pages(self._workers, "/v1/tasks", deployment=deployment)
         )
         return Listing(tasks, ("id", "deployment", "state", "queries", "queries_done", "created_ms"))
+
+
+@contextlib.contextmanager
+def _task_source(cluster: Cluster, table: Dataset | Table | None) -> Iterator[dict[str, str]]:
+    """Yields the field that names a task's rows. Text is stored as it is, because an upload would infer formats."""
+    if table is None:
+        yield {}
+    elif dataset := cluster._stored_reference(table):
+        yield {"dataset": dataset}
+    elif as_frame(table) is not None:
+        yield {"dataset": cluster.upload(table).id}
+    else:
+        name = f"tasks/inputs/{uuid.uuid4().hex}"
+        if not isinstance(table, (bytes, str, os.PathLike)):
+            name += ".ndjson"
+            table = b"\n".join(map(encoded, json_rows(table)))
+        cluster.files.put(name, table)
+        try:
+            yield {"table": name}
+        finally:
+            # The task has its own copy of the rows.
+            with contextlib.suppress(Problem, OSError):
+                cluster.files.purge(name)
 
 
 def _path(name: str) -> str:

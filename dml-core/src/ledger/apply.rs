@@ -10,11 +10,16 @@ use super::{
     name::{Key, Namespace},
     task::TaskChange,
 };
+use crate::level::Feature;
 
 impl Ledger {
     pub(super) fn execute(&mut self, command: &Command, batch: &Batch) -> Outcome {
-        let Command { actor, key, operation, .. } = command;
+        let Command { actor, key, operation, notes, .. } = command;
         self.check_write_access(actor, key)?;
+        // An earlier replica does not see the notes, so until the barrier they must affect neither state nor outcome.
+        if !notes.is_empty() && self.level() < Feature::StoredNotes.level() {
+            return self.execute(&command.clone().with_notes(Vec::new()), batch);
+        }
         if self.needs_memory(command) && self.bytes + command.bytes() > batch.quota {
             return Err(Rejection::QuotaExceeded(batch.quota));
         }
@@ -96,9 +101,9 @@ impl Ledger {
             Operation::Import(state) => self.import(key, state, batch),
             Operation::Restore { version, header } => self.restore(key, version, header),
             Operation::Deployment(change) => self.change_deployment(actor, key, change, batch),
-            Operation::Task(change) => self.change_task(actor, key, change, batch),
+            Operation::Task(change) => self.change_task(actor, key, change, notes, batch),
             Operation::Workflow(change) => self.change_workflow(actor, key, change, batch),
-            Operation::Run(change) => self.change_run(key, change, batch),
+            Operation::Run(change) => self.change_run(key, change, notes, batch),
         }
     }
 

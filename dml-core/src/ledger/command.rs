@@ -10,6 +10,7 @@ use super::{
     deployment::{DEPLOYMENT_BYTES, DeploymentChange},
     entry::{Annotations, EVERYONE, Header, Version, check_reader},
     name::{InvalidInput, Key, Namespace, check_alias},
+    notes::{notes_bytes, within_limit},
     run::RunChange,
     task::{TaskChange, reserved_bytes},
     workflow::WorkflowChange,
@@ -17,6 +18,7 @@ use super::{
 use crate::{
     id::Digest,
     level::{Feature, FeatureLevel},
+    note::Note,
 };
 
 /// The authenticated user behind a command or a query.
@@ -87,6 +89,10 @@ pub struct Command {
     pub key: Key,
     /// The change.
     pub operation: Operation,
+    /// The notes for the task that the change submits or ends, or for the attempt that it ends. A ledger that lacks
+    /// [`Feature::StoredNotes`] applies the change without them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 impl Command {
@@ -108,7 +114,13 @@ impl Command {
             ),
         };
         is_in_namespace.then_some(()).ok_or(InvalidInput::Metadata)?;
-        Ok(Self { id, actor, key, operation })
+        Ok(Self { id, actor, key, operation, notes: Vec::new() })
+    }
+
+    /// Sets [`Self::notes`] to as many of `notes` as the ledger stores.
+    #[must_use]
+    pub fn with_notes(self, notes: Vec<Note>) -> Self {
+        Self { notes: within_limit(notes), ..self }
     }
 
     /// Returns the estimated size in bytes.
@@ -130,7 +142,11 @@ impl Command {
             | Operation::RollBack { .. }
             | Operation::Share { .. } => 0,
         };
-        Version::BASE_BYTES + self.key.bytes() + self.actor.name.len() as u64 + arguments
+        Version::BASE_BYTES
+            + self.key.bytes()
+            + self.actor.name.len() as u64
+            + arguments
+            + notes_bytes(&self.notes)
     }
 }
 

@@ -15,6 +15,7 @@ mod content;
 mod deployment;
 mod entry;
 mod name;
+mod notes;
 mod query;
 mod run;
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use content::{ContentRef, LedgerId, REPLICAS, Stamp};
 pub use deployment::{Deployment, DeploymentChange, MAX_REASON_BYTES, ModelVersion, Rollout};
 pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
 pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
+pub(crate) use notes::notes_bytes;
 pub use query::{Item, ListFilter, Listing, Position, Query};
 pub use run::{MAX_QUEUED_RUNS, RunChange};
 pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};

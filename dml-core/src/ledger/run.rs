@@ -16,9 +16,12 @@ use super::{
     content::ContentRef,
     name::{InvalidInput, Key, Namespace},
 };
-use crate::workflow::{
-    AttemptEnd, AttemptId, AttemptLog, Cause, Definition, MAX_INLINE_LOG_BYTES, Overlap, Run, RunRequest,
-    RunState, StepRun, Triggers, fields_bytes,
+use crate::{
+    note::Note,
+    workflow::{
+        AttemptEnd, AttemptId, AttemptLog, Cause, Definition, MAX_INLINE_LOG_BYTES, Overlap, Run, RunRequest,
+        RunState, StepRun, Triggers, fields_bytes,
+    },
 };
 
 /// The maximum number of runs of one workflow that wait to start.
@@ -199,7 +202,13 @@ impl Ledger {
         self.runs_of(workflow, u64::MAX).map(|run| run.request.version).collect()
     }
 
-    pub(super) fn change_run(&mut self, key: &Key, change: &RunChange, batch: &Batch) -> Outcome {
+    pub(super) fn change_run(
+        &mut self,
+        key: &Key,
+        change: &RunChange,
+        notes: &[Note],
+        batch: &Batch,
+    ) -> Outcome {
         let run = self.run(key).ok_or(Rejection::NoName)?;
         let number = run.number;
         let now_ms = batch.time_ms;
@@ -214,7 +223,9 @@ impl Ledger {
                 let log = log
                     .as_ref()
                     .filter(|log| log.content().is_none_or(|log| self.check_content(&log).is_ok()));
-                self.update_run(number, batch, |run, definition| run.end(definition, id, end, log, now_ms));
+                self.update_run(number, batch, |run, definition| {
+                    run.end(definition, id, end, log, notes, now_ms)
+                });
             }
             RunChange::Cancel => self.update_run(number, batch, |run, _| run.cancel(now_ms)),
             RunChange::Retry if !run.state.is_final() => return Err(Rejection::Unfinished),

@@ -3,11 +3,14 @@
 use alloc::{string::String, vec, vec::Vec};
 
 use super::*;
+use crate::{Feature, Note};
 
 struct Harness {
     ledger: Ledger,
     quota: u64,
     counter: u64,
+    /// The notes of every command.
+    notes: Vec<Note>,
 }
 
 fn key(text: &str) -> Key {
@@ -21,7 +24,8 @@ fn version(number: u64) -> ModelVersion {
 impl Harness {
     /// Returns a ledger with three versions of the model `m`.
     fn new() -> Self {
-        let mut harness = Self { ledger: Ledger::new(LedgerId::new(1)), quota: u64::MAX, counter: 0 };
+        let mut harness =
+            Self { ledger: Ledger::new(LedgerId::new(1)), quota: u64::MAX, counter: 0, notes: Vec::new() };
         for _ in 0..3 {
             let content = harness.content();
             let annotations = Annotations::default();
@@ -48,6 +52,7 @@ impl Harness {
     fn run(&mut self, name: &str, operation: Operation) -> Outcome {
         let command =
             Command::new(self.id(), Actor::new("a", "laptop", false), key(name), operation).unwrap();
+        let command = command.with_notes(self.notes.clone());
         let outcome = self.ledger.apply(&Batch::new(self.counter, self.quota, vec![command]))[0];
         assert_eq!(
             serde_json::from_slice::<Ledger>(&serde_json::to_vec(&self.ledger).unwrap()).unwrap(),
@@ -283,6 +288,38 @@ fn the_first_result_of_each_step_counts_even_in_a_full_ledger() {
     let task = h.ledger.task(&key("task:a:t")).unwrap();
     assert_eq!((task.queries_done, task.queries_failed), (20, 2));
     assert!(matches!(&task.end, Some((TaskEnd::Succeeded(file), _)) if file == "tasks/t.csv"));
+}
+
+/// Returns the ledger after a task whose output was published twice.
+fn after_task(barrier: Option<FeatureLevel>, notes: Vec<Note>) -> Ledger {
+    let mut h = Harness::new();
+    h.ledger.apply(&Batch { barrier, ..Batch::new(0, u64::MAX, Vec::new()) });
+    h.serve("1");
+    h.notes = notes;
+    h.submit().1.unwrap();
+    h.finish_part(0);
+    h.finish_part(1);
+    h.publish().1.unwrap();
+    h.publish().1.unwrap();
+    h.ledger
+}
+
+#[test]
+fn notes_are_stored_once_and_only_after_the_barrier() {
+    let stored = r#"{"code":"unseen-categories","warning":true,"columns":["plan"],"message":"1 row"}"#;
+    let notes: Vec<Note> = vec![serde_json::from_str(stored).unwrap()];
+    assert_eq!(after_task(None, notes.clone()), after_task(None, Vec::new()), "as on an earlier replica");
+    let ledger = after_task(Some(Feature::StoredNotes.level()), notes);
+    let task = serde_json::to_string(ledger.task(&key("task:a:t")).unwrap()).unwrap();
+    assert!(task.ends_with(&alloc::format!(r#""notes":[{stored},{stored}]}}"#)), "{task}");
+}
+
+#[test]
+fn too_many_notes_do_not_displace_a_warning() {
+    let mut notes = vec![Note::info("number-format", "x".repeat(1000)); 100];
+    notes.push(Note::warning("skipped-lines", "1 line"));
+    let kept = notes::within_limit(notes);
+    assert_eq!((kept.len(), kept[0].warning, kept[12].code.as_str()), (13, true, "more-notes"));
 }
 
 #[test]

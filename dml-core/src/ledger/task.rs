@@ -15,7 +15,9 @@ use super::{
     deployment::{MAX_REASON_BYTES, ModelVersion},
     entry::{Annotations, Version},
     name::{InvalidInput, Key, Namespace},
+    notes::notes_bytes,
 };
+use crate::note::Note;
 
 /// The maximum number of parts in a task.
 pub const MAX_PARTS: u32 = 4096;
@@ -55,6 +57,9 @@ pub struct BatchTask {
     /// The description and tags.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
+    /// The notes on reading the queries and, once the task has ended, on their values.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 impl BatchTask {
@@ -73,7 +78,7 @@ impl BatchTask {
             Some((TaskEnd::Failed(reason), _)) => TASK_BYTES + reason.len() as u64,
             Some((TaskEnd::Succeeded(_) | TaskEnd::Cancelled, _)) => TASK_BYTES,
         };
-        state + self.annotations.bytes()
+        state + self.annotations.bytes() + notes_bytes(&self.notes)
     }
 }
 
@@ -231,9 +236,12 @@ impl Ledger {
         actor: &Actor,
         key: &Key,
         change: &TaskChange,
+        notes: &[Note],
         batch: &Batch,
     ) -> Outcome {
-        let Some(task) = self.data.tasks.get(key) else { return self.submit(actor, key, change, batch) };
+        let Some(task) = self.data.tasks.get(key) else {
+            return self.submit(actor, key, change, notes, batch);
+        };
         match change {
             TaskChange::Remove if task.end.is_none() => return Err(Rejection::Unfinished),
             TaskChange::Remove => {
@@ -261,15 +269,22 @@ impl Ledger {
                 let author = output.author.clone();
                 let number = self.insert(&file_key, output);
                 self.on_new_version(&file_key, number, &author, batch);
-                self.end_task(key, TaskEnd::Succeeded(file.clone()), batch);
+                self.end_task(key, TaskEnd::Succeeded(file.clone()), notes, batch);
             }
-            TaskChange::Fail(reason) => self.end_task(key, TaskEnd::Failed(reason.clone()), batch),
-            TaskChange::Cancel => self.end_task(key, TaskEnd::Cancelled, batch),
+            TaskChange::Fail(reason) => self.end_task(key, TaskEnd::Failed(reason.clone()), notes, batch),
+            TaskChange::Cancel => self.end_task(key, TaskEnd::Cancelled, notes, batch),
         }
         Ok(0)
     }
 
-    fn submit(&mut self, actor: &Actor, key: &Key, change: &TaskChange, batch: &Batch) -> Outcome {
+    fn submit(
+        &mut self,
+        actor: &Actor,
+        key: &Key,
+        change: &TaskChange,
+        notes: &[Note],
+        batch: &Batch,
+    ) -> Outcome {
         let TaskChange::Submit { deployment, model, input, queries, parts } = change else {
             return Err(Rejection::NoName);
         };
@@ -290,6 +305,7 @@ impl Ledger {
             input: Some(*input),
             parts: vec![None; *parts as usize],
             end: None,
+            notes: notes.into(),
             annotations: Annotations::default(),
         };
         self.insert_task(key, task);
@@ -316,10 +332,11 @@ impl Ledger {
     }
 
     /// Ends an unfinished task, and releases its input and its parts.
-    fn end_task(&mut self, key: &Key, end: TaskEnd, batch: &Batch) {
+    fn end_task(&mut self, key: &Key, end: TaskEnd, notes: &[Note], batch: &Batch) {
         let Some(task) = self.data.tasks.get_mut(key) else { return };
         let contents: Vec<ContentRef> = task.contents().collect();
         self.bytes -= task.bytes();
+        task.notes.extend_from_slice(notes);
         task.input = None;
         task.parts = Vec::new();
         task.end = Some((end, batch.time_ms));

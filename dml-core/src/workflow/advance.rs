@@ -21,6 +21,7 @@ use super::{
     run::{Attempt, AttemptLog, ItemRun, Run, RunState, StepRun, StepState},
     value_bytes,
 };
+use crate::note::Note;
 
 /// The maximum number of items that a step fans out over.
 pub const MAX_ITEMS: usize = 1000;
@@ -117,6 +118,7 @@ impl Run {
         let has_room = definition.steps[id.step as usize].max_parallel.is_none_or(|limit| running < limit);
         let Some(item) = self.item_mut(id).filter(|_| has_room) else { return false };
         item.state = StepState::Running;
+        item.notes = Vec::new();
         item.attempts.drain(..item.attempts.len().saturating_sub(KEPT_ATTEMPTS - 1));
         item.attempts.reserve_exact(1);
         let worker = worker.into();
@@ -138,6 +140,7 @@ impl Run {
         id: &AttemptId,
         end: &AttemptEnd,
         log: Option<&AttemptLog>,
+        notes: &[Note],
         now_ms: u64,
     ) {
         let room = MAX_RUN_BYTES.saturating_sub(self.bytes());
@@ -152,6 +155,10 @@ impl Run {
             return;
         }
         attempt.finished_ms = Some(now_ms);
+        // Notes must not take the space that the outputs of a large fan-out need. The log has them too.
+        if room > MAX_RUN_BYTES / 2 {
+            item.notes = notes.into();
+        }
         let step = &definition.steps[id.step as usize];
         let (state, error) = match end {
             AttemptEnd::Succeeded(outputs) if fields_bytes(outputs) > room => {

@@ -16,7 +16,10 @@ use super::{
     schedule::Interval,
     value_bytes,
 };
-use crate::ledger::{ContentRef, Key};
+use crate::{
+    ledger::{ContentRef, Key, notes_bytes},
+    note::Note,
+};
 
 /// The maximum size of a log that is stored in the ledger itself.
 pub const MAX_INLINE_LOG_BYTES: usize = 1024;
@@ -234,6 +237,9 @@ pub struct ItemRun {
     /// The outputs of the attempt that succeeded.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outputs: BTreeMap<String, Value>,
+    /// The notes of the latest attempt, once it has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 impl ItemRun {
@@ -252,7 +258,10 @@ impl ItemRun {
             let log = if let Some(AttemptLog::Text(text)) = &attempt.log { text.len() } else { 0 };
             (256 + attempt.worker.len() + attempt.error.as_ref().map_or(0, String::len) + log) as u64
         });
-        96 + value_bytes(&self.value) + fields_bytes(&self.outputs) + attempts.sum::<u64>()
+        96 + value_bytes(&self.value)
+            + fields_bytes(&self.outputs)
+            + notes_bytes(&self.notes)
+            + attempts.sum::<u64>()
     }
 }
 

@@ -7,11 +7,13 @@ use axum::{
     extract::{Path, State as Extract},
     routing::{get, post},
 };
+use dml_core::ErrorCode;
 use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
+    problem::Problem,
     routes::escape,
-    view::{Collection, DatasetView, FileQuery, NewTask, TaskState, TaskView},
+    view::{Collection, DatasetView, FileQuery, MaxFailed, NewTask, TaskState, TaskView},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -21,7 +23,7 @@ use crate::{
     layout::{self, Layout, PageResult, redirect},
     list::{List, ListQuery, Row},
     names::{deployment_path, file_path, model_link},
-    prediction_results,
+    prediction_results, upload,
 };
 
 const FORMATS: [&str; 6] = ["csv", "tsv", "json", "ndjson", "parquet", "feather"];
@@ -97,6 +99,7 @@ async fn page(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<S
             }
             @if !task.workers.is_empty() { p.muted { "Running on " (task.workers.join(", ")) "." } }
             @if let Some(error) = &task.error { div.alert role="alert" { strong { "The task failed" } p.text { (error) } } }
+            (upload::notes("Notes", &task.notes))
             @if !task.outputs.is_empty() { (output(&task, preview.as_ref())) }
         }
         div #controls.actions data-live[!is_final] {
@@ -146,6 +149,7 @@ pub(super) fn form(deployment: &str, datasets: &[DatasetView]) -> Markup {
                     } }
                     label { "Or stored files, one per line" textarea name="files" rows="1" placeholder="new.csv, or photos/" {} }
                     label { "Columns to copy" input type="text" name="keep" placeholder="id, date"; }
+                    label { "Queries that may fail" input type="text" name="max_failed" placeholder="1%"; }
                     label { "Output format" select name="format" { @for format in FORMATS { option { (format) } } } }
                 }
                 p.inline { button { "Submit" } a href="files" { "Upload files" } }
@@ -161,6 +165,7 @@ pub(super) struct TaskForm {
     files: String,
     keep: String,
     format: String,
+    max_failed: String,
 }
 
 pub(super) async fn submit(
@@ -170,11 +175,16 @@ pub(super) async fn submit(
     Form(form): Form<TaskForm>,
 ) -> PageResult {
     let unless_empty = |text: &str| Some(text.trim().to_string()).filter(|text| !text.is_empty());
+    let max_failed = unless_empty(&form.max_failed).map(|text| text.parse::<MaxFailed>()).transpose();
+    let max_failed =
+        max_failed.map_err(|why| layout.error_page()(Problem::of(ErrorCode::BadTask, why).into()))?;
     let new = literal!(NewTask {
         dataset: unless_empty(&form.dataset),
         files: form.files.lines().filter_map(unless_empty).collect(),
         keep: form.keep.split(',').filter_map(unless_empty).collect(),
         format: unless_empty(&form.format),
+        max_failed,
+        ..NewTask::default()
     });
     let task = client.submit_task(&deployment, &new).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &task_path(&task.id)))

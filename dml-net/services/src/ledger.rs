@@ -1,7 +1,7 @@
 //! A user's reads and writes of the ledger, with its rejections as API errors.
 
 use dml_core::{
-    Digest, ErrorCode, Scope,
+    Digest, ErrorCode, Note, Scope,
     ledger::{
         Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, Namespace, Operation,
         Position, Query, Reference, Rejection, Selector, Stamp,
@@ -164,10 +164,22 @@ impl UserLedger {
         key: &Key,
         operation: Operation,
     ) -> Result<NamedVersion, Problem> {
+        self.write_noted(idempotency, request, key, operation, Vec::new()).await
+    }
+
+    /// Like [`Self::write_for`], and sets [`Command::notes`].
+    pub(crate) async fn write_noted(
+        &self,
+        idempotency: &IdempotencyKey,
+        request: Digest,
+        key: &Key,
+        operation: Operation,
+        notes: Vec<Note>,
+    ) -> Result<NamedVersion, Problem> {
         let id = idempotency.command_id(&(key, request));
         self.cx.idempotency.register(idempotency, &id)?;
         let subject = subject(&operation);
-        let command = self.command(id, key, operation)?;
+        let command = self.command(id, key, operation)?.with_notes(notes);
         let outcome = self.cx.worker.link.write_ledger(&command).await;
         if key.namespace() == Namespace::Model {
             // Invalidate even on failure, because the write may still have taken effect.

@@ -189,6 +189,7 @@ impl Committer<'_> {
         let id = Digest::of_value(&(random(), random()));
         let run = self.context.grant().id.run.clone();
         let command = Command::new(id, self.actor.clone(), run, Operation::Run(change)).ok()?;
+        let command = command.with_notes(self.context.notes());
         loop {
             match self.link.write_ledger(&command).await {
                 Ok(outcome) => return Some(outcome),

@@ -9,13 +9,27 @@ use std::{
     },
 };
 
-use dml_core::workflow::{AttemptReport, Grant};
+use dml_compute::table::condense;
+use dml_core::{
+    Note,
+    workflow::{AttemptReport, Grant},
+};
 use dml_net_client::{Client, client::outage::Outages};
+use dml_net_protocol::remedies::Interface;
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use crate::{log::StepLog, options::WorkflowOptions};
+use crate::{
+    log::{StepLog, printable},
+    options::WorkflowOptions,
+};
+
+/// The size to which each text of a note is shortened.
+const MAX_NOTE_TEXT_BYTES: usize = 2048;
+
+/// The number of notes from which an attempt only logs further ones.
+const MAX_NOTES: usize = 1000;
 
 /// The run that an attempt belongs to, and the services that it can use. Cloning it is cheap.
 #[derive(Clone)]
@@ -27,6 +41,7 @@ struct Attempt {
     outages: Arc<Outages>,
     options: Arc<WorkflowOptions>,
     log: Mutex<StepLog>,
+    notes: Mutex<Vec<Note>>,
     progress: Mutex<Option<String>>,
     is_waiting: AtomicBool,
     is_stopped: AtomicBool,
@@ -53,6 +68,7 @@ impl StepContext {
             outages,
             options,
             log: Mutex::default(),
+            notes: Mutex::default(),
             progress: Mutex::default(),
             is_waiting: AtomicBool::new(false),
             is_stopped: AtomicBool::new(false),
@@ -141,6 +157,21 @@ impl StepContext {
         lock(&self.0.log).push(&self.0.options.connections.redact(&text.to_string()));
     }
 
+    /// Logs notes and warnings, and attaches them to the step, where the run's status shows them. Secrets are masked.
+    pub fn add_notes(&self, notes: &[Note]) {
+        for mut note in Interface::of_step(&self.0.grant.step.kind).notes(notes) {
+            for text in note.columns.iter_mut().chain([&mut note.code, &mut note.message]) {
+                *text = printable(&self.0.options.connections.redact(text), MAX_NOTE_TEXT_BYTES);
+            }
+            let mut known = lock(&self.0.notes);
+            if !known.contains(&note) {
+                self.log(format_args!("{}: {note}", if note.warning { "warning" } else { "note" }));
+                known.push(note);
+                known.truncate(MAX_NOTES);
+            }
+        }
+    }
+
     /// Replaces the line that shows the attempt's progress, such as `120,000 rows`.
     pub fn progress(&self, text: impl Display) {
         let text = self.0.options.connections.redact(&text.to_string());
@@ -188,6 +219,10 @@ impl StepContext {
 
     pub(super) fn take_cleanups(&self) -> Vec<BoxFuture<'static, ()>> {
         std::mem::take(&mut lock(&self.0.cleanups))
+    }
+
+    pub(super) fn notes(&self) -> Vec<Note> {
+        condense(lock(&self.0.notes).clone())
     }
 
     pub(super) fn log_text(&self) -> String {

@@ -1,11 +1,16 @@
 //! The interface that every kind of step implements, built in or not.
 
-use std::{collections::BTreeSet, fmt::Display};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
 
 use async_trait::async_trait;
 use dml_net_client::ClientError;
+use dml_net_protocol::view::read_options;
 use schemars::JsonSchema;
 use serde::{Serialize, de::DeserializeOwned};
+use serde_json::Value;
 
 use crate::context::StepContext;
 
@@ -71,6 +76,14 @@ impl StepCheck {
     /// Restricts the step to workers on which this connection is configured.
     pub fn require_connection(&mut self, name: &str) {
         self.capabilities.insert(format!("connection={name}"));
+    }
+
+    /// Checks the argument `read`, unless it has values that are not known yet.
+    pub(crate) fn read_options(&mut self, read: &BTreeMap<String, Value>) {
+        let is_known = !read.values().any(|value| value.to_string().contains(PLACEHOLDER));
+        if is_known && let Err(why) = read_options(read) {
+            self.error("read", why);
+        }
     }
 
     /// Restricts the step to workers that may run this program.

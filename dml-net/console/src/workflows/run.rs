@@ -18,6 +18,7 @@ use super::{
 use crate::{
     format,
     layout::{Layout, PageResult},
+    upload,
 };
 
 pub(super) async fn page(
@@ -46,7 +47,10 @@ pub(super) async fn page(
         }
         div #graph data-live[is_active] { (graph::render(&nodes)) }
         h2 { "Steps" }
-        div #live data-live[is_active] { (steps(&run)) }
+        div #live data-live[is_active] {
+            (steps(&run))
+            @for (name, step) in run.ordered_steps() { (upload::notes(&format!("Notes of {name}"), &step.status.notes)) }
+        }
         @if !run.params.is_empty() { h2 { "Parameters" } (step::values(&run.params)) }
         @if !run.event.is_null() { h2 { "Event" } pre tabindex="0" { (format!("{:#}", run.event)) } }
     };

@@ -19,6 +19,7 @@ use crate::{
     extract::LenientQuery,
     layout::{Layout, PageResult},
     names::{deployment_path, model_link},
+    upload,
 };
 
 /// The number of characters of a value that a row shows.
@@ -66,6 +67,7 @@ pub(super) async fn page(
             @if let Some(item) = item { p.text { "Item of " a href=(path) { (name) } ": " code { (plain_value(&item.item)) } } }
             @if let Some(note) = &status.note { p.notice.text { (note) } }
             @if let Some(error) = &status.error { div.alert role="alert" { p.text { (error) } } }
+            (upload::notes("Notes", &status.notes))
             @if lists_items { h2 { "Items" } (items(&path, &step.items)) }
             @if !status.outputs.is_empty() { h2 { "Outputs" } (values(&status.outputs)) }
             @for log in logs.iter().rev() { (attempt(log)) }

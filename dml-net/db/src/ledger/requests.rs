@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dml_core::{
-    ErrorCode,
+    ErrorCode, Feature,
     ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS},
 };
 use dml_net_protocol::{
@@ -32,6 +32,10 @@ pub(super) const AVAILABLE_READ_TIMEOUT: Duration = Duration::from_millis(500);
 /// [`REQUEST_TIMEOUT`].
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The time for which a command with notes waits for the barrier that follows the creation of a ledger. During an
+/// upgrade, it is then applied without them.
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(1);
+
 fn timed_out() -> Problem {
     no_quorum("they did not confirm the request in time, and a write may still take effect")
 }
@@ -43,12 +47,16 @@ pub(super) fn no_leader() -> Problem {
 impl Context {
     /// Applies a command exactly once, and returns its outcome when it is durable.
     pub(super) async fn write(&self, command: Command) -> Result<Outcome, Problem> {
+        let started = Instant::now();
         let attempt = || async {
             // Only a command that adds a version can succeed on an empty ledger, so no other creates one.
             let Some(replica) = self.find_or_create(command.operation.is_addition()).await? else {
                 return Ok(empty_ledger().apply(&Batch::new(0, u64::MAX, vec![command.clone()])));
             };
-            let level = command.operation.level();
+            let mut level = command.operation.level();
+            if !command.notes.is_empty() && started.elapsed() < BARRIER_TIMEOUT {
+                level = level.max(Feature::StoredNotes.level());
+            }
             if level > replica.machine.read().ledger.level() {
                 // The barrier follows within a second of the last upgrade, or of the ledger's creation.
                 return Err(Problem::unavailable(format!(

@@ -6,7 +6,7 @@ use std::{
 };
 
 use dml_core::{
-    Digest,
+    Digest, Note,
     ledger::{Key, Ledger, Namespace, Workflow},
     workflow::{self, Cause, Run, Scheduler, StepDefinition, StepState},
 };
@@ -22,6 +22,9 @@ use dml_net_protocol::{
 
 const NEXT_TIMES: usize = 5;
 const RECENT_RUNS: usize = 10;
+
+/// The number of notes that a step with `for_each` shows. Each item shows all its own.
+const MAX_STEP_NOTES: usize = 40;
 
 /// The states of unfinished items. The first that any item has is the state of the step.
 const PRECEDENCE: [StepState; 4] =
@@ -45,6 +48,15 @@ fn page<T>(
     let taken: Vec<T> = items.by_ref().take(limit).collect();
     let next = items.next().and(taken.last()).map(cursor);
     (taken, next)
+}
+
+/// Returns the distinct notes of a step's items, with warnings first.
+fn distinct_notes(items: &[ItemView]) -> Vec<Note> {
+    let mut all: Vec<&Note> = items.iter().flat_map(|item| &item.status.notes).collect();
+    all.sort_by_key(|note| !note.warning);
+    let mut seen = BTreeSet::new();
+    all.retain(|&note| seen.insert((&note.columns, &note.message)));
+    all.into_iter().take(MAX_STEP_NOTES).cloned().collect()
 }
 
 impl Reader<'_> {
@@ -218,6 +230,7 @@ impl Reader<'_> {
                 .collect(),
             error: stored.error().map(Into::into),
             note: progress.or_else(|| stored.reason.clone().filter(|_| stored.state == StepState::Skipped)),
+            notes: distinct_notes(&items),
             worker: None,
             started_ms: statuses().filter_map(|status| status.started_ms).min(),
             finished_ms: statuses().filter_map(|status| status.finished_ms).max().filter(|_| live.is_none()),
@@ -255,6 +268,7 @@ impl Reader<'_> {
             outputs: if has_details { item.outputs.clone() } else { BTreeMap::new() },
             error: last.and_then(|attempt| attempt.error.clone()),
             note,
+            notes: if has_details { item.notes.clone() } else { Vec::new() },
             worker: last.map(|attempt| attempt.worker.clone()),
             started_ms: item.attempts.first().map(|attempt| attempt.started_ms),
             finished_ms: last.and_then(|attempt| attempt.finished_ms).filter(|_| item.state.is_final()),

@@ -22,6 +22,8 @@ mod page;
 #[cfg(feature = "compute")]
 mod prediction;
 #[cfg(feature = "compute")]
+mod reading;
+#[cfg(feature = "compute")]
 mod registry;
 mod run;
 mod scheduling;
@@ -86,6 +88,9 @@ pub use prediction::{
     NewEvaluation, NewPrediction, OnlinePredictions, PredictOptions, PredictedRows, PredictionDetails,
     PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
 };
+#[cfg(feature = "compute")]
+#[doc(hidden)]
+pub use reading::read_options;
 #[cfg(feature = "compute")]
 pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use crate::Literal;
 
+use dml_core::Note;
 pub use dml_core::workflow::{RunState, StepState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -88,7 +89,7 @@ pub struct RunView {
     pub interval_start: String,
     /// The end of that interval.
     pub interval_end: String,
-    /// The steps by name. In a list of runs, they have no outputs and no items.
+    /// The steps by name. In a list of runs, they have no outputs, notes or items.
     pub steps: BTreeMap<String, StepView>,
 }
 
@@ -152,6 +153,9 @@ pub struct StepStatus {
     pub error: Option<String>,
     /// The progress of a running step, or the reason why it is queued or was skipped.
     pub note: Option<String>,
+    /// The notes and warnings of the latest attempt, once it has ended. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
     /// The worker of the latest attempt.
     pub worker: Option<String>,
     /// The start of the first attempt.

@@ -1,14 +1,16 @@
 //! Request and response types for batch tasks.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
-use dml_core::ledger::Annotations;
+use dml_core::{Note, ledger::Annotations};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
+use super::MaxFailed;
 use crate::Literal;
 
-/// A request to predict a batch of queries with a deployment. Give either `dataset` or `files`.
+/// A request to predict a batch of queries with a deployment. Give one of `dataset`, `files` and `table`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema, Literal)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -20,6 +22,16 @@ pub struct NewTask {
     /// each file is a query; otherwise each is a table of queries.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<String>,
+    /// One versioned file as `NAME[@VERSION]`, with the output of a dataset: it has no column `file`, and the kept columns
+    /// have the types that an upload would give them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub table: Option<String>,
+    /// Reading options for tables in files, such as `{"decimal": ",", "missing": ["-1"]}`. They override the model's formats.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub read: BTreeMap<String, Value>,
+    /// The share of queries that may fail, from 0 to 1. If more fail, or all of them, the task fails and has no output.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_failed: Option<MaxFailed>,
     /// The input columns to copy to the output, such as an ID.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub keep: Vec<String>,
@@ -97,6 +109,9 @@ pub struct TaskView {
     pub outputs: Vec<String>,
     /// The reason why the task as a whole failed.
     pub error: Option<String>,
+    /// Notes on how the files were read and, once the task has ended, on doubtful values. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
     /// The workers that are working on the task.
     pub workers: Vec<String>,
     /// The label of the token, or the name of the certificate, that submitted it.

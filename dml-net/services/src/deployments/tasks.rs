@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use dml_compute::table::condense;
 use dml_core::{
     Digest, Scope,
     ledger::{Key, Namespace, Operation, TaskChange, TaskEnd},
@@ -43,8 +44,8 @@ impl Deployments<'_> {
         let request = Digest::of_value(&(&deployment, &new));
         let id = &idempotency.command_id(&request).to_string()[..ID_DIGITS];
         let key = ledger.key(Namespace::Task, &format!("{}:{id}", deployment.owner()))?;
-        let change = submission::prepare(&ledger, &deployment, &key, new).await?;
-        ledger.write_for(idempotency, request, &key, Operation::Task(change)).await?;
+        let (change, notes) = submission::prepare(&ledger, &deployment, &key, new).await?;
+        ledger.write_noted(idempotency, request, &key, Operation::Task(change), notes).await?;
         let task = view(status::task(&ledger, &key, false).await?, ledger.own());
         ledger.cx.worker.serving.wake();
         Ok(task)
@@ -136,6 +137,7 @@ fn view(status: TaskStatus, own: &str) -> TaskView {
         queries_failed: task.queries_failed,
         outputs,
         error,
+        notes: condense(task.notes),
         workers,
         author: task.author,
         created_ms: task.created_ms,

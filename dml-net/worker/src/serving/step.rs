@@ -1,13 +1,13 @@
 //! What the steps of a task have in common: reading its input, and committing a result to the ledger.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
 use axum::body::Bytes;
 use dml_core::{
-    Chunk, Digest,
+    Chunk, Digest, Note,
     ledger::{Actor, Command, ContentRef, MAX_REASON_BYTES, Operation, Query, Rejection, TaskChange},
     serving::{StepGrant, StepReport},
 };
@@ -64,11 +64,13 @@ pub(super) struct RunningStep {
     pub(super) serving: Arc<Serving>,
     pub(super) grant: StepGrant,
     report: Mutex<StepReport>,
+    /// The notes that go with the end of the task, whether it succeeds or fails.
+    pub(super) notes: OnceLock<Vec<Note>>,
 }
 
 impl RunningStep {
     pub(super) fn new(serving: Arc<Serving>, grant: StepGrant) -> Self {
-        Self { serving, grant, report: Mutex::default() }
+        Self { serving, grant, report: Mutex::default(), notes: OnceLock::new() }
     }
 
     pub(super) fn report(&self) -> StepReport {
@@ -129,7 +131,8 @@ impl RunningStep {
     async fn commit(&self, change: TaskChange) -> Result<(), StepError> {
         let id = Digest::of_value(&(random(), random()));
         let command = Command::new(id, self.actor(), self.grant.step.task.clone(), Operation::Task(change));
-        let command = command.map_err(StepError::fatal)?;
+        let command =
+            command.map_err(StepError::fatal)?.with_notes(self.notes.get().cloned().unwrap_or_default());
         retry(|| self.serving.link.write_ledger(&command)).await?.map(drop).map_err(rejected)
     }
 }

@@ -5,11 +5,12 @@
 
 use std::ops::Range;
 
-use dml_core::{Digest, ledger::Key};
+use dml_core::{Chunk, Digest, ledger::Key};
+use dml_net_protocol::view::MaxFailed;
 use serde::{Deserialize, Serialize};
 
-/// The version of the format.
-const FORMAT: u32 = 1;
+/// The latest version of the format. An input that needs none of its fields has version 1, which earlier workers read.
+const FORMAT: u32 = 2;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskInput {
@@ -21,6 +22,15 @@ pub struct TaskInput {
     /// The extension of the output file.
     pub extension: String,
     pub parts: Vec<TaskPart>,
+    /// The share of queries that may fail.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_failed: Option<MaxFailed>,
+    /// Set if a worker must understand the column that marks the rows which could not be read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_row_errors: bool,
+    /// The chunks that the kept columns of the only table come from, if not from those of the parts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_chunks: Vec<Chunk>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -62,16 +72,28 @@ impl TaskPart {
 
 impl TaskInput {
     pub fn new(dataset: Option<Digest>, keep: Vec<String>, extension: String, parts: Vec<TaskPart>) -> Self {
-        Self { format: FORMAT, dataset, keep, extension, parts }
+        Self {
+            format: 1,
+            dataset,
+            keep,
+            extension,
+            parts,
+            max_failed: None,
+            has_row_errors: false,
+            kept_chunks: Vec::new(),
+        }
     }
 
-    pub fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a task's input has string keys")
+    pub fn encode(mut self) -> Vec<u8> {
+        if self.max_failed.is_some() || self.has_row_errors || !self.kept_chunks.is_empty() {
+            self.format = FORMAT;
+        }
+        serde_json::to_vec(&self).expect("a task's input has string keys")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         match serde_json::from_slice::<Self>(bytes) {
-            Ok(input) if input.format == FORMAT => Ok(input),
+            Ok(input) if (1..=FORMAT).contains(&input.format) => Ok(input),
             Ok(_) | Err(_) => Err("the task's input has a format that this worker does not know".into()),
         }
     }
@@ -81,8 +103,9 @@ impl TaskInput {
 mod tests {
     use super::*;
 
-    /// Never change it. A new format gets a file of its own.
+    /// Never change them. A new format gets a file of its own.
     const VERSION_1: &str = include_str!("../../tests/fixtures/task-input-1.json");
+    const VERSION_2: &str = include_str!("../../tests/fixtures/task-input-2.json");
 
     #[test]
     fn version_1_is_written_and_read() {
@@ -96,8 +119,22 @@ mod tests {
             "csv".into(),
             vec![rows, TaskPart::Images(vec![image])],
         );
-        assert_eq!(String::from_utf8(input.encode()).unwrap(), VERSION_1.trim_end());
+        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_1.trim_end());
         assert_eq!(TaskInput::decode(VERSION_1.as_bytes()), Ok(input));
-        assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":2"#).as_bytes()).is_err());
+        assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":3"#).as_bytes()).is_err());
+    }
+
+    #[test]
+    fn version_2_is_written_and_read() {
+        let digest = Digest::from_bytes([1; 32]);
+        let rows = TaskPart::Rows { file: None, chunk: digest, rows: 0..5, offset: 0 };
+        let input = TaskInput {
+            max_failed: MaxFailed::new(0.25),
+            has_row_errors: true,
+            kept_chunks: vec![Chunk { digest, rows: 5, bytes: 9 }],
+            ..TaskInput::new(None, vec!["id".into()], "csv".into(), vec![rows])
+        };
+        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_2.trim_end());
+        assert_eq!(TaskInput::decode(VERSION_2.as_bytes()), Ok(TaskInput { format: 2, ..input }));
     }
 }

@@ -105,8 +105,10 @@ impl Scratch {
             io::Result::Ok((length > 0).then(|| (Bytes::from(chunk), file)))
         });
         let dataset_name = format!("{}.{name}", context.default_name());
-        let uploaded = context.client().upload(&dataset_name, self.format.media_type(), chunks).await;
+        let options = literal!(UploadOptions { name: Some(dataset_name), ..UploadOptions::default() });
+        let uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
         let dataset = uploaded.map_err(|error| StepError::new(format!("the output '{name}': {error}")))?;
+        context.add_notes(&dataset.notes);
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
         Ok(dataset.id.to_string())
     }

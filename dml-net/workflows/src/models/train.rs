@@ -183,9 +183,7 @@ pub(super) async fn finish(
     let show =
         |training: &TrainingDetails| context.progress(format!("training: {:.0}%", training.progress * 100.0));
     let training = context.client().watch_training(&id, show).await?;
-    for note in &training.notes {
-        context.log(format!("{}: {note}", if note.warning { "warning" } else { "note" }));
-    }
+    context.add_notes(&training.notes);
     for model in &training.models {
         let ranked_by = training.ranked_by();
         let score = report(model.metrics.as_ref())

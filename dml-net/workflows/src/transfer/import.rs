@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use dml_compute::table::{OutputFormat, ReadOptions};
+use dml_compute::table::OutputFormat;
 use dml_net_protocol::{
     format::counted,
     literal,
-    view::{DatasetDetails, DatasetView, FileQuery, MaxFailed, UploadOptions},
+    view::{DatasetDetails, DatasetView, FileQuery, MaxFailed, UploadOptions, read_options},
 };
 use dml_net_transport::{
     external::{chunks, has_known_end},
@@ -20,14 +20,14 @@ use serde_json::Value;
 
 use super::{
     database::{Query, Source, check_query, check_table},
-    http::{Call, parse_headers, plain_text},
+    http::{Call, parse_headers},
     location::{Address, Location, Remote, reject_unused, require_unset},
     upload,
 };
 use crate::{
     connection::Service,
     context::StepContext,
-    step::{PLACEHOLDER, Step, StepCheck, StepError},
+    step::{Step, StepCheck, StepError},
 };
 
 /// Creates a dataset.
@@ -103,14 +103,6 @@ impl ImportArguments {
     fn http_arguments(&self) -> [(&str, bool); 2] {
         [("headers", !self.headers.is_empty()), ("allow_unknown_length", self.allow_unknown_length)]
     }
-
-    fn read_options(&self) -> Result<ReadOptions, String> {
-        let pairs = self.read.iter().flat_map(|(name, value)| {
-            let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-            values.iter().map(move |value| (name, plain_text(value)))
-        });
-        ReadOptions::from_pairs(pairs).map_err(|error| error.to_string())
-    }
 }
 
 #[async_trait]
@@ -158,10 +150,7 @@ impl Step for ImportStep {
         if let Err(why) = parse_headers(&arguments.headers) {
             check.error("headers", why);
         }
-        let is_known = !arguments.read.values().any(|value| value.to_string().contains(PLACEHOLDER));
-        if is_known && let Err(why) = arguments.read_options() {
-            check.error("read", why);
-        }
+        check.read_options(&arguments.read);
     }
 
     async fn run(
@@ -171,7 +160,7 @@ impl Step for ImportStep {
     ) -> Result<ImportOutputs, StepError> {
         let options = literal!(UploadOptions {
             name: Some(arguments.name.clone().unwrap_or_else(|| context.default_name())),
-            read: arguments.read_options().map_err(StepError::permanent)?,
+            read: read_options(&arguments.read).map_err(StepError::permanent)?,
             model: arguments.model.clone(),
             max_failed: arguments.model.as_ref().map(|_| MaxFailed::ANY),
             ..UploadOptions::default()
@@ -216,9 +205,7 @@ impl Step for ImportStep {
                 Remote::Resource(resource) => from_service(&resource, &arguments, &options, context).await?,
             }
         };
-        for note in &dataset.notes {
-            context.log(format!("note: {}", note.message));
-        }
+        context.add_notes(&dataset.notes);
         let DatasetView { id, rows, columns, .. } = dataset.view;
         context.log(format!("dataset {} has {}", id.short(), counted(rows, "row")));
         Ok(ImportOutputs { dataset: Some(id.to_string()), rows, columns: columns.len(), version })
