@@ -1,6 +1,9 @@
 //! Options that control how a table is read, and how predictions are written.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use dml_net::view::{DownloadOptions, ReadOptions};
 

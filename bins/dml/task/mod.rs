@@ -154,7 +154,9 @@ async fn wait_for_success(session: &Session<'_>, mut task: TaskView) -> Result<T
         bar.finish_and_clear();
         task = ended?;
     }
-    session.console.notes(&task.notes);
+    // The count of failed queries is printed later, with their reasons.
+    let notes: Vec<_> = task.notes.iter().filter(|note| note.code != "failed-rows").cloned().collect();
+    session.console.notes(&notes);
     match &task.error {
         _ if task.state == TaskState::Success => Ok(task),
         Some(error) => Err(CliError::failed(format!("the task {} failed: {error}", task.id))),

@@ -15,7 +15,7 @@ from ._display import Listing
 from ._http import Problem, encoded, segment, with_query
 from ._predict import predict
 from ._registry import ModelVersion
-from ._tables import Downloadable, Library, as_frame
+from ._tables import Downloadable, Library, library_of
 from ._training_request import read_options
 from ._types import DataFrame
 from ._upload import Table, json_rows
@@ -226,9 +226,9 @@ def _task_source(cluster: Cluster, table: Dataset | Table | None) -> Iterator[di
     """Yields the field that names a task's rows. Text is stored as it is, because an upload would infer formats."""
     if table is None:
         yield {}
-    elif dataset := cluster._stored_reference(table):
+    elif (dataset := cluster._stored(table)) is not None:
         yield {"dataset": dataset}
-    elif as_frame(table) is not None:
+    elif library_of(table):
         yield {"dataset": cluster.upload(table).id}
     else:
         name = f"tasks/inputs/{uuid.uuid4().hex}"

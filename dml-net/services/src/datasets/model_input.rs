@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch};
 use dml_compute::table::{
-    self, ERROR_COLUMN, InputFormats, Note, ReadOptions, RowDecoder, RowErrors, SignatureColumn, Statistics,
-    TableError, condense, find_columns,
+    self, ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder, RowErrors,
+    SignatureColumn, Statistics, TableError, condense, find_columns,
 };
 use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
 use dml_net_protocol::{problem::Problem, routes::FILE_PREFIX};
@@ -44,7 +44,7 @@ impl ModelInput {
         let mut input =
             Self { id, dataset: cx.worker.dataset(id).await?, notes: details.notes, decoder: None };
         let is_file = text.starts_with(FILE_PREFIX);
-        input.notes.retain(|note| note.warning && (is_file || is_inherited(note, reader)));
+        input.notes.retain(|note| note.warning && (is_file || is_inherited(note, &reader.signature)));
         let names = input.dataset.columns.iter().map(|column| column.name.as_str());
         let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
         let columns =
@@ -146,8 +146,9 @@ impl ModelInput {
     }
 }
 
-fn is_inherited(note: &Note, reader: &ModelReader) -> bool {
-    let mut required = reader.signature.columns.iter().filter(|column| column.required);
+/// Returns `true` if a warning of a dataset's upload matters to a model with this signature.
+pub(crate) fn is_inherited(note: &Note, signature: &InputSignature) -> bool {
+    let mut required = signature.columns.iter().filter(|column| column.required);
     INHERITED_WARNINGS.contains(&note.code.as_str())
         && (note.columns.is_empty() || required.any(|column| note.columns.contains(&column.name)))
 }

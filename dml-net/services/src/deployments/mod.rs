@@ -8,6 +8,7 @@ pub(crate) mod metrics;
 pub(crate) mod review;
 pub(crate) mod status;
 mod submission;
+mod task_tables;
 mod tasks;
 
 use crate::Services;

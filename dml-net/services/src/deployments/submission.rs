@@ -1,11 +1,11 @@
-//! The preparation of a task: reading its queries, checking them against the model, and dividing them into parts.
+//! The preparation of a task: finding its queries, checking them against the model, and dividing them into parts.
 
 use std::{sync::Arc, time::Duration};
 
 use arrow_array::{RecordBatch, new_empty_array};
-use dml_compute::table::{self, OutputFormat, ReadOptions, TableReader};
+use dml_compute::table::{self, OutputFormat};
 use dml_core::{
-    Chunk, ColumnType, Dataset, ErrorCode, RecordKind,
+    Chunk, Dataset, ErrorCode, Feature, Note,
     ledger::{Item, Key, ListFilter, MAX_PARTS, Namespace, TaskChange},
 };
 use dml_net_client::link::Upload;
@@ -14,25 +14,27 @@ use dml_net_protocol::{
     problem::Problem,
     routes::FILE_PREFIX,
     serving::StatusQuery,
-    view::{NameQuery, NewTask},
+    view::{NameQuery, NewTask, read_options},
 };
 use dml_net_worker::{
     ChunkOwner,
     serving::{
-        InferencePipeline, Queries, model_columns,
+        InferencePipeline, Queries, TaskRows,
         task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
     },
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use tokio::{runtime::Handle, time::timeout};
+use tokio::time::timeout;
 
-use super::status::{self, not_found, undeployed};
+use super::{
+    status::{self, not_found, undeployed},
+    task_tables::{Source, TaskTables},
+};
 use crate::{
     Context,
-    content::{ContentReader, ContentWriter, UploadedChunks},
-    datasets::{import, upload},
+    content::{ContentWriter, UploadedChunks},
     ledger::UserLedger,
-    lookup::{FETCH_CONCURRENCY, internal_error, resolve_id},
+    lookup::{FETCH_CONCURRENCY, internal_error},
     models::scan,
 };
 
@@ -61,69 +63,71 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The cost of a query if it could not be measured.
 const DEFAULT_COST: Duration = Duration::from_micros(100);
 
-/// The number of columns with invalid values from which all features are read as text. Each takes a pass over the file.
-const MAX_INVALID_COLUMNS: usize = 4;
-
-/// A table of queries.
-struct Source {
-    file: Option<String>,
-    table: Arc<Dataset>,
-}
-
 fn bad_task(detail: impl Into<String>) -> Problem {
     Problem::of(ErrorCode::BadTask, detail)
 }
 
-/// Stores the input of the task `key`, and returns the change that creates it.
+/// Stores the input of the task `key`, and returns the change that creates it, with the notes on reading it.
 pub(crate) async fn prepare(
     ledger: &UserLedger,
     deployment: &Key,
     key: &Key,
     mut new: NewTask,
-) -> Result<TaskChange, Problem> {
+) -> Result<(TaskChange, Vec<Note>), Problem> {
     let cx = &ledger.cx;
     let extension = new.format.take().unwrap_or_else(|| "csv".into()).to_ascii_lowercase();
     if OutputFormat::from_extension(&extension).is_none() {
         return Err(bad_task("the format must be csv, tsv, json, ndjson, parquet or feather"));
     }
-    if new.dataset.is_some() != new.files.is_empty() {
-        return Err(bad_task("give either a dataset or files"));
+    let sources = [new.dataset.is_some(), !new.files.is_empty(), new.table.is_some()];
+    if sources.into_iter().filter(|is_given| *is_given).count() != 1 {
+        return Err(bad_task("give either a dataset, files or a table"));
     }
     if let Some(file) = new.dataset.take_if(|dataset| dataset.starts_with(FILE_PREFIX)) {
         new.files.push(file[FILE_PREFIX.len()..].into());
+    }
+    if new.dataset.is_some() && !new.read.is_empty() {
+        return Err(bad_task("reading options apply to files: give them when you upload the dataset"));
+    }
+    let options = read_options(&new.read)?;
+    if new.max_failed.is_some() {
+        cx.worker.link.require(Feature::TaskInput2).await?;
     }
     let response =
         status::read(cx, StatusQuery::Deployment { key: deployment.clone(), samples: true }, false).await?;
     response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
     let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
-    let model = cx.worker.serving.routes().version(deployment, file).slot.load().await?;
+    let version = cx.worker.serving.routes().version(deployment, file);
+    let model = version.slot.load().await?;
 
     let destination = cx.worker.link.begin_upload().await?;
-    let mut dataset = None;
-    let mut chunks = Vec::new();
+    let mut input = TaskInput::new(None, new.keep, extension, Vec::new());
+    input.max_failed = new.max_failed;
+    let mut tables = TaskTables::new(cx, &destination, &model, options);
     let parts = if model.signature().takes_images {
-        if new.dataset.is_some() || !new.keep.is_empty() {
+        if new.files.is_empty() || !input.keep.is_empty() || !new.read.is_empty() {
             return Err(bad_task(
-                "this model takes images: give JPEG or PNG files, and no dataset or columns to keep",
+                "this model takes images: give JPEG or PNG files, and no dataset, reading options or columns to keep",
             ));
         }
         image_parts(find_files(ledger, &new.files, MAX_IMAGES).await?)
     } else {
-        let mut sources = Vec::new();
         if let Some(name) = &new.dataset {
-            let id = *dataset.insert(resolve_id(cx, RecordKind::Dataset, name).await?);
-            sources.push(Source { file: None, table: cx.worker.dataset(id).await? });
+            tables.add_dataset(name, &mut input).await?;
+        }
+        if let Some(name) = &new.table {
+            tables.add_only_file(&ledger.resolve(Namespace::File, name).await?, &mut input).await?;
         }
         for item in find_files(ledger, &new.files, MAX_TABLES).await? {
             let name = item.key.relative_to(ledger.own());
-            let table = read_table(cx, &destination, &item, &model, &new.keep)
-                .await
-                .map_err(|problem| in_file(problem, &name))?;
-            chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
-            sources.push(Source { file: Some(name), table: Arc::new(table) });
+            let added = tables.add_file(&item, Some(name.clone()), &mut input).await;
+            added.map_err(|problem| in_file(problem, &name))?;
         }
-        row_parts(cx, &destination, &model, &sources, &new.keep).await?
+        row_parts(cx, &destination, &model, &tables.sources, &input).await?
     };
+    let notes = tables.notes();
+    version.meter.record_warnings(&notes);
+    let mut chunks = tables.chunks;
     if parts.is_empty() || parts.len() > MAX_PARTS as usize {
         let detail =
             format!("a task needs 1 to {MAX_PARTS} parts, and this one has {}: split it", parts.len());
@@ -131,18 +135,20 @@ pub(crate) async fn prepare(
     }
     let queries = parts.iter().map(TaskPart::queries).sum();
     let count = parts.len() as u32;
-    let description = destination.put(TaskInput::new(dataset, new.keep, extension, parts).encode()).await?;
+    input.parts = parts;
+    let description = destination.put(input.encode()).await?;
     let Chunk { bytes, digest, .. } = description;
     chunks.insert(0, description);
     let writer = ContentWriter::open(ledger, key, None).await?;
     let (input, _) = writer.replicate(UploadedChunks { destination, chunks, bytes, digest }).await?;
-    Ok(TaskChange::Submit {
+    let change = TaskChange::Submit {
         deployment: deployment.name().into(),
         model: file.version.clone(),
         input,
         queries,
         parts: count,
-    })
+    };
+    Ok((change, notes))
 }
 
 fn in_file(problem: Problem, name: &str) -> Problem {
@@ -214,89 +220,31 @@ fn image_parts(items: Vec<Item>) -> Vec<TaskPart> {
     parts.into_iter().map(TaskPart::Images).collect()
 }
 
-/// Parses a file into stored chunks. A column with invalid values is read as text, so that only their rows fail.
-async fn read_table(
-    cx: &Context,
-    destination: &Upload,
-    item: &Item,
-    model: &InferencePipeline,
-    keep: &[String],
-) -> Result<Dataset, Problem> {
-    let mut options = ReadOptions::from_pairs(keep.iter().map(|column| ("keep", column.as_str())))?;
-    let signature = model.signature();
-    if signature.trained.is_none() {
-        for (column, _) in
-            signature.columns.into_iter().flatten().filter(|(_, r#type)| *r#type == ColumnType::Text)
-        {
-            options.set("type", &format!("{column}=text"))?;
-        }
-    }
-    let mut invalid_columns = Vec::new();
-    loop {
-        let reader = match (signature.feature_set, signature.trained) {
-            (Some(_), _) => signature.decoder(options.clone()).reader(),
-            (None, Some(model)) => model.reader(options.clone()).skipping_unused_columns(),
-            (None, None) => TableReader::new(options.clone()),
-        };
-        let reader = reader.assuming_json(upload::has_ndjson_extension(item.key.name()));
-        let permit = cx.upload_permits.acquire().await?;
-        let body = upload::BodyReader::spawn(ContentReader::open(cx, item).await?.read(0..u64::MAX));
-        let importer = cx.clone();
-        let runtime = Handle::current();
-        let destination = destination.clone();
-        let parse = move || {
-            let _permit = permit;
-            import::parse(&importer, &runtime, &destination, reader, body)
-        };
-        let problem = match tokio::task::spawn_blocking(parse).await.map_err(internal_error)? {
-            Ok((table, _)) => return Ok(table),
-            Err(problem) => problem,
-        };
-        let is_bad_value = [ErrorCode::WrongType, ErrorCode::OutOfRange, ErrorCode::NotFinite]
-            .into_iter()
-            .any(|code| problem.is(code));
-        let column =
-            problem.column.clone().filter(|column| is_bad_value && !invalid_columns.contains(column));
-        let known = invalid_columns.len();
-        invalid_columns.push(column.ok_or(problem)?);
-        if let (Some(model), MAX_INVALID_COLUMNS) = (signature.trained, invalid_columns.len()) {
-            let mut others: Vec<String> = match signature.feature_set {
-                Some(feature_set) => feature_set.required.iter().map(|input| input.name.clone()).collect(),
-                None => model.required_inputs().into_iter().map(|(name, _)| name).collect(),
-            };
-            others.retain(|name| !invalid_columns.contains(name));
-            invalid_columns.extend(others);
-        }
-        for column in &invalid_columns[known..] {
-            options.set("type", &format!("{column}=text"))?;
-        }
-    }
-}
-
 /// Checks that the tables have the columns that the task needs, and divides their rows.
 async fn row_parts(
     cx: &Context,
     uploaded: &Upload,
     model: &Arc<InferencePipeline>,
     sources: &[Source],
-    keep: &[String],
+    input: &TaskInput,
 ) -> Result<Vec<TaskPart>, Problem> {
     for Source { file, table } in sources {
-        let checked = check_columns(model, table, keep).await;
+        let checked = check_columns(model, table, input).await;
         checked.map_err(|problem| file.iter().fold(problem, |problem, file| in_file(problem, file)))?;
     }
-    let Some((source, first)) =
-        sources.iter().find_map(|source| Some((source, source.table.chunks.first()?)))
-    else {
+    let Some(first) = sources.iter().find_map(|source| source.table.chunks.first()) else {
         return Ok(Vec::new());
     };
-    let bytes = match source.file {
-        Some(_) => uploaded.get(first.digest).await?,
-        None => cx.worker.chunk(ChunkOwner::Dataset(source.table.id()), first.digest, 1).await?,
+    let bytes = match input.dataset {
+        None => uploaded.get(first.digest).await?,
+        Some(id) => cx.worker.chunk(ChunkOwner::Dataset(id), first.digest, 1).await?,
     };
-    let rows =
-        tokio::task::spawn_blocking(move || table::decode_shared(bytes)).await.map_err(internal_error)?;
-    let (cost, width) = probe(model, &model_columns(model, &rows.map_err(internal_error)?, keep)).await;
+    let pipeline = model.clone();
+    let input = input.clone();
+    let decode =
+        move || TaskRows::decode(&pipeline, &input, &table::decode_shared(bytes).map_err(internal_error)?);
+    let rows = tokio::task::spawn_blocking(decode).await.map_err(internal_error)??;
+    let (cost, width) = probe(model, &rows.valid).await;
 
     let total: u64 = sources.iter().map(|source| source.table.rows).sum();
     let chunks: u64 = sources.iter().map(|source| source.table.chunks.len() as u64).sum();
@@ -325,13 +273,14 @@ async fn row_parts(
 async fn check_columns(
     model: &Arc<InferencePipeline>,
     table: &Dataset,
-    keep: &[String],
+    input: &TaskInput,
 ) -> Result<(), Problem> {
-    scan::check_kept_columns(table, keep)?;
+    scan::check_kept_columns(table, &input.keep)?;
     let columns =
         table.columns.iter().map(|column| (&column.name, new_empty_array(&table::data_type(column.r#type))));
     let empty = RecordBatch::try_from_iter(columns).map_err(internal_error)?;
-    model.predict_batch(Queries::Rows(model_columns(model, &empty, keep)), None).await.map(drop)
+    let rows = TaskRows::decode(model, input, &empty)?.valid;
+    model.predict_batch(Queries::Rows(rows), None).await.map(drop)
 }
 
 /// Returns the cost of a query and the number of values in its prediction, from ever larger batches of `rows`.
@@ -341,7 +290,7 @@ async fn probe(model: &Arc<InferencePipeline>, rows: &RecordBatch) -> (Duration,
         let mut size = 0;
         while let larger = model.queries_within(PROBE_TIME).min(rows.num_rows())
             && larger > 2 * size
-            && let Ok(predicted) = model.predict_batch(Queries::Rows(rows.slice(0, larger)), None).await
+            && let Ok((predicted, _)) = model.predict_batch(Queries::Rows(rows.slice(0, larger)), None).await
         {
             size = larger;
             width = predicted.num_columns().max(1) as u64;

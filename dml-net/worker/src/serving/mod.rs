@@ -11,6 +11,8 @@ mod model_cache;
 mod model_store;
 pub mod onnx;
 mod part;
+mod part_notes;
+mod part_output;
 mod pipeline;
 mod publish;
 mod routes;
@@ -18,6 +20,7 @@ mod runtime;
 mod step;
 #[doc(hidden)]
 pub mod task_input;
+mod task_rows;
 mod turns;
 
 use std::sync::Arc;
@@ -30,10 +33,10 @@ pub(crate) use self::agent::run;
 pub use self::{
     meter::Mode,
     model_cache::{ModelCache, ModelOrigin},
-    part::model_columns,
     pipeline::{InferencePipeline, Invocation, VersionDetails},
     routes::{OnlineRoute, ServedVersion},
     runtime::{LoadedModel, ModelSignature, Predictions, Queries},
+    task_rows::TaskRows,
 };
 use dml_net_client::link::{InputCache, Link};
 

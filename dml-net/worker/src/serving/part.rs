@@ -6,10 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray, new_null_array};
-use arrow_schema::ArrowError;
+use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::table;
+use dml_compute::{
+    model::CategoryReport,
+    table::{self, RowErrors},
+};
 use dml_core::{
     ColumnType, Digest, ErrorCode,
     ledger::{PartResult, Query, Selector, TaskChange},
@@ -23,16 +25,16 @@ use dml_net_protocol::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{
+    part_notes::PartNotes,
+    part_output::{Outcome, tabulate, with_unreadable, without_position},
     pipeline::InferencePipeline,
     routes::ServedVersion,
     runtime::Queries,
     step::{RunningStep, StepError, blocking},
     task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
+    task_rows::TaskRows,
     turns::Turn,
 };
-
-/// The output column with the reason why a query failed. It is the last.
-const ERROR_COLUMN: &str = "error";
 
 /// The number of queries in a row on which the model may crash or time out before the task fails.
 const MAX_CONSECUTIVE_FAULTS: usize = 3;
@@ -50,54 +52,56 @@ enum PartQueries {
     Images(Vec<Result<Bytes, Problem>>),
 }
 
-/// The predictions of consecutive queries, or the reason why one failed.
-type Outcome = Result<RecordBatch, String>;
+/// A part that is ready for its model.
+struct PartInput {
+    /// The queries, without the unreadable rows.
+    queries: PartQueries,
+    unreadable: RowErrors,
+    /// All rows, with the columns to keep.
+    kept: Vec<RecordBatch>,
+    notes: PartNotes,
+}
 
 /// Predicts a part and commits its result.
 pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError> {
     let serving = &step.serving;
     let version = serving.routes.version(&step.grant.deployment, &step.grant.model);
     let model = version.slot.load().await?;
-    let TaskInput { dataset, keep, parts, .. } = step.input().await?;
-    let part =
-        parts.into_iter().nth(index as usize).ok_or_else(|| StepError::fatal("the task has no such part"))?;
-    let queries = fetch(step, &part, dataset).await?;
-    let (queries, inputs) = match queries {
-        PartQueries::Rows(rows) => (PartQueries::Rows(model_columns(&model, &rows, &keep)), vec![rows]),
-        images @ PartQueries::Images(_) => (images, Vec::new()),
-    };
-    let outcomes = predict(step, &version, &model, &queries, part.queries() as usize).await?;
+    let input = Arc::new(step.input().await?);
+    let part = input
+        .parts
+        .get(index as usize)
+        .cloned()
+        .ok_or_else(|| StepError::fatal("the task has no such part"))?;
+    let PartInput { queries, unreadable, kept, mut notes } = fetch(step, &model, &input, &part).await?;
+    record(step, &version, Duration::ZERO, unreadable.failed(), unreadable.failed());
+    let count = part.queries() as usize - unreadable.failed();
+    let outcomes = predict(step, &version, &model, &queries, count, &mut notes.values).await?;
     step.update_report(|report| report.is_computed = true);
     serving.wake();
 
     let owner = step.grant.step.task.owner().to_owned();
     let encode = move || {
+        let outcomes = with_unreadable(outcomes, &unreadable);
         let results = tabulate(&part, &owner, &outcomes).map_err(StepError::fatal)?;
-        let results = table::prepend_columns(&inputs, &keep, &results).map_err(StepError::fatal)?;
-        Ok(table::encode(&with_text_columns(&results, if dataset.is_some() { 0 } else { keep.len() })?))
+        let results = table::prepend_columns(&kept, &input.keep, &results).map_err(StepError::fatal)?;
+        let is_one_table = matches!(part, TaskPart::Rows { file: None, .. });
+        Ok(table::encode(&with_text_columns(&results, if is_one_table { 0 } else { input.keep.len() })?))
     };
     let upload = serving.link.begin_upload().await?;
-    let chunk = upload.put(blocking(encode).await?).await?;
+    let mut chunks = vec![upload.put(blocking(encode).await?).await?];
+    let found = notes.notes();
+    version.meter.record_warnings(&found);
+    if !found.is_empty() {
+        chunks.push(upload.put(notes.encode()).await?);
+    }
     let report = step.report();
-    let digest = chunk.digest;
+    let digest = chunks[0].digest;
     let finish = |content| TaskChange::FinishPart {
         index,
         result: PartResult::new(content, report.queries_done, report.queries_failed),
     };
-    step.commit_content(&upload, vec![chunk], digest, finish).await
-}
-
-/// Returns the columns to pass to a model. One that takes its columns by position must not get those to keep.
-#[doc(hidden)]
-pub fn model_columns(model: &InferencePipeline, rows: &RecordBatch, keep: &[String]) -> RecordBatch {
-    let mut rows = rows.clone();
-    if model.signature().columns.is_none() {
-        let schema = rows.schema();
-        let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
-        let kept = table::find_columns(keep, &names).unwrap_or_default();
-        (0..names.len()).rev().filter(|at| kept.contains(at)).for_each(|at| drop(rows.remove_column(at)));
-    }
-    rows
+    step.commit_content(&upload, chunks, digest, Vec::new(), finish).await
 }
 
 /// Converts the first `count` columns to text. The same column of different files may have different types.
@@ -115,31 +119,63 @@ fn with_text_columns(rows: &RecordBatch, count: usize) -> Result<RecordBatch, St
 
 async fn fetch(
     step: &RunningStep,
+    model: &Arc<InferencePipeline>,
+    input: &Arc<TaskInput>,
     part: &TaskPart,
-    dataset: Option<Digest>,
-) -> Result<PartQueries, StepError> {
+) -> Result<PartInput, StepError> {
     match part {
-        TaskPart::Rows { chunk, rows, .. } => {
-            let bytes = match (step.cached_chunk(dataset.unwrap_or(step.grant.input), *chunk).await, dataset)
-            {
-                (Err(LinkError::NoBlob(_)), Some(id)) if step.serving.link.record(id).await?.is_none() => {
-                    let why =
-                        format!("dataset {} was deleted: upload it again, and submit a new task", id.short());
-                    return Err(StepError::Fatal(why));
-                }
-                (bytes, _) => bytes?,
-            };
-            let batch = blocking(move || table::decode_shared(bytes).map_err(StepError::fatal)).await?;
-            if rows.start > rows.end || rows.end > batch.num_rows() as u64 {
-                return Err(StepError::fatal("a chunk has fewer rows than the task records"));
+        TaskPart::Rows { chunk, rows, offset, .. } => {
+            let stored = fetch_rows(step, input.dataset, *chunk, rows.clone()).await?;
+            let mut kept = Vec::new();
+            for (chunk, rows) in input.kept_rows(offset + rows.start..offset + rows.end) {
+                kept.push(fetch_rows(step, None, chunk, rows).await?);
             }
-            Ok(PartQueries::Rows(batch.slice(rows.start as usize, part.queries() as usize)))
+            if kept.is_empty() {
+                kept.push(stored.clone());
+            }
+            let model = model.clone();
+            let input = input.clone();
+            let rows =
+                blocking(move || TaskRows::decode(&model, &input, &stored).map_err(StepError::fatal)).await?;
+            Ok(PartInput {
+                queries: PartQueries::Rows(rows.valid),
+                unreadable: rows.errors,
+                kept,
+                notes: PartNotes::new(rows.notes),
+            })
         }
         TaskPart::Images(files) => {
             let fetches: Vec<_> = files.iter().map(|file| fetch_image(step, file)).collect();
-            Ok(PartQueries::Images(stream::iter(fetches).buffered(FETCH_CONCURRENCY).try_collect().await?))
+            let files = stream::iter(fetches).buffered(FETCH_CONCURRENCY).try_collect().await?;
+            Ok(PartInput {
+                queries: PartQueries::Images(files),
+                unreadable: RowErrors::default(),
+                kept: Vec::new(),
+                notes: PartNotes::new(Vec::new()),
+            })
         }
     }
+}
+
+/// Returns rows of a chunk of `dataset`, or else of the task's input.
+async fn fetch_rows(
+    step: &RunningStep,
+    dataset: Option<Digest>,
+    chunk: Digest,
+    rows: Range<u64>,
+) -> Result<RecordBatch, StepError> {
+    let bytes = match (step.cached_chunk(dataset.unwrap_or(step.grant.input), chunk).await, dataset) {
+        (Err(LinkError::NoBlob(_)), Some(id)) if step.serving.link.record(id).await?.is_none() => {
+            let why = format!("dataset {} was deleted: upload it again, and submit a new task", id.short());
+            return Err(StepError::Fatal(why));
+        }
+        (bytes, _) => bytes?,
+    };
+    let batch = blocking(move || table::decode_shared(bytes).map_err(StepError::fatal)).await?;
+    if rows.start > rows.end || rows.end > batch.num_rows() as u64 {
+        return Err(StepError::fatal("a chunk has fewer rows than the task records"));
+    }
+    Ok(batch.slice(rows.start as usize, (rows.end - rows.start) as usize))
 }
 
 /// The inner error fails the query alone.
@@ -179,6 +215,7 @@ async fn predict(
     model: &Arc<InferencePipeline>,
     queries: &PartQueries,
     count: usize,
+    report: &mut CategoryReport,
 ) -> Result<Vec<Outcome>, StepError> {
     let mut outcomes = Vec::new();
     let mut turn: Option<Turn> = None;
@@ -197,7 +234,8 @@ async fn predict(
         let size =
             if matches!(queries, PartQueries::Images(_)) { size.min(MAX_IMAGES_PER_CALL) } else { size };
         let (done, failed) = match call(model, version, queries, next..next + size).await {
-            Ok(predicted) => {
+            Ok((predicted, found)) => {
+                report.merge(found);
                 outcomes.push(Ok(predicted));
                 limit = limit.saturating_mul(2);
                 faults = 0;
@@ -216,19 +254,24 @@ async fn predict(
                         "the model failed on {faults} queries in a row: {problem}"
                     )));
                 }
-                outcomes.push(Err(without_row(&problem.detail)));
+                outcomes.push(Err(without_position(&problem.detail)));
                 (1, 1)
             }
         };
         next += done;
         let time = std::mem::replace(&mut charged_until, Instant::now()).elapsed();
-        version.meter.record_task_work(time, done as u64, failed);
-        step.update_report(|report| {
-            report.queries_done += done as u64;
-            report.queries_failed += failed;
-        });
+        record(step, version, time, done, failed);
     }
     Ok(outcomes)
+}
+
+/// Counts queries that got a result or failed, and their slot time.
+fn record(step: &RunningStep, version: &ServedVersion, time: Duration, done: usize, failed: usize) {
+    version.meter.record_task_work(time, done as u64, failed as u64);
+    step.update_report(|report| {
+        report.queries_done += done as u64;
+        report.queries_failed += failed as u64;
+    });
 }
 
 async fn call(
@@ -236,7 +279,7 @@ async fn call(
     version: &ServedVersion,
     queries: &PartQueries,
     range: Range<usize>,
-) -> Result<RecordBatch, Problem> {
+) -> Result<(RecordBatch, CategoryReport), Problem> {
     let batch = match queries {
         PartQueries::Rows(rows) => Queries::Rows(rows.slice(range.start, range.len())),
         PartQueries::Images(files) => {
@@ -244,59 +287,4 @@ async fn call(
         }
     };
     model.predict_batch(batch, Some(version.meter.clone())).await
-}
-
-/// Removes the position from the error of a batch of one query. The output states the real one.
-fn without_row(detail: &str) -> String {
-    let prefixes = ["row 1, ", "row 1: ", "image 1: "];
-    prefixes.iter().find_map(|prefix| detail.strip_prefix(prefix)).unwrap_or(detail).into()
-}
-
-/// Returns one row per query: where it came from, its prediction, and its error. If all queries failed, there are no
-/// columns for predictions.
-fn tabulate(part: &TaskPart, owner: &str, outcomes: &[Outcome]) -> Result<RecordBatch, ArrowError> {
-    let mut columns: Vec<(String, ArrayRef, bool)> = Vec::new();
-    let mut add = |name: &str, values: ArrayRef| columns.push((name.into(), values, true));
-    match part {
-        TaskPart::Rows { file, rows, offset, .. } => {
-            if let Some(file) = file {
-                add("file", Arc::new(StringArray::from_iter_values(rows.clone().map(|_| file))));
-            }
-            add(
-                "row",
-                Arc::new(Int64Array::from_iter_values(rows.clone().map(|row| (offset + row + 1) as i64))),
-            );
-        }
-        TaskPart::Images(files) => {
-            add(
-                "file",
-                Arc::new(StringArray::from_iter_values(files.iter().map(|file| file.key.relative_to(owner)))),
-            );
-        }
-    }
-    let schema = outcomes.iter().flatten().next().map(RecordBatch::schema);
-    for field in schema.iter().flat_map(|schema| schema.fields()) {
-        let values = outcomes.iter().map(|outcome| match outcome {
-            Ok(rows) => column_or_nulls(rows, field),
-            Err(_) => new_null_array(field.data_type(), 1),
-        });
-        let values: Vec<ArrayRef> = values.collect();
-        add(
-            field.name(),
-            arrow_select::concat::concat(&values.iter().map(AsRef::as_ref).collect::<Vec<_>>())?,
-        );
-    }
-    let errors = outcomes.iter().flat_map(|outcome| match outcome {
-        Ok(rows) => std::iter::repeat_n(None, rows.num_rows()),
-        Err(reason) => std::iter::repeat_n(Some(reason.as_str()), 1),
-    });
-    add(ERROR_COLUMN, Arc::new(errors.collect::<StringArray>()));
-    RecordBatch::try_from_iter_with_nullable(columns)
-}
-
-/// Returns the column of `rows` that has the field's name, or else missing values.
-pub(super) fn column_or_nulls(rows: &RecordBatch, field: &arrow_schema::Field) -> ArrayRef {
-    rows.column_by_name(field.name())
-        .cloned()
-        .unwrap_or_else(|| new_null_array(field.data_type(), rows.num_rows()))
 }

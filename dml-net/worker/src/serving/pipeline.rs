@@ -179,20 +179,26 @@ impl InferencePipeline {
         }
     }
 
-    /// Predicts a task's rows or images without blocking the async threads.
+    /// Predicts a task's rows or images without blocking the async threads, and reports their doubtful values.
     pub async fn predict_batch(
         self: &Arc<Self>,
         queries: Queries,
         meter: Option<Arc<Meter>>,
-    ) -> Result<RecordBatch, Problem> {
-        fn call(meter: Option<&Meter>) -> Invocation<'_> {
-            Invocation { meter: meter.map(|meter| (meter, Mode::Task)), ..Invocation::default() }
+    ) -> Result<(RecordBatch, CategoryReport), Problem> {
+        fn call<'a>(meter: Option<&'a Meter>, report: &'a mut CategoryReport) -> Invocation<'a> {
+            let meter = meter.map(|meter| (meter, Mode::Task));
+            Invocation { meter, categories: Some(report), ..Invocation::default() }
         }
+        let mut report = CategoryReport::default();
         if !self.is_blocking() {
-            return self.predict(queries, call(meter.as_deref())).await?.into_table();
+            let predictions = self.predict(queries, call(meter.as_deref(), &mut report)).await?;
+            return Ok((predictions.into_table()?, report));
         }
         let pipeline = self.clone();
-        let predict = move || pipeline.predict_blocking(queries, call(meter.as_deref()))?.into_table();
+        let predict = move || {
+            let predictions = pipeline.predict_blocking(queries, call(meter.as_deref(), &mut report))?;
+            Ok((predictions.into_table()?, report))
+        };
         tokio::task::spawn_blocking(predict).await.map_err(|error| Problem::internal(error.to_string()))?
     }
 }

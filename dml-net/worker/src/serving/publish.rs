@@ -4,23 +4,26 @@ use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use dml_compute::table::{self, OutputFormat, TableWriter};
 use dml_core::{
-    Chunk,
+    Chunk, Note,
     id::Digester,
     ledger::{PartResult, TaskChange},
 };
 use dml_net_client::link::{CONTENT_CHUNK_BYTES, Link, Upload};
+use dml_net_protocol::view::MaxFailed;
 
 use super::{
-    part::column_or_nulls,
+    part_notes::PartNotes,
+    part_output::{column_or_nulls, first_error},
     step::{RunningStep, StepError, blocking},
     task_input::TaskInput,
 };
 
-/// Writes the output, one part at a time, and commits it.
+/// Writes the output, one part at a time, and commits it with the notes of all parts.
 pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     let link = &step.serving.link;
     let results = &step.grant.results;
-    let TaskInput { extension, keep, .. } = step.input().await?;
+    let TaskInput { extension, keep, max_failed, .. } = step.input().await?;
+    let failures = check_failures(link, results, max_failed.unwrap_or(MaxFailed::ANY)).await?;
     let kept = keep.len();
     let format = OutputFormat::from_extension(&extension);
     let mut writer =
@@ -28,12 +31,16 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     // A part in which every query failed lacks the columns of the predictions.
     let complete = results.iter().find(|result| result.failed < result.queries).or(results.first());
     let schema =
-        fetch(link, complete.ok_or_else(|| StepError::fatal("the task has no parts"))?).await?.schema();
+        fetch(link, complete.ok_or_else(|| StepError::fatal("the task has no parts"))?).await?.0.schema();
     let upload = &link.begin_upload().await?;
     let mut output =
         OutputChunks { upload, pending: Vec::new(), digester: Digester::default(), stored: Vec::new() };
+    let mut notes = PartNotes::new(Vec::new());
     for result in results {
-        let rows = fetch(link, result).await?;
+        let (rows, has_notes) = fetch(link, result).await?;
+        if has_notes {
+            notes.merge(fetch_notes(link, result).await?);
+        }
         let schema = schema.clone();
         let bytes;
         (writer, bytes) = blocking(move || {
@@ -46,17 +53,43 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     output.write(&writer.finish().map_err(StepError::fatal)?).await?;
     output.flush().await?;
     let file = format!("tasks/{}.{extension}", step.grant.step.task.name());
-    step.commit_content(upload, output.stored, output.digester.finish(), |content| TaskChange::Publish {
-        file,
-        content,
+    let notes = failures.into_iter().chain(notes.notes()).collect();
+    step.commit_content(upload, output.stored, output.digester.finish(), notes, |content| {
+        TaskChange::Publish { file, content }
     })
     .await
 }
 
-async fn fetch(link: &Link, result: &PartResult) -> Result<RecordBatch, StepError> {
-    // A result is a single chunk, which therefore has the digest of the whole content.
+/// Fails the task if too many queries have failed. Returns a warning if any have.
+async fn check_failures(
+    link: &Link,
+    results: &[PartResult],
+    limit: MaxFailed,
+) -> Result<Option<Note>, StepError> {
+    let Some(first) = results.iter().find(|result| result.failed > 0) else { return Ok(None) };
+    let (rows, _) = fetch(link, first).await?;
+    let failed = results.iter().map(|result| result.failed).sum();
+    let queries = results.iter().map(|result| result.queries).sum();
+    let checked = limit.report(failed, queries, first_error(&rows).unwrap_or_default());
+    checked.map_err(|problem| StepError::Fatal(problem.detail))
+}
+
+/// Returns the rows of a result, and `true` if notes follow them.
+async fn fetch(link: &Link, result: &PartResult) -> Result<(RecordBatch, bool), StepError> {
+    // A result has the digest of its first chunk, and the size of all.
     let bytes = link.chunk(result.content.id, result.content.digest).await?;
-    blocking(move || table::decode_shared(bytes).map_err(StepError::fatal)).await
+    let has_notes = result.content.bytes > bytes.len() as u64;
+    Ok((blocking(move || table::decode_shared(bytes).map_err(StepError::fatal)).await?, has_notes))
+}
+
+async fn fetch_notes(link: &Link, result: &PartResult) -> Result<PartNotes, StepError> {
+    let chunks = link.content_chunks(result.content.id).await?.unwrap_or_default();
+    let chunk = chunks
+        .get(1)
+        .ok_or_else(|| StepError::Transient("a part's result is on no reachable db node".into()))?;
+    let bytes = link.chunk(result.content.id, chunk.digest).await?;
+    // A newer worker may know the format.
+    blocking(move || PartNotes::decode(&bytes).map_err(StepError::Transient)).await
 }
 
 /// Adds the columns that `rows` lacks. The first `kept` ones are matched by position, because they are renamed only if a

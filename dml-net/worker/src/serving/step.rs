@@ -1,7 +1,7 @@
 //! What the steps of a task have in common: reading its input, and committing a result to the ledger.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -64,13 +64,11 @@ pub(super) struct RunningStep {
     pub(super) serving: Arc<Serving>,
     pub(super) grant: StepGrant,
     report: Mutex<StepReport>,
-    /// The notes that go with the end of the task, whether it succeeds or fails.
-    pub(super) notes: OnceLock<Vec<Note>>,
 }
 
 impl RunningStep {
     pub(super) fn new(serving: Arc<Serving>, grant: StepGrant) -> Self {
-        Self { serving, grant, report: Mutex::default(), notes: OnceLock::new() }
+        Self { serving, grant, report: Mutex::default() }
     }
 
     pub(super) fn report(&self) -> StepReport {
@@ -106,12 +104,13 @@ impl RunningStep {
         blocking(move || TaskInput::decode(&bytes).map_err(StepError::Transient)).await
     }
 
-    /// Replicates stored chunks, whose concatenation has this digest, and commits the change that refers to them.
+    /// Replicates stored chunks, and commits the change that refers to them by this digest.
     pub(super) async fn commit_content(
         &self,
         upload: &Upload,
         chunks: Vec<Chunk>,
         digest: Digest,
+        notes: Vec<Note>,
         change: impl FnOnce(ContentRef) -> TaskChange,
     ) -> Result<(), StepError> {
         let link = &self.serving.link;
@@ -121,18 +120,21 @@ impl RunningStep {
         let response = retry(|| link.read_ledger(&request)).await?;
         let stamp = response.listing.map_err(rejected)?.stamp;
         let (id, _) = upload.create_content(stamp, response.min_replicas, chunks).await?;
-        self.commit(change(ContentRef::new(id, stamp, bytes, digest))).await
+        self.commit(change(ContentRef::new(id, stamp, bytes, digest)), notes).await
     }
 
     pub(super) async fn fail_task(&self, reason: &str) -> Result<(), StepError> {
-        self.commit(TaskChange::Fail(reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into())).await
+        self.commit(
+            TaskChange::Fail(reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into()),
+            Vec::new(),
+        )
+        .await
     }
 
-    async fn commit(&self, change: TaskChange) -> Result<(), StepError> {
+    async fn commit(&self, change: TaskChange, notes: Vec<Note>) -> Result<(), StepError> {
         let id = Digest::of_value(&(random(), random()));
         let command = Command::new(id, self.actor(), self.grant.step.task.clone(), Operation::Task(change));
-        let command =
-            command.map_err(StepError::fatal)?.with_notes(self.notes.get().cloned().unwrap_or_default());
+        let command = command.map_err(StepError::fatal)?.with_notes(notes);
         retry(|| self.serving.link.write_ledger(&command)).await?.map(drop).map_err(rejected)
     }
 }

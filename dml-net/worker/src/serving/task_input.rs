@@ -9,7 +9,7 @@ use dml_core::{Chunk, Digest, ledger::Key};
 use dml_net_protocol::view::MaxFailed;
 use serde::{Deserialize, Serialize};
 
-/// The latest version of the format. An input that needs none of its fields has version 1, which earlier workers read.
+/// The latest version of the format. An input that earlier workers treat correctly has version 1.
 const FORMAT: u32 = 2;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -22,6 +22,9 @@ pub struct TaskInput {
     /// The extension of the output file.
     pub extension: String,
     pub parts: Vec<TaskPart>,
+    /// The missing markers that the dataset was uploaded with. They replace the model's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
     /// The share of queries that may fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<MaxFailed>,
@@ -78,10 +81,22 @@ impl TaskInput {
             keep,
             extension,
             parts,
+            missing: Vec::new(),
             max_failed: None,
             has_row_errors: false,
             kept_chunks: Vec::new(),
         }
+    }
+
+    /// Returns the [`Self::kept_chunks`] that hold these rows of the table, with the rows within each.
+    pub(super) fn kept_rows(&self, rows: Range<u64>) -> Vec<(Digest, Range<u64>)> {
+        let mut start = 0;
+        let ranges = self.kept_chunks.iter().map(|chunk| {
+            let within = rows.start.saturating_sub(start)..rows.end.saturating_sub(start).min(chunk.rows);
+            start += chunk.rows;
+            (chunk.digest, within)
+        });
+        ranges.filter(|(_, within)| !within.is_empty()).collect()
     }
 
     pub fn encode(mut self) -> Vec<u8> {
@@ -108,6 +123,14 @@ mod tests {
     const VERSION_2: &str = include_str!("../../tests/fixtures/task-input-2.json");
 
     #[test]
+    fn the_kept_rows_of_a_part_may_span_chunks() {
+        let digest = |n| Digest::from_bytes([n; 32]);
+        let mut input = TaskInput::new(None, Vec::new(), "csv".into(), Vec::new());
+        input.kept_chunks = (0..4).map(|n| Chunk { digest: digest(n), rows: 10, bytes: 9 }).collect();
+        assert_eq!(input.kept_rows(13..30), [(digest(1), 3..10), (digest(2), 0..10)]);
+    }
+
+    #[test]
     fn version_1_is_written_and_read() {
         let digest = Digest::from_bytes([1; 32]);
         let image =
@@ -129,6 +152,7 @@ mod tests {
         let digest = Digest::from_bytes([1; 32]);
         let rows = TaskPart::Rows { file: None, chunk: digest, rows: 0..5, offset: 0 };
         let input = TaskInput {
+            missing: vec!["-1".into()],
             max_failed: MaxFailed::new(0.25),
             has_row_errors: true,
             kept_chunks: vec![Chunk { digest, rows: 5, bytes: 9 }],

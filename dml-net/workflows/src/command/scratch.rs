@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use dml_compute::table::OutputFormat;
 use dml_net_protocol::{
     format::{counted, size},
+    literal,
     routes::FILE_PREFIX,
     view::UploadOptions,
 };

@@ -52,6 +52,7 @@ impl Step for Evaluate {
         };
         context.progress(format!("evaluating {model}"));
         let report = context.client().evaluate(&model, &arguments.dataset).await?;
+        context.add_notes(&context.client().check_categories(&model, &arguments.dataset).await?);
         let scores =
             Vec::from_iter(report.metric_names().map(|name| format!("{name} {}", metric(&report, name))));
         context.log(format!("{model} on {}: {}", evaluated_rows(&report), scores.join(", ")));

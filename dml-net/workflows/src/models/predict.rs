@@ -1,6 +1,6 @@
 //! The `predict` step.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use async_trait::async_trait;
 use dml_compute::table::OutputFormat;
@@ -9,14 +9,16 @@ use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::{count, counted},
     literal,
+    routes::FILE_PREFIX,
     view::{
-        DatasetView, DownloadOptions, NewRequirements, NewTask, PredictionRequest, PredictionView, TaskState,
-        TaskView, UploadOptions,
+        DatasetView, DownloadOptions, MaxFailed, NewRequirements, NewTask, PredictionRequest, PredictionView,
+        TaskState, TaskView, UploadOptions, failed_rows, read_options,
     },
 };
 use futures_util::TryStreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::{
     if_found,
@@ -45,6 +47,11 @@ pub(crate) struct PredictArguments {
     /// The input columns to copy in front of the predictions, such as an ID.
     #[serde(default)]
     keep: Vec<String>,
+    /// Reading options for a file, such as `decimal = ","`. They override the formats of the model's training file.
+    #[serde(default)]
+    read: BTreeMap<String, Value>,
+    /// The share of rows that may fail, from 0 to 1. The step fails if more do, or all of them.
+    max_failed: Option<MaxFailed>,
     /// The name of the resulting dataset. Defaults to `WORKFLOW.STEP`.
     name: Option<String>,
     /// The resources that each work unit needs, if a `model` predicts.
@@ -58,7 +65,7 @@ pub(crate) struct PredictOutputs {
     dataset: String,
     /// The number of rows.
     rows: u64,
-    /// The number of rows that a deployment could not predict. The column `error` has the reasons.
+    /// The number of rows that could not be predicted. The column `error` has the reasons.
     failed_rows: u64,
     /// The model that made the predictions: its ID, or `NAME@NUMBER`.
     model: String,
@@ -76,6 +83,7 @@ impl Step for Predict {
         } else if arguments.deployment.is_some() && arguments.requires != NewRequirements::default() {
             check.error("requires", "a deployment predicts on its own workers: remove requires");
         }
+        check.read_options(&arguments.read);
     }
 
     async fn run(
@@ -83,12 +91,24 @@ impl Step for Predict {
         arguments: PredictArguments,
         context: &StepContext,
     ) -> Result<PredictOutputs, StepError> {
+        if !arguments.read.is_empty() && !arguments.dataset.starts_with(FILE_PREFIX) {
+            return Err(StepError::permanent(
+                "read applies only to file:NAME: move it to the step that imports the dataset",
+            ));
+        }
         let name = arguments.name.unwrap_or_else(|| context.default_name());
         let mut upload = literal!(UploadOptions { name: Some(name), ..UploadOptions::default() });
         for column in &arguments.keep {
             upload.read.set("keep", column).map_err(StepError::permanent)?;
         }
-        let batch = Batch { context, dataset: arguments.dataset, keep: arguments.keep, upload };
+        let batch = Batch {
+            context,
+            dataset: arguments.dataset,
+            keep: arguments.keep,
+            read: arguments.read,
+            max_failed: arguments.max_failed,
+            upload,
+        };
         match (arguments.model, arguments.deployment) {
             (Some(model), None) => batch.with_model(&model, arguments.requires).await,
             (None, Some(deployment)) => batch.with_deployment(&deployment).await,
@@ -123,6 +143,8 @@ struct Batch<'a> {
     context: &'a StepContext,
     dataset: String,
     keep: Vec<String>,
+    read: BTreeMap<String, Value>,
+    max_failed: Option<MaxFailed>,
     upload: UploadOptions,
 }
 
@@ -131,31 +153,64 @@ impl Batch<'_> {
         let client = self.context.client();
         let arrow = OutputFormat::Arrow.media_type();
         let options = literal!(DownloadOptions { keep: self.keep.clone(), ..DownloadOptions::default() });
-        let (model, rows) = match resolve_model(client, model).await? {
+        let (model, rows, failed) = match resolve_model(client, model).await? {
             ResolvedModel::Single(model) => {
-                let id = self.run_prediction(&model, requires).await?;
-                (model, client.download_results(&id, arrow, &options).await?)
+                let (id, failed) = self.run_prediction(&model, requires).await?;
+                self.context.add_notes(&client.prediction_notes(&id).await?);
+                (model, client.download_results(&id, arrow, &options).await?, failed)
             }
             ResolvedModel::Ensemble(training) => {
+                let inputs = client
+                    .prepare_inputs(&training, &self.table_for(&training).await?, Some(self.limit()))
+                    .await?;
+                let dataset = inputs.id.to_string();
+                self.context.add_notes(&inputs.notes);
+                self.context.add_notes(&client.check_categories(&training, &dataset).await?);
                 let (rows, members) =
-                    client.download_ensemble_results(&training, &self.dataset, arrow, &options).await?;
+                    client.download_ensemble_results(&training, &dataset, arrow, &options).await?;
                 if let Some(members) = members {
                     self.context.log(format!("only {members} members of the ensemble are available"));
                 }
-                (training, rows)
+                (training, rows, failed_rows(&inputs))
             }
         };
         self.context.progress("storing the predictions");
         let stored = client
             .create_dataset(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
             .await?;
-        Ok(self.outputs(&stored, model, 0))
+        Ok(self.outputs(&stored, model, failed))
     }
 
-    /// Runs a batch prediction without holding a slot, and returns its ID.
-    async fn run_prediction(&self, model: &str, requires: NewRequirements) -> Result<String, StepError> {
+    /// Returns the limit for requests in which an invalid row would otherwise fail all.
+    fn limit(&self) -> MaxFailed {
+        self.max_failed.unwrap_or(MaxFailed::ANY)
+    }
+
+    /// Returns the table to predict. A file with reading options is first stored as a dataset.
+    async fn table_for(&self, model: &str) -> Result<String, StepError> {
+        let Some(file) = self.dataset.strip_prefix(FILE_PREFIX).filter(|_| !self.read.is_empty()) else {
+            return Ok(self.dataset.clone());
+        };
+        let options = literal!(UploadOptions {
+            model: Some(model.into()),
+            read: read_options(&self.read).map_err(StepError::permanent)?,
+            max_failed: Some(self.limit()),
+            ..UploadOptions::default()
+        });
+        let stored = self.context.client().import_file(file, &options).await?;
+        self.context.add_notes(&stored.notes);
+        Ok(stored.id.to_string())
+    }
+
+    /// Runs a batch prediction without holding a slot, and returns its ID and the number of failed rows.
+    async fn run_prediction(
+        &self,
+        model: &str,
+        requires: NewRequirements,
+    ) -> Result<(String, u64), StepError> {
         let client = self.context.client();
-        let mut request = PredictionRequest::new(model, &self.dataset);
+        let mut request = PredictionRequest::new(model, self.table_for(model).await?);
+        request.max_failed = Some(self.limit());
         request.name.clone_from(&self.upload.name);
         request.requires = requires;
         let mut prediction = client.create_prediction(&request).await?;
@@ -171,13 +226,15 @@ impl Batch<'_> {
         };
         match client.watch_prediction(&id, show).await?.error {
             Some(error) => Err(StepError::new(format!("the prediction failed: {error}"))),
-            None => Ok(id),
+            None => Ok((id, prediction.inputs.rows_failed)),
         }
     }
 
     async fn with_deployment(&self, deployment: &str) -> Result<PredictOutputs, StepError> {
         let new = literal!(NewTask {
             keep: self.keep.clone(),
+            read: self.read.clone(),
+            max_failed: self.max_failed,
             format: Some("feather".into()),
             ..NewTask::dataset(&self.dataset)
         });
@@ -212,6 +269,7 @@ impl Batch<'_> {
             self.context.progress(format!("{} of {} rows", count(task.queries_done), count(task.queries)));
             task = self.context.client().task(&task.id, POLL_INTERVAL).await?;
         }
+        self.context.add_notes(&task.notes);
         if task.state == TaskState::Success {
             return Ok(task);
         }
@@ -220,11 +278,8 @@ impl Batch<'_> {
     }
 
     fn outputs(&self, stored: &DatasetView, model: String, failed_rows: u64) -> PredictOutputs {
-        self.context
-            .log(format!("{model} predicted {}", counted(stored.rows.saturating_sub(failed_rows), "row")));
-        if failed_rows > 0 {
-            self.context.log(format!("{} failed: see the column 'error'", counted(failed_rows, "row")));
-        }
+        let predicted = counted(stored.rows.saturating_sub(failed_rows), "row");
+        self.context.log(format!("{model} predicted {predicted}, and {} failed", count(failed_rows)));
         PredictOutputs { dataset: stored.id.to_string(), rows: stored.rows, failed_rows, model }
     }
 }

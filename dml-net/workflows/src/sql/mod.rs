@@ -96,7 +96,7 @@ impl Step for SqlStep {
                 let sources = tables.clone();
                 let ((formats, notes), result) =
                     blocking(move || Ok((result.formats(&sources)?, result))).await?;
-                notes.iter().for_each(|note| context.log(format!("warning: {note}")));
+                context.add_notes(&notes);
                 let upload =
                     |chunks| context.client().upload(&name, OutputFormat::Arrow.media_type(), chunks);
                 let dataset = upload_batches(move |sink| result.for_each_batch(sink), upload).await?;

@@ -1,0 +1,153 @@
+//! Reading the tables of a task by the signature of its model.
+
+use std::sync::Arc;
+
+use dml_compute::table::{
+    BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, condense, find_columns,
+};
+use dml_core::{Chunk, Dataset, Note, ledger::Item};
+use dml_net_client::link::Upload;
+use dml_net_protocol::problem::Problem;
+use dml_net_worker::serving::{InferencePipeline, task_input::TaskInput};
+use tokio::runtime::Handle;
+
+use crate::{
+    Context,
+    content::ContentReader,
+    datasets::{import, model_input::is_inherited, upload},
+    lookup::internal_error,
+    models::scan,
+};
+
+/// A table of queries.
+pub(super) struct Source {
+    /// The value of the output's column `file`, if it has one.
+    pub(super) file: Option<String>,
+    pub(super) table: Arc<Dataset>,
+    notes: Vec<Note>,
+}
+
+/// The tables of a task that is being submitted.
+pub(super) struct TaskTables<'a> {
+    cx: &'a Context,
+    destination: &'a Upload,
+    model: &'a InferencePipeline,
+    options: ReadOptions,
+    pub(super) sources: Vec<Source>,
+    /// The chunks that were stored for the task.
+    pub(super) chunks: Vec<Chunk>,
+}
+
+impl<'a> TaskTables<'a> {
+    pub(super) fn new(
+        cx: &'a Context,
+        destination: &'a Upload,
+        model: &'a InferencePipeline,
+        options: ReadOptions,
+    ) -> Self {
+        Self { cx, destination, model, options, sources: Vec::new(), chunks: Vec::new() }
+    }
+
+    /// Adds a dataset, which the parts decode.
+    pub(super) async fn add_dataset(&mut self, name: &str, input: &mut TaskInput) -> Result<(), Problem> {
+        let details = import::resolve_dataset(self.cx, name, None).await?;
+        let table = self.cx.worker.dataset(details.id).await?;
+        input.dataset = Some(details.id);
+        input.missing = details.formats.missing;
+        let signature = self.model.signature().table;
+        let mut notes = details.notes;
+        notes.retain(|note| note.warning && signature.is_none_or(|signature| is_inherited(note, signature)));
+        self.add(Source { file: None, table, notes }, input);
+        Ok(())
+    }
+
+    /// Decodes and stores a file. A row that cannot be read is stored with its error.
+    pub(super) async fn add_file(
+        &mut self,
+        item: &Item,
+        file: Option<String>,
+        input: &mut TaskInput,
+    ) -> Result<(), Problem> {
+        let mut options = self.options.clone();
+        input.keep.iter().try_for_each(|column| options.set("keep", column))?;
+        let signature = self.model.signature();
+        let mut reader = signature.decoder(options).reader();
+        // A feature set must see its marker and its optional inputs.
+        if signature.feature_set.is_none() && signature.table.is_some() {
+            reader = reader.skipping_unused_columns();
+        }
+        let (table, mut notes) = self.store(item, reader).await?;
+        let names = table.columns.iter().map(|column| column.name.as_str());
+        notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
+        self.add(Source { file, table: Arc::new(table), notes }, input);
+        Ok(())
+    }
+
+    /// Adds a file that stands in for a dataset. A second pass infers the types of the columns to keep, as an upload would.
+    pub(super) async fn add_only_file(&mut self, item: &Item, input: &mut TaskInput) -> Result<(), Problem> {
+        self.add_file(item, None, input).await?;
+        if input.keep.is_empty() {
+            return Ok(());
+        }
+        let is_kept = |name: &str| input.keep.chunks(1).any(|kept| find_columns(kept, &[name]).is_ok());
+        // The other features identify the header again. A column with a known format is never left to inference.
+        let mut signature = InputSignature::default();
+        signature
+            .columns
+            .extend(self.model.signature().table.iter().flat_map(|table| &table.columns).cloned());
+        signature.columns.retain(|column| !is_kept(&column.name) || !column.format.is_empty());
+        let reader = RowDecoder::new(signature, self.options.clone()).reader();
+        let (kept, mut notes) = self.store(item, reader).await?;
+        notes.retain(|note| note.warning && note.columns.iter().any(|name| is_kept(name)));
+        // Inference leaves out a row index. The columns of the first pass are then kept, which are always complete.
+        let is_complete = scan::check_kept_columns(&kept, &input.keep).is_ok();
+        if let Some(source) =
+            self.sources.last_mut().filter(|source| is_complete && source.table.rows == kept.rows)
+        {
+            source.notes.extend(notes);
+            input.kept_chunks = kept.chunks;
+        }
+        Ok(())
+    }
+
+    /// Returns the notes of all tables. Among several files, a warning names its own.
+    pub(super) fn notes(&self) -> Vec<Note> {
+        let mut notes = Vec::new();
+        for source in &self.sources {
+            for mut note in source.notes.iter().cloned() {
+                if let Some(file) = source.file.as_ref().filter(|_| note.warning && self.sources.len() > 1) {
+                    note.message = format!("in '{file}', {}", note.message);
+                }
+                notes.push(note);
+            }
+        }
+        condense(notes)
+    }
+
+    fn add(&mut self, source: Source, input: &mut TaskInput) {
+        let table = &source.table;
+        // An earlier worker would predict the marked rows, and pass the column to a model that takes all by position.
+        if let Some(errors) = table.columns.iter().find(|column| column.name == ERROR_COLUMN) {
+            input.has_row_errors |= errors.nulls < table.rows || self.model.signature().table.is_none();
+        }
+        self.sources.push(source);
+    }
+
+    /// Parses a file into stored chunks.
+    async fn store(&mut self, item: &Item, reader: TableReader) -> Result<(Dataset, Vec<Note>), Problem> {
+        let reader =
+            reader.with_bad_rows(BadRows::Mark).assuming_json(upload::has_ndjson_extension(item.key.name()));
+        let permit = self.cx.upload_permits.acquire().await?;
+        let body = upload::BodyReader::spawn(ContentReader::open(self.cx, item).await?.read(0..u64::MAX));
+        let importer = self.cx.clone();
+        let runtime = Handle::current();
+        let destination = self.destination.clone();
+        let parse = move || {
+            let _permit = permit;
+            import::parse(&importer, &runtime, &destination, reader, body)
+        };
+        let (table, notes) = tokio::task::spawn_blocking(parse).await.map_err(internal_error)??;
+        self.chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
+        Ok((table, notes))
+    }
+}
