@@ -1,5 +1,7 @@
 //! Batch tasks through the REST API.
 
+mod reading;
+
 use std::time::Duration;
 
 use dml::{

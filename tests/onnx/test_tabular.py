@@ -174,6 +174,16 @@ def test_in_a_task_a_bad_row_fails_alone(server):
     assert_classified(output.drop(7), reference(model, {"X": np.delete(X, 7, axis=0)}), NAMES)
 
 
+@pytest.mark.parametrize(("name", "spec"), [("task-named", {"columns": FEATURES}), ("task-positional", None)])
+def test_a_task_has_one_output_row_per_input_row(server, name, spec):
+    server.deploy(name, from_lightgbm(lightgbm.LGBMClassifier, SPECIES), spec)
+    rows = "id," + ",".join(FEATURES) + "\na,mm,mm,mm\nb,39.1,18.7,181\nc,46.1,13.2,211\n,,,\n"
+    (server.directory / "gaps.csv").write_text(rows)
+    output = server.task(name, "gaps.csv", "--keep", "id")
+    assert list(output.columns[:4]) == ["id", "file", "row", "prediction"]
+    assert list(output["prediction"].isna()) == list(output["error"].notna()) == [True, False, False, False]
+
+
 def test_wrong_shapes_and_types_are_client_errors(server):
     server.deploy("strict", forest(SPECIES))
     for inputs, message in [

@@ -127,6 +127,28 @@ fn a_task_uploads_its_files_once_and_reports_failed_queries() {
 }
 
 #[test]
+fn tasks_and_runs_print_their_failed_rows_and_warnings() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "deploy birds/logistic").done();
+    fs::write(at.join("odd.csv"), [HEADER, &GENTOO.replace("Biscoe", "Ross"), UNREADABLE].concat()).unwrap();
+    assert_contains(
+        &run(at, "task submit birds odd.csv --max-failed 1% -o out.csv").failed(1),
+        &["1 of 2", "long"],
+    );
+    assert!(!at.join("out.csv").exists());
+    let submitted = run(at, "task submit birds odd.csv --missing long");
+    assert_contains(&submitted.err, &["0 of 2 queries failed", "warning: column 'island'", "Ross"]);
+    submitted.done();
+
+    let step = "steps.score.predict = { deployment = 'birds', dataset = 'file:tasks/inputs/odd.csv' }";
+    fs::write(at.join("score.toml"), format!("name = 'score'\n{step}\n")).unwrap();
+    let scored = run(at, "workflow run score.toml");
+    assert_contains(&scored.err, &["score: warning: 1 of 2 rows failed", "score: warning: column 'island'"]);
+    scored.done();
+}
+
+#[test]
 fn a_detached_task_resumes_with_the_embedded_cluster() {
     let directory = trained();
     let at = directory.path();

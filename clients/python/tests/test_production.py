@@ -96,6 +96,24 @@ def test_a_registered_model_outlives_its_training(cluster, table, training, tmp_
     assert [version.version for version in registry.versions("churn")] == [1]
 
 
+def test_a_task_reads_a_file_as_in_training_and_keeps_the_types_of_an_upload(cluster):
+    rows = [f"{n // 1000}.{n % 1000:03},5;{n % 7};{n}\n" for n in range(1000, 5000, 13)]
+    training = cluster.train(("amount;k;y\n" + "".join(rows)).encode(), "y", "ridge").wait()
+    deployment = cluster.deployments.deploy("amounts", training.best).wait()
+    queries = b"id;amount;k\n7;1.250;2\n3;2.500;5\n"
+    output = deployment.submit(queries, keep=["id", "k"]).to_polars()
+    assert output.columns == ["id", "k", "row", "prediction", "error"]
+    assert output.dtypes == [pl.Int64, pl.Int64, pl.Int64, pl.Float64, pl.String]
+    assert list(output["prediction"]) == pytest.approx([1250, 2500], abs=100)
+    assert deployment.submit([{"id": 7, "amount": 1250.5, "k": 2}], keep=["id"]).to_polars()["id"][0] == 7
+
+    queries += b"9;open;1\n"
+    assert deployment.submit(queries, max_failed=0, missing="open").wait().queries_done == 3
+    with pytest.raises(dml.OperationFailed, match="1 of 3"):
+        deployment.submit(queries, max_failed=0).wait()
+    assert cluster.files.list("tasks/inputs/") == []
+
+
 @pytest.mark.filterwarnings("ignore:.*drift needs at least")
 def test_a_deployment_predicts_online_and_in_tasks(cluster, table, training, tmp_path):
     deployment = cluster.deployments.deploy("churn", training.best).wait()

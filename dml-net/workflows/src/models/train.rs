@@ -82,9 +82,14 @@ pub(super) struct TrainingData {
 impl TrainingData {
     pub(super) async fn prepare(
         context: &StepContext,
-        dataset: String,
+        mut dataset: String,
         features: Option<Features>,
     ) -> Result<Self, StepError> {
+        if let Some(file) = dataset.strip_prefix(FILE_PREFIX) {
+            let imported = context.client().import_file(file, &UploadOptions::default()).await?;
+            context.add_notes(&imported.notes);
+            dataset = imported.id.to_string();
+        }
         match features {
             None => Ok(Self { dataset, columns: None, feature_set: None }),
             Some(Features::Columns(columns)) => {
@@ -95,11 +100,7 @@ impl TrainingData {
                 let number = client.feature_set(&name).await?.0.number();
                 let version =
                     format!("{}@{number}", Reference::parse(&name).map_err(StepError::permanent)?.name);
-                let raw = match dataset.strip_prefix(FILE_PREFIX) {
-                    Some(file) => client.import_file(file, &UploadOptions::default()).await?.id.to_string(),
-                    None => dataset,
-                };
-                let dataset = apply_feature_set(context, &version, &raw).await?;
+                let dataset = apply_feature_set(context, &version, &dataset).await?;
                 Ok(Self { dataset, columns: None, feature_set: Some(version) })
             }
         }
