@@ -241,6 +241,33 @@ async fn the_best_item_of_a_fan_out_becomes_a_canary() {
 }
 
 #[tokio::test]
+async fn steps_report_or_refuse_changed_inputs() {
+    let (_cluster, client) = with_tables().await;
+    let source = r#"
+        name = "change"
+        [steps]
+        a.train = { dataset = "houses", target = "price", features = ["lotsize"], models = [{ kind = "ridge" }] }
+        b.train = { dataset = "houses", target = "price", features = ["bedrooms"], models = [{ kind = "ridge" }] }
+        first.register = { name = "m", model = "${a.model}" }
+        second.register = { name = "${first.name}", model = "${b.model}" }
+        promote.alias = { model = "${first.model}", alias = "live" }
+        strict.deploy = { name = "strict", model = "${promote.name}@live", strict_inputs = true }
+        lenient.deploy = { name = "lenient", model = "${first.model}" }
+        warned.deploy = { name = "${lenient.deployment}", model = "${second.model}" }
+        refused = { allow_failure = true, deploy = { name = "${strict.deployment}", model = "${second.model}" } }
+        held = { after = ["strict"], alias = { model = "${second.model}", alias = "live" } }
+    "#;
+    let run = succeed(&client, source).await;
+    for (step, code) in [("warned", "inputs-changed"), ("held", "rollout-held")] {
+        let notes = &run.steps[step].status.notes;
+        assert!(notes.iter().any(|note| note.code == code), "{step}: {notes:?}");
+    }
+    assert!(run.steps["lenient"].status.notes.is_empty());
+    assert!(error(&run, "refused").contains("bedrooms"), "{run:?}");
+    assert_eq!(client.deployment("strict", Default::default()).await.unwrap().serving.unwrap(), "m@1");
+}
+
+#[tokio::test]
 async fn invalid_requests_fail_without_retries() {
     let (_cluster, client) = with_tables().await;
     let source = r#"

@@ -63,7 +63,12 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
                 api.ok("PUT", &format!("/v1/file-readers/{owner}:{name}?reader=sales"), Value::Null).await;
             }
             9 => api.deploy(&any("models").await).await,
-            10 => drop(api.finish("/v1/deployments/live/tasks", json!({"dataset": dataset})).await),
+            10 => {
+                api.finish("/v1/deployments/live/tasks", json!({"dataset": dataset})).await;
+                // This task has notes.
+                api.ok("PUT", "/v1/files/queries.csv", "x,y\n1,2\nmany,3\n".into()).await;
+                api.finish("/v1/deployments/live/tasks", json!({"files": ["queries.csv"]})).await;
+            }
             11 => {
                 let action = [format!("set.n = {number}"), "import.file = 'absent.csv'".into()];
                 let source = format!(

@@ -49,12 +49,11 @@ impl Step for Alias {
         let version = context.client().model_version(name, &selector.to_string()).await?;
         let number = version.version;
         let request = (name, alias, number, expect);
-        once(
-            context,
-            &request,
-            |client| async move { Ok(client.set_alias(name, alias, number, *expect).await?) },
-        )
+        let moved = once(context, &request, |client| async move {
+            Ok(client.set_alias(name, alias, number, *expect).await?)
+        })
         .await?;
+        context.add_notes(&moved.notes);
         context.log(format!("pointed {name}@{alias} to version {number}"));
         Ok(version.into())
     }

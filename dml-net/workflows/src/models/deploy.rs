@@ -122,6 +122,7 @@ async fn roll_out(
     model: &str,
 ) -> Result<DeploymentView, ChangeError> {
     let mut deployment = keyed.deploy(name, new).await?;
+    context.add_notes(&deployment.notes);
     context.release_slot();
     while deployment.loading.as_deref() == Some(model) {
         let loaded = deployment.assignments.iter().filter(|worker| worker.loaded).count();

@@ -108,7 +108,10 @@ pub(super) async fn register_once(
         new.expect = Some(newest);
         context.progress(format!("registering {name}"));
         match client.register(name, &new).await {
-            Ok(registered) => break client.model_version(name, &registered.version.to_string()).await?,
+            Ok(registered) => {
+                context.add_notes(&registered.notes);
+                break client.model_version(name, &registered.version.to_string()).await?;
+            }
             Err(error) if is_version_conflict(&error) => {}
             Err(error) => return Err(error.into()),
         }
