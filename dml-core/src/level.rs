@@ -76,7 +76,11 @@ impl Feature {
     pub const fn level(self) -> FeatureLevel {
         match self {
             Self::Recipe2 | Self::ObjectStorage | Self::Annotations => FeatureLevel(2),
-            Self::Restore | Self::InputFormats | Self::StrictInputs | Self::StoredNotes | Self::TaskInput2 => FeatureLevel(3),
+            Self::Restore
+            | Self::InputFormats
+            | Self::StrictInputs
+            | Self::StoredNotes
+            | Self::TaskInput2 => FeatureLevel(3),
         }
     }
 }

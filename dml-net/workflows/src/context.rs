@@ -15,7 +15,10 @@ use dml_core::{
     workflow::{AttemptReport, Grant},
 };
 use dml_net_client::{Client, client::outage::Outages};
-use dml_net_protocol::remedies::Interface;
+use dml_net_protocol::{
+    remedies::{Interface, OptionGroup, Syntax},
+    routes::FILE_PREFIX,
+};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -159,7 +162,7 @@ impl StepContext {
 
     /// Logs notes and warnings, and attaches them to the step, where the run's status shows them. Secrets are masked.
     pub fn add_notes(&self, notes: &[Note]) {
-        for mut note in Interface::of_step(&self.0.grant.step.kind).notes(notes) {
+        for mut note in self.interface().notes(notes) {
             for text in note.columns.iter_mut().chain([&mut note.code, &mut note.message]) {
                 *text = printable(&self.0.options.connections.redact(text), MAX_NOTE_TEXT_BYTES);
             }
@@ -219,6 +222,17 @@ impl StepContext {
 
     pub(super) fn take_cleanups(&self) -> Vec<BoxFuture<'static, ()>> {
         std::mem::take(&mut lock(&self.0.cleanups))
+    }
+
+    /// Returns the terms in which this step states remedies.
+    fn interface(&self) -> Interface {
+        let step = &self.0.grant.step;
+        let reads_file =
+            step.arguments["dataset"].as_str().is_some_and(|table| table.starts_with(FILE_PREFIX));
+        if step.kind == "predict" && reads_file {
+            return Interface::new(Syntax::Workflow, &[OptionGroup::Reading, OptionGroup::MaxFailed]);
+        }
+        Interface::of_step(&step.kind)
     }
 
     pub(super) fn notes(&self) -> Vec<Note> {

@@ -8,7 +8,8 @@ use dml_compute::table::{
     SignatureColumn, Statistics, TableError, condense, find_columns,
 };
 use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
-use dml_net_protocol::{problem::Problem, routes::FILE_PREFIX};
+use dml_net_protocol::{problem::Problem, routes::FILE_PREFIX, view::DatasetDetails};
+use dml_net_sql::FeatureSetVersion;
 use tokio::runtime::Handle;
 
 use super::{
@@ -41,22 +42,20 @@ impl ModelInput {
     pub(crate) async fn resolve(cx: &Context, text: &str, reader: &ModelReader) -> Result<Self, Problem> {
         let details = resolve_dataset(cx, text, Some(reader)).await?;
         let id = details.id;
-        let mut input =
-            Self { id, dataset: cx.worker.dataset(id).await?, notes: details.notes, decoder: None };
         let is_file = text.starts_with(FILE_PREFIX);
-        input.notes.retain(|note| note.warning && (is_file || is_inherited(note, &reader.signature)));
+        let mut notes = if is_file { details.notes } else { upload_warnings(&details, &reader.signature) };
+        notes.retain(|note| note.warning);
+        let mut input = Self { id, dataset: cx.worker.dataset(id).await?, notes, decoder: None };
         let names = input.dataset.columns.iter().map(|column| column.name.as_str());
         let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
-        let columns =
-            if is_file || is_derived { Vec::new() } else { matched_columns(&input.dataset, reader) };
+        let columns = if is_file || is_derived {
+            Vec::new()
+        } else {
+            matched_columns(&input.dataset.columns, &reader.signature)
+        };
         let has_other_types = columns.iter().any(|(trained, stored)| {
             stored.r#type != trained.r#type && !(stored.r#type.is_numeric() && trained.r#type.is_numeric())
         });
-        input.notes.extend(
-            columns
-                .iter()
-                .filter_map(|(trained, stored)| misread_thousands(trained, stored, &details.formats)),
-        );
         // The markers that a dataset was uploaded with replace the model's, as those of a request do.
         let own_markers = &details.formats.missing;
         let has_markers = own_markers.is_empty() && !reader.signature.missing.is_empty();
@@ -146,8 +145,20 @@ impl ModelInput {
     }
 }
 
-/// Returns `true` if a warning of a dataset's upload matters to a model with this signature.
-pub(crate) fn is_inherited(note: &Note, signature: &InputSignature) -> bool {
+/// Returns the doubts about a dataset's upload that matter to a model with this signature.
+pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignature) -> Vec<Note> {
+    let inherited = dataset.notes.iter().filter(|note| note.warning && is_inherited(note, signature));
+    let mut notes: Vec<Note> = inherited.cloned().collect();
+    if FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str())).is_none() {
+        let columns = matched_columns(&dataset.columns, signature).into_iter();
+        notes.extend(
+            columns.filter_map(|(trained, stored)| misread_thousands(trained, stored, &dataset.formats)),
+        );
+    }
+    notes
+}
+
+fn is_inherited(note: &Note, signature: &InputSignature) -> bool {
     let mut required = signature.columns.iter().filter(|column| column.required);
     INHERITED_WARNINGS.contains(&note.code.as_str())
         && (note.columns.is_empty() || required.any(|column| note.columns.contains(&column.name)))
@@ -155,14 +166,14 @@ pub(crate) fn is_inherited(note: &Note, signature: &InputSignature) -> bool {
 
 /// Pairs each required column with that of the dataset. Returns nothing if one is absent, which the model reports.
 fn matched_columns<'a>(
-    dataset: &'a Dataset,
-    reader: &'a ModelReader,
+    columns: &'a [Column],
+    signature: &'a InputSignature,
 ) -> Vec<(&'a SignatureColumn, &'a Column)> {
-    let required = || reader.signature.columns.iter().filter(|column| column.required);
+    let required = || signature.columns.iter().filter(|column| column.required);
     let wanted: Vec<String> = required().map(|column| column.name.clone()).collect();
-    let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
     let positions = find_columns(&wanted, &names).unwrap_or_default();
-    required().zip(positions.into_iter().map(|at| &dataset.columns[at])).collect()
+    required().zip(positions.into_iter().map(|at| &columns[at])).collect()
 }
 
 /// Warns if an upload without the model seems to have read `850.000` as 850. The text is gone, so this cannot be undone.

@@ -228,7 +228,7 @@ async fn row_parts(
     sources: &[Source],
     input: &TaskInput,
 ) -> Result<Vec<TaskPart>, Problem> {
-    for Source { file, table } in sources {
+    for Source { file, table, .. } in sources {
         let checked = check_columns(model, table, input).await;
         checked.map_err(|problem| file.iter().fold(problem, |problem, file| in_file(problem, file)))?;
     }
@@ -253,7 +253,7 @@ async fn row_parts(
     // Each chunk may end with a part that is not full.
     let size = wanted.max(total.div_ceil(u64::from(MAX_PARTS).saturating_sub(chunks).max(1)));
     let mut parts = Vec::new();
-    for Source { file, table } in sources {
+    for Source { file, table, .. } in sources {
         let mut offset = 0;
         for chunk in &table.chunks {
             let count = chunk.rows.div_ceil(size);

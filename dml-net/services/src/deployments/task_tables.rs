@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use crate::{
     Context,
     content::ContentReader,
-    datasets::{import, model_input::is_inherited, upload},
+    datasets::{import, model_input::upload_warnings, upload},
     lookup::internal_error,
     models::scan,
 };
@@ -53,10 +53,11 @@ impl<'a> TaskTables<'a> {
         let details = import::resolve_dataset(self.cx, name, None).await?;
         let table = self.cx.worker.dataset(details.id).await?;
         input.dataset = Some(details.id);
-        input.missing = details.formats.missing;
-        let signature = self.model.signature().table;
-        let mut notes = details.notes;
-        notes.retain(|note| note.warning && signature.is_none_or(|signature| is_inherited(note, signature)));
+        input.missing.clone_from(&details.formats.missing);
+        let notes = match self.model.signature().table {
+            Some(signature) => upload_warnings(&details, signature),
+            None => details.notes.into_iter().filter(|note| note.warning).collect(),
+        };
         self.add(Source { file: None, table, notes }, input);
         Ok(())
     }
