@@ -122,7 +122,7 @@ pub(crate) enum TaskCommand {
   dml task submit penguins --dataset survey --format parquet --detach
   dml task submit photos holiday/                     Every image in a local directory
   dml task submit photos file:uploads/2026/           Every versioned file with this prefix")]
-    Submit(SubmitArgs),
+    Submit(Box<SubmitArgs>),
     /// List your tasks, newest first
     #[command(visible_alias = "list")]
     Ls {

@@ -25,7 +25,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TaskCommand) -> Result<(
     let console = session.console;
     let client = &session.client;
     match command {
-        TaskCommand::Submit(options) => submit(session, options).await,
+        TaskCommand::Submit(options) => submit(session, *options).await,
         TaskCommand::Ls { deployment, limit, cursor } => {
             let mut query = TaskQuery::default();
             query.deployment = deployment;

@@ -223,7 +223,7 @@ class Tasks(Routes):
 
 @contextlib.contextmanager
 def _task_source(cluster: Cluster, table: Dataset | Table | None) -> Iterator[dict[str, str]]:
-    """Yields the field that names a task's rows. Text is stored as it is, because an upload would infer formats."""
+    """Yields the field that names a task's rows. A file is stored unparsed, for the model to read."""
     if table is None:
         yield {}
     elif (dataset := cluster._stored(table)) is not None:
