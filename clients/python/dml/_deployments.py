@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
 from ._http import Problem, encoded, segment, with_query
+from ._index import with_levels, without_index
 from ._predict import predict
 from ._registry import ModelVersion
 from ._tables import Downloadable, Library, library_of
@@ -106,6 +107,7 @@ class Deployment(Resource, Annotated):
 
         ``max_failed`` and ``reading`` are as in :meth:`Model.predict`."""
         path = with_query(f"{_path(self.name)}/predict", [("max_failed", max_failed), *read_options(reading)])
+        table = with_levels(table, self._input_names)
         return predict(self._cluster._workers, path, table, self._output_types)
 
     def submit(
@@ -128,6 +130,7 @@ class Deployment(Resource, Annotated):
             if value is not None:
                 read.setdefault(name, []).append(str(value))
         body = given(files=files and list(files), keep=list(keep), format=format, max_failed=max_failed)
+        table = without_index(table, lambda: [*self._input_names(), *body["keep"]])
         with _task_source(self._cluster, table) as source:
             body |= given(**source, read=read or None)
             view = write(self._cluster._workers, "POST", f"{_path(self.name)}/tasks", body)
@@ -151,6 +154,17 @@ class Deployment(Resource, Annotated):
     def delete(self) -> None:
         """Removes the deployment. Its registered versions stay."""
         write(self._cluster._workers, "DELETE", _path(self.name))
+
+    def _input_names(self) -> list[str]:
+        """Returns the names of the serving version's inputs, or none if they are not available."""
+        known = self.__dict__.setdefault("_inputs_by_version", {})
+        serving = self.view.get("serving")
+        if serving not in known:
+            # The prediction itself reports why a deployment cannot be used.
+            with contextlib.suppress(Problem):
+                metadata = self._cluster._workers.json("GET", f"/v2/models/{segment(self.name)}")
+                known[serving] = [column["name"] for column in metadata["inputs"]]
+        return known.get(serving, [])
 
     def _output_types(self) -> Mapping[str, str]:
         """Returns the column types of the serving version's predictions, which an imported model lacks."""

@@ -24,6 +24,9 @@ def test_an_index_can_be_the_time_column(remote):
     expected = model.predict(frame.reset_index())["prediction"].tolist()
     assert model.predict(frame)["prediction"].tolist() == expected
     assert model.predict_dataset(frame).to_pandas()["prediction"].tolist() == expected
+    deployment = remote.deployments.deploy("indexed", model).wait()
+    assert deployment.predict(frame)["prediction"].tolist() == expected
+    deployment.delete()
 
 
 def test_group_keys_are_kept_on_request_or_reported(remote):
