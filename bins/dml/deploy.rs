@@ -2,9 +2,8 @@
 
 use std::{fs::File, io::Read, path::Path};
 
-use dml_core::{ErrorCode, ledger::Reference};
+use dml_core::ledger::Reference;
 use dml_net::{
-    ClientError,
     client::FILE_PREFIX,
     protocol::format::is_name_char,
     view::{DeploymentView, NewDeployment, NewModelVersion},
@@ -35,20 +34,13 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
         new.model = register_unless_latest(session, &name, &options, &suffix.unwrap_or_default()).await?;
     }
     let spinner = progress::spinner(session.console, sanitize(&format!("deploying {}", new.model)));
-    let started = session.client.deploy(&name, &new).await.map_err(with_strict_hint)?;
+    let started = session.client.deploy(&name, &new).await?;
     drop(spinner);
     let deployment = finish(session, started, options.detach).await?;
     if !session.console.json && deployment.loading.is_none() {
         session.console.eprint(&next_steps(session, &deployment));
     }
     Ok(())
-}
-
-fn with_strict_hint(error: ClientError) -> CliError {
-    if matches!(&error, ClientError::Problem(problem) if problem.is(ErrorCode::InputsChanged)) {
-        return CliError::from(error).hint("--strict-inputs=false turns them off");
-    }
-    error.into()
 }
 
 /// Registers a local model file, which its declaration extends by `suffix`, and returns the version as `NAME@NUMBER`.

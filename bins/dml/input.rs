@@ -17,6 +17,7 @@ use dml_net::{
     Problem,
     client::FILE_PREFIX,
     protocol::format::{MAX_NAME_LEN, is_name_char},
+    protocol::remedies::Interface,
     transport::source::TableUrl,
     view::{DatasetDetails, DatasetView, MaxFailed, ReadOptions, UploadOptions},
 };
@@ -63,7 +64,7 @@ pub(crate) async fn dataset(
             .hint("pass the file that it was uploaded from"));
     }
     let warnings: Vec<_> = dataset.notes.iter().filter(|note| note.warning).cloned().collect();
-    session.console.notes(&crate::remedies::of_dataset().notes(&warnings));
+    session.console.notes(&Interface::of_dataset().notes(&warnings));
     Ok(dataset)
 }
 

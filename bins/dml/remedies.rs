@@ -36,8 +36,3 @@ pub(crate) static COMMAND: LazyLock<Interface> = LazyLock::new(|| {
     }
     Interface::new(Syntax::Flags, &accepted)
 });
-
-/// Returns the interface for the notes of an existing dataset, to which a command's reading options do not apply.
-pub(crate) fn of_dataset() -> Interface {
-    Interface::new(Syntax::Flags, &[OptionGroup::Upload])
-}

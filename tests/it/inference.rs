@@ -424,6 +424,10 @@ async fn warnings_reach_every_protocol_and_the_metrics() {
     let inferred = server.post(INFER, &json!({ "inputs": [matrix] })).await.ok();
     assert_eq!(parse(inferred["parameters"]["notes"].as_str().unwrap()), notes);
 
+    let form = [("content-type", "application/x-www-form-urlencoded")];
+    let page = server.send("POST", "/models/logistic", &form, "island=Atlantis&bill_length_mm=47.5").await;
+    assert!(String::from_utf8_lossy(&page.body).contains("not seen in training"), "{:?}", page.body);
+
     let metrics = String::from_utf8(server.get("/metrics").await.body.into()).unwrap();
     let series = r#"dml_deployment_warnings_total{deployment="m",version="m@1",code="unseen-categories"} 6"#;
     assert!(metrics.contains(series), "{metrics}");
@@ -440,4 +444,9 @@ async fn a_remedy_names_only_options_of_its_protocol() {
     let note = server.send("POST", INVOCATIONS, &[CSV], table).await.ok()["notes"][0].take();
     assert_eq!(note["code"], "skipped-lines");
     assert!(note["message"].as_str().unwrap().ends_with("one header line and only the rows"), "{note}");
+
+    let ragged = "island,bill_length_mm\nDream,47.5\nDream,41.5\nDream,4,7\nBiscoe,40.5\n";
+    let reply = server.send("POST", &format!("{PREDICT}?max_failed=1"), &[CSV], ragged).await;
+    let rows = String::from_utf8(reply.body.into()).unwrap();
+    assert!(rows.contains("where the header has 2") && !rows.contains("--"), "{rows}");
 }

@@ -19,7 +19,7 @@ from ._download import save
 from ._files import Files
 from ._http import Answer, Problem, Workers, left, segment, with_query
 from ._index import for_upload, index_levels, with_levels, without_index
-from ._notes import warn_once, warned
+from ._notes import header_notes, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict
 from ._progress import Progress
@@ -523,9 +523,9 @@ class Model(_Thing):
         route = f"/v1/models/{segment(self._reference)}/inputs"
         return self._cluster._upload(route, dataset, "", {"max_failed": max_failed, **reading}).id
 
-    def explain(self, table: Table) -> Any:
+    def explain(self, table: Table, **options: Any) -> Any:
         """Returns the predictions with each feature's contribution: see :meth:`predict`."""
-        return self.predict(table, explain=True)
+        return self.predict(table, explain=True, **options)
 
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target."""
@@ -570,6 +570,7 @@ class Model(_Thing):
         format = format or {".onnx": "onnx", ".json": "json"}.get(ending, "native")
         with self._cluster._workers.send("GET", f"/v1/models/{segment(self._reference)}/download?format={format}") as answer:
             save(answer, path)
+        warn(header_notes(answer))
 
     def delete(self) -> None:
         """Models are deleted with their training."""

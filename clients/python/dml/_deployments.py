@@ -8,12 +8,13 @@ import os
 import uuid
 import warnings
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
 from ._http import Problem, encoded, segment, with_query
 from ._index import with_levels, without_index
+from ._notes import warn_once
 from ._predict import predict
 from ._registry import ModelVersion
 from ._tables import Downloadable, Library, library_of
@@ -47,6 +48,7 @@ class Task(Resource, Annotated, Downloadable):
             self.view = view
         if self.state != "success":
             raise OperationFailed(f"task {self.id}: {self.view.get('error') or self.state}")
+        warn_once(self, self.view.get("notes"))
         return self
 
     def download(self, path: str | os.PathLike[str], timeout: float | None = None) -> None:
@@ -100,9 +102,10 @@ class Deployment(Resource, Annotated):
             self.view = view
         if failure := self.view.get("failure"):
             raise OperationFailed(f"cannot deploy {failure['model']}: {failure['reason']}")
+        warn_once(self, self.view.get("notes"))
         return self
 
-    def predict(self, table: Table, *, max_failed: float | None = None, **reading: Any) -> DataFrame:
+    def predict(self, table: Table, *, max_failed: float | None = None, **reading: Json) -> DataFrame:
         """Predicts online. Returns a frame for a frame, and otherwise a list of dicts.
 
         ``max_failed`` and ``reading`` are as in :meth:`Model.predict`."""
@@ -149,6 +152,7 @@ class Deployment(Resource, Annotated):
     def rollback(self) -> Deployment:
         """Stops a rollout, or else removes the canary, or else returns to the previous version."""
         self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/rollback", {})
+        warn_once(self, self.view.get("notes"))
         return self
 
     def delete(self) -> None:
@@ -205,7 +209,9 @@ class Deployments(Routes):
             model = model.reference
         reference = model if isinstance(model, str) else model._reference
         body = given(model=reference, canary=canary, min_workers=min_workers, strict_inputs=strict_inputs)
-        return Deployment(self._cluster, write(self._workers, "PUT", _path(name), body))
+        deployment = Deployment(self._cluster, write(self._workers, "PUT", _path(name), body))
+        warn_once(deployment, deployment.view.get("notes"))
+        return deployment
 
     def get(self, name: str, *, stale: bool = False) -> Deployment:
         """Returns a deployment. With ``stale``, this works without a majority of the db nodes."""

@@ -52,8 +52,13 @@ def warned(document: dict[str, Any]) -> dict[str, Any]:
 def read_warned(answer: Answer) -> bytes:
     """Issues the warnings of a response that is not JSON, and returns its body."""
     body = answer.read()
-    warn(json.loads(answer.headers.get("dml-notes", "[]")))
+    warn(header_notes(answer))
     return body
+
+
+def header_notes(answer: Answer) -> list[Note]:
+    """Returns the notes in the headers of a response."""
+    return json.loads(answer.headers.get("dml-notes", "[]"))
 
 
 def describe(note: Note) -> str:

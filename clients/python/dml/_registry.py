@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from ._api import Annotated, Resource, Routes, View, flag, given, pages, write, write_body
 from ._display import Listing
 from ._http import Problem, segment, with_query
+from ._notes import warned
 
 if TYPE_CHECKING:
     from ._cluster import Model, Training
@@ -32,7 +33,7 @@ class ModelVersion(Resource, Annotated):
     def set_alias(self, alias: str, *, expect: int | None = None) -> None:
         """Points an alias to this version; with ``expect``, only if it now points to that one."""
         path = f"{_path(self.name)}/aliases/{segment(alias)}"
-        write(self._cluster._workers, "PUT", path, given(version=self.version, expect=expect))
+        warned(write(self._cluster._workers, "PUT", path, given(version=self.version, expect=expect)))
 
     def provenance(self) -> View:
         """Returns the workflow steps and queries that produced this version."""
@@ -91,7 +92,7 @@ class Registry(Routes):
             reference = model if isinstance(model, str) else model._reference
             body = given(model=reference, description=description, tags=tags and dict(tags), expect=expect)
             added = write(self._workers, "POST", path, body)
-        return self.get(name, added["version"])
+        return self.get(name, warned(added)["version"])
 
     def get(self, name: str, version: int | str | None = None) -> ModelVersion:
         """Returns a version by number or alias, also given as ``NAME@VERSION``. The default is the newest."""
@@ -121,7 +122,7 @@ class Registry(Routes):
     def rollback(self, name: str, alias: str) -> ModelVersion:
         """Moves an alias back, and returns the version that it then points to."""
         moved = write(self._workers, "POST", f"{_path(name)}/aliases/{segment(alias)}/rollback", {})
-        return self.get(name, moved["version"])
+        return self.get(name, warned(moved)["version"])
 
     def remove_alias(self, name: str, alias: str) -> None:
         """Removes an alias."""

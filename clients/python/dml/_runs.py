@@ -11,6 +11,7 @@ from . import _display
 from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
 from ._http import Problem, segment, with_query
+from ._notes import warn_once
 from .workflow import Workflow
 
 Definition: TypeAlias = Workflow | os.PathLike[str] | str
@@ -43,6 +44,9 @@ class Run(Resource):
             raise TimeoutError(f"{error}; {_progress(self.view)[1]}") from None
         if self.state != "succeeded":
             raise OperationFailed(self._failure())
+        for name, step in self.steps.items():
+            notes = [note for status in [step, *step.get("items", [])] for note in status.get("notes", [])]
+            warn_once(self, [note | {"message": f"{note['message']} (step {name})"} for note in notes])
         return self
 
     def outputs(self, step: str) -> View:

@@ -1,10 +1,9 @@
 """The named levels of a pandas index are columns only where they are asked for."""
 
+import dml
 import numpy as np
 import pandas as pd
 import pytest
-
-import dml
 
 ROWS = np.arange(80)
 FRAME = pd.DataFrame({"x": ROWS % 7, "y": ROWS * 2.5 + ROWS % 7})

@@ -56,6 +56,20 @@ def test_every_kind_of_prediction_warns(remote, tiers, encoding):
         assert [warning.code for warning in issued(action)] == ["unseen-categories"]
 
 
+def test_rollouts_and_tasks_warn(remote, tiers):
+    X, y = tiers
+    first = remote.train(X.assign(y=y), "y", "linear").wait()
+    renamed = remote.train(X.rename(columns={"size": "area"}).assign(y=y), "y", "linear").wait()
+    deployment = remote.deployments.deploy("warned", first, strict_inputs=True).wait()
+    (warning,) = issued(lambda: deployment.submit(X.assign(tier="gold")).wait())
+    assert warning.code == "unseen-categories"
+    with pytest.raises(dml.Problem, match="strict_inputs=False"):
+        remote.deployments.deploy("warned", renamed)
+    changes = issued(lambda: remote.deployments.deploy("warned", renamed, strict_inputs=False).wait())
+    assert {warning.code for warning in changes} == {"inputs-changed"}
+    deployment.delete()
+
+
 @pytest.mark.parametrize("has_program", [True, False])
 def test_an_estimator_warns(remote, tiers, request, has_program):
     if not has_program:

@@ -332,6 +332,22 @@ pub enum TableError {
 }
 
 impl TableError {
+    /// Returns the message for a row's cell in the column of errors. Any interface may show it, so it names no flags.
+    pub(super) fn row_message(&self) -> String {
+        let message = self.to_string();
+        if matches!(self, Self::AmbiguousDate { .. })
+            && let Some((finding, _)) = message.rsplit_once(": ")
+        {
+            return format!("{finding}: write it as YYYY-MM-DD");
+        }
+        if matches!(self, Self::RaggedRow { .. })
+            && let Some((finding, _)) = message.rsplit_once("; ")
+        {
+            return finding.into();
+        }
+        message
+    }
+
     /// Returns the stable error code.
     pub fn code(&self) -> &'static str {
         let code = self.error_code();

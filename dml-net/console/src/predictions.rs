@@ -134,7 +134,7 @@ pub(super) async fn page(
                 }
                 (layout::confirm_button(&format!("predictions/{id}/delete"), "Delete", "Delete this prediction and all its names from every node?"))
             }
-            (upload::notes("Categories", &notes))
+            (upload::notes("Diagnostics", &notes))
         }
         (annotations::panel(&client, Collection::Predictions, &id).await)
         h2 { "Results" }

@@ -9,13 +9,14 @@ use dml_net_protocol::{
     format::plain_value,
     literal,
     problem::Problem,
+    remedies::Interface,
     routes::escape,
-    view::{FeatureView, InputSignature, ModelDetails, PredictOptions, RowsToPredict},
+    view::{FeatureView, InputSignature, ModelDetails, Note, PredictOptions, RowsToPredict},
 };
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use crate::{contributions, extract::normalize_newlines, format, layout};
+use crate::{contributions, extract::normalize_newlines, format, layout, upload};
 
 /// Number of fields that are visible at first.
 const VISIBLE_FIELDS: usize = 12;
@@ -42,6 +43,7 @@ struct RowPrediction {
     output: Map<String, Json>,
     /// The reason why the output has no contributions.
     unexplained: Option<String>,
+    notes: Vec<Note>,
 }
 
 impl<'a> TryIt<'a> {
@@ -66,7 +68,10 @@ impl<'a> TryIt<'a> {
         if submitted.is_some() || section.source.is_some() {
             section.result = match section.predict(client).await {
                 Ok(prediction) => Some(Ok(prediction)),
-                Err(ClientError::Problem(problem)) => Some(Err(problem)),
+                Err(ClientError::Problem(problem)) => {
+                    let detail = Interface::without_options().error(&problem.detail);
+                    Some(Err(Problem { detail, ..problem }))
+                }
                 Err(error) => return Err(error),
             };
         }
@@ -98,12 +103,14 @@ impl<'a> TryIt<'a> {
         };
         let options = literal!(PredictOptions { explain: true, ..PredictOptions::default() });
         let (result, unexplained) = match client.predict_online(self.reference, &rows, &options).await {
-            Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => {
-                (client.predict_rows(self.reference, &rows).await?, Some(problem.detail))
-            }
-            explained => (explained?.view, None),
+            Err(ClientError::Problem(problem)) if problem.is(ErrorCode::NotExplainable) => (
+                client.predict_online(self.reference, &rows, &PredictOptions::default()).await?,
+                Some(problem.detail),
+            ),
+            explained => (explained?, None),
         };
-        Ok(RowPrediction { output: result.predictions.into_iter().next().unwrap_or_default(), unexplained })
+        let output = result.view.predictions.into_iter().next().unwrap_or_default();
+        Ok(RowPrediction { output, unexplained, notes: Interface::without_options().notes(&result.notes) })
     }
 
     pub(super) fn render(&self) -> Markup {
@@ -116,9 +123,10 @@ impl<'a> TryIt<'a> {
                 section #result.panel {
                     h2 { "Prediction" }
                     @match &self.result {
-                        Some(Ok(RowPrediction { output, unexplained })) => div.answer role="status" {
+                        Some(Ok(RowPrediction { output, unexplained, notes })) => div.answer role="status" {
                             (contributions::prediction(&self.model.target, output, &self.values))
                             @if let Some(why) = unexplained { p.muted { "No contributions: " (why) "." } }
+                            (upload::notes("Diagnostics", notes))
                         }
                         Some(Err(problem)) => (layout::alert(problem))
                         None => p.muted { "Fill in the form to see a prediction and its explanation." }

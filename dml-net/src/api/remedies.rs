@@ -72,6 +72,7 @@ impl Wording {
             Some("console") => Interface::console(),
             // Many methods upload a table, but only one takes reading options.
             Some("python") if path.starts_with("/v1/datasets") => Interface::new(Syntax::Python, &[Upload]),
+            Some("python") if path.starts_with("/v1/ml-distributed") => Interface::new(Syntax::Python, &[]),
             Some("python") => Interface::new(Syntax::Python, accepted),
             Some("scikit-learn") => Interface::new(Syntax::Python, &[OptionGroup::Estimator]),
             _ => Interface::new(syntax, accepted),

@@ -134,7 +134,12 @@ fn ending(context: &StepContext, result: Result<Value, StepError>) -> AttemptEnd
         Ok(outputs) => return AttemptEnd::Succeeded(outputs),
         Err(error) => error,
     };
-    let message = printable(&connections.redact(&error.to_string()), MAX_ERROR_BYTES);
+    let mut message = connections.redact(&error.to_string());
+    // These steps report the errors of other programs, whose flags are not DML's.
+    if !["command", "http", CUSTOM].contains(&context.grant().step.kind.as_str()) {
+        message = context.interface().error(&message);
+    }
+    let message = printable(&message, MAX_ERROR_BYTES);
     tracing::info!(
         workflow = context.workflow(),
         run = context.run_id(),

@@ -225,7 +225,7 @@ impl StepContext {
     }
 
     /// Returns the terms in which this step states remedies.
-    fn interface(&self) -> Interface {
+    pub(crate) fn interface(&self) -> Interface {
         let step = &self.0.grant.step;
         let reads_file =
             step.arguments["dataset"].as_str().is_some_and(|table| table.starts_with(FILE_PREFIX));

@@ -54,7 +54,7 @@ impl RowErrors {
         if bad_rows == BadRows::Fail {
             return Err(error);
         }
-        self.messages.entry(row).or_insert_with(|| error.to_string());
+        self.messages.entry(row).or_insert_with(|| error.row_message());
         Ok(())
     }
 

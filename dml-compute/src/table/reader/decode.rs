@@ -247,7 +247,7 @@ impl<'a> Pass<'a> {
         };
         match (&mut self.errors, error) {
             (Some(errors), Some(error)) => {
-                errors.push(Cell::Text(&error.to_string())).expect("any text is valid")
+                errors.push(Cell::Text(&error.row_message())).expect("any text is valid")
             }
             (Some(errors), None) => errors.push_missing(),
             (None, error @ Some(_)) if self.first_error.is_none() => self.first_error = error,

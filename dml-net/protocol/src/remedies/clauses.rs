@@ -76,7 +76,7 @@ fn quoted(text: &str) -> Option<&str> {
 
 fn flag_at(text: &str, start: usize) -> Option<Flag<'_>> {
     let name =
-        text[start..].strip_prefix("--")?.split(|c: char| !c.is_ascii_lowercase() && c != '-').next()?;
+        text[start..].strip_prefix("--")?.split(|c: char| !matches!(c, 'a'..='z' | '-' | '=')).next()?;
     let option = options::find(name)?;
     let name_end = start + 2 + name.len();
     let rest = text[name_end..].strip_prefix(' ').filter(|_| option.takes_value());

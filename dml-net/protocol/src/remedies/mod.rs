@@ -15,6 +15,9 @@ use crate::{
     view::Note,
 };
 
+/// The end of a remedy that applies only to the upload of a dataset.
+const IN_UPLOAD: &str = "in `dml dataset add`";
+
 /// The way in which an interface spells options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
@@ -60,6 +63,16 @@ impl Interface {
         Self { syntax, groups: accepted.iter().fold(0, |bits, group| bits | (1 << *group as u8)) }
     }
 
+    /// Returns the interface of an input that takes no options, such as a tensor or a stored dataset.
+    pub fn without_options() -> Self {
+        Self::new(Syntax::Json, &[])
+    }
+
+    /// Returns the interface for the notes of an existing dataset. Any later rewording still refers to its upload.
+    pub fn of_dataset() -> Self {
+        Self::new(Syntax::Flags, &[OptionGroup::Upload])
+    }
+
     /// Returns the interface of a kind of workflow step.
     pub fn of_step(kind: &str) -> Self {
         let accepted: &[OptionGroup] = match kind {
@@ -75,7 +88,7 @@ impl Interface {
 
     /// Returns the interface of the web console.
     pub fn console() -> Self {
-        Self::new(Syntax::Console, &[OptionGroup::Upload])
+        Self::new(Syntax::Console, &[OptionGroup::Upload, OptionGroup::StrictInputs])
     }
 
     /// Returns the notes with their remedies reworded.
@@ -123,6 +136,10 @@ impl Interface {
     /// Returns the text of a clause, or `None` if it is a remedy that the user cannot follow.
     fn clause(self, clause: &Clause<'_>, column: Option<&str>) -> Option<String> {
         let spelled = |syntax| clause.replace_flags(|flag| options::spell(flag, syntax, column));
+        if !clause.flags.is_empty() && clause.text.ends_with(IN_UPLOAD) {
+            let (syntax, place) = self.upload();
+            return Some(spelled(syntax).replace(IN_UPLOAD, place));
+        }
         let Some(Flag { option, .. }) = clause.flags.iter().find(|flag| !self.accepts(flag.option.group))
         else {
             return Some(spelled(self.syntax));
@@ -131,12 +148,7 @@ impl Interface {
         let is_finding = clause.separator.is_empty();
         if option.group == OptionGroup::Reading && self.accepts(OptionGroup::Upload) {
             let (syntax, place) = self.upload();
-            let needs_no_place = is_finding || clause.text.ends_with(place);
-            return Some(if needs_no_place {
-                spelled(syntax)
-            } else {
-                format!("{} {place}", spelled(syntax))
-            });
+            return Some(if is_finding { spelled(syntax) } else { format!("{} {place}", spelled(syntax)) });
         }
         if is_finding { Some(spelled(self.syntax)) } else { option.alternative.map(Into::into) }
     }
@@ -144,7 +156,7 @@ impl Interface {
     /// Returns the syntax and the place in which the users of this interface upload a table.
     fn upload(self) -> (Syntax, &'static str) {
         match self.syntax {
-            Syntax::Flags => (Syntax::Flags, "in `dml dataset add`"),
+            Syntax::Flags => (Syntax::Flags, IN_UPLOAD),
             Syntax::Query | Syntax::Json => (Syntax::Query, "in POST /v1/datasets"),
             Syntax::Python => (Syntax::Python, "in Cluster.upload()"),
             Syntax::Workflow => (Syntax::Workflow, "in the import step"),

@@ -27,7 +27,7 @@ const PLAIN_TABLE: Option<&str> =
     Some("to avoid this, send plain CSV with one header line and only the rows");
 const ONE_TABLE: Option<&str> = Some("to avoid this, send the table in a file of its own");
 
-static OPTIONS: [KnownOption; 14] = [
+static OPTIONS: [KnownOption; 15] = [
     reading("type", ValueKind::Text, "Column types", None),
     reading("delimiter", ValueKind::Text, "Delimiter", PLAIN_TABLE),
     reading(
@@ -54,7 +54,7 @@ static OPTIONS: [KnownOption; 14] = [
         flag: "max-failed",
         group: OptionGroup::MaxFailed,
         value: ValueKind::Number,
-        label: "Share of rows that may fail",
+        label: "Queries that may fail",
         alternative: Some("correct or remove the rows that fail"),
     },
     KnownOption {
@@ -63,6 +63,13 @@ static OPTIONS: [KnownOption; 14] = [
         value: ValueKind::Switch(true),
         label: "Strict inputs",
         alternative: None,
+    },
+    KnownOption {
+        flag: "strict-inputs=false",
+        group: OptionGroup::StrictInputs,
+        value: ValueKind::Switch(false),
+        label: "Strict inputs",
+        alternative: Some("to accept the change, turn the deployment's strict inputs off"),
     },
 ];
 
@@ -82,7 +89,7 @@ impl KnownOption {
 
     /// Returns the name of the parameter, field or argument.
     fn name(&self) -> String {
-        self.flag.trim_start_matches("no-").replace('-', "_")
+        self.flag.trim_start_matches("no-").trim_end_matches("=false").replace('-', "_")
     }
 }
 

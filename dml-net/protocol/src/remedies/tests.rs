@@ -61,6 +61,8 @@ fn a_remedy_names_no_option_that_the_interface_lacks() {
 #[test]
 fn the_options_of_an_upload_say_where_they_apply() {
     let message = "ambiguous; use --decimal ','";
+    let inherited = Interface::of_dataset().error(message);
+    assert_eq!(reading(Syntax::Json).error(&inherited), "ambiguous; use ?decimal=, in POST /v1/datasets");
     assert_eq!(
         Interface::of_step("train").error(message),
         r#"ambiguous; use read = { decimal = "," } in the import step"#
@@ -69,6 +71,13 @@ fn the_options_of_an_upload_say_where_they_apply() {
         Interface::console().error(message),
         "ambiguous; use “Decimal separator” set to “,” in the upload form"
     );
+}
+
+#[test]
+fn only_a_deploy_can_turn_strict_inputs_off() {
+    let message = "held back; deploy with --strict-inputs=false";
+    assert_eq!(Interface::of_step("deploy").error(message), "held back; deploy with strict_inputs = false");
+    assert!(Interface::of_step("alias").error(message).ends_with("strict inputs off"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use dml_compute::table::{
     SignatureColumn, Statistics, TableError, condense, find_columns,
 };
 use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
-use dml_net_protocol::{problem::Problem, routes::FILE_PREFIX, view::DatasetDetails};
+use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetDetails};
 use dml_net_sql::FeatureSetVersion;
 use tokio::runtime::Handle;
 
@@ -122,7 +122,7 @@ impl ModelInput {
         };
         let (decoder, notes) = scan::run(cx, self.dataset.clone(), check).await?;
         self.decoder = decoder;
-        self.notes.extend(notes);
+        self.notes.extend(Interface::without_options().notes(&notes));
         Ok(())
     }
 

@@ -58,7 +58,7 @@ impl Review<'_> {
         let compared = self.compare(serving, new).await;
         let mut notes = if is_strict { compared? } else { compared.unwrap_or_else(not_compared) };
         if let Some(reason) = refusal(&notes).filter(|_| is_strict) {
-            let remedy = "deploy it under another name, or update the clients and turn strict inputs off";
+            let remedy = "deploy it under another name, or update the clients; to accept the change, deploy with --strict-inputs=false";
             return Err(Problem::of(ErrorCode::InputsChanged, format!("{reason}; {remedy}")));
         }
         notes.extend(self.own_notes(new).await);
@@ -140,7 +140,8 @@ fn held_note(version: &str) -> Note {
     Note::warning(
         "rollout-held",
         format!(
-            "strict inputs hold back {version}, so the current version keeps serving; move the alias again, or turn strict inputs off"
+            "strict inputs hold back {version}, so the current version keeps serving until the alias moves again; \
+             to accept the change, deploy with --strict-inputs=false"
         ),
     )
 }

@@ -58,6 +58,7 @@ impl<'a> TaskTables<'a> {
             Some(signature) => upload_warnings(&details, signature),
             None => details.notes.into_iter().filter(|note| note.warning).collect(),
         };
+        let notes = Interface::of_dataset().notes(&notes);
         self.add(Source { file: None, table, notes }, input);
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use arrow_array::RecordBatch;
 use dml_compute::table::{self, BadRows, Note, ReadOptions, RowErrors};
-use dml_net_protocol::problem::Problem;
+use dml_net_protocol::{problem::Problem, remedies::Interface};
 use dml_net_sql::FeatureSetVersion;
 
 use super::{pipeline::InferencePipeline, task_input::TaskInput};
@@ -29,7 +29,7 @@ impl TaskRows {
         let (rows, notes) = if input.dataset.is_some() && signature.table.is_some() && !is_derived {
             let options = ReadOptions::from_pairs(input.missing.iter().map(|marker| ("missing", marker)))?;
             let decoded = signature.decoder(options).with_bad_rows(BadRows::Mark).decode_batch(stored, 0)?;
-            (decoded.rows, decoded.notes)
+            (decoded.rows, Interface::without_options().notes(&decoded.notes))
         } else {
             (stored.clone(), Vec::new())
         };

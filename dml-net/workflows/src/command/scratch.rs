@@ -108,7 +108,9 @@ impl Scratch {
         let dataset_name = format!("{}.{name}", context.default_name());
         let options = literal!(UploadOptions { name: Some(dataset_name), ..UploadOptions::default() });
         let uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
-        let dataset = uploaded.map_err(|error| StepError::new(format!("the output '{name}': {error}")))?;
+        let dataset = uploaded.map_err(|error| {
+            StepError::new(context.interface().error(&format!("the output '{name}': {error}")))
+        })?;
         context.add_notes(&dataset.notes);
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
         Ok(dataset.id.to_string())

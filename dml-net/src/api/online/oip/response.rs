@@ -13,7 +13,7 @@ use dml_net_protocol::{
     },
     json::Json,
     problem::Problem,
-    remedies::{Interface, Syntax},
+    remedies::Interface,
     tensor::{ElementType, Tensor, TensorSpec},
     view::Note,
 };
@@ -118,7 +118,7 @@ fn parameters(notes: &[Note]) -> Option<ResponseParameters> {
     if notes.is_empty() {
         return None;
     }
-    let notes = Interface::new(Syntax::Json, &[]).notes(notes);
+    let notes = Interface::without_options().notes(notes);
     Some(ResponseParameters { notes: serde_json::to_string(&notes).expect("notes are plain data") })
 }
 
