@@ -530,7 +530,10 @@ class Model(_Thing):
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target."""
         body = {"dataset": self._input(dataset, reading)}
-        return self._cluster._workers.json("POST", f"/v1/models/{segment(self._reference)}/evaluate", body)
+        path = f"/v1/models/{segment(self._reference)}"
+        report = self._cluster._workers.json("POST", f"{path}/evaluate", body)
+        warned(self._cluster._workers.json("GET", with_query(f"{path}/check", body.items())))
+        return report
 
     def plot(self) -> Plot:
         """Plots the evaluation, such as ROC curves or predicted against actual values."""

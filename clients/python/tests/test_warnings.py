@@ -51,6 +51,7 @@ def test_every_kind_of_prediction_warns(remote, tiers, encoding):
         lambda: model.predict(new),
         lambda: model.predict(new.to_dict("records")),
         lambda: model.predict(new.to_csv(index=False).encode()),
+        lambda: model.evaluate(new.assign(y=y)),
         lambda: model.predict_dataset(new).wait().to_pandas(),
     ):
         assert [warning.code for warning in issued(action)] == ["unseen-categories"]

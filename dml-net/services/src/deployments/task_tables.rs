@@ -7,7 +7,7 @@ use dml_compute::table::{
 };
 use dml_core::{Chunk, Dataset, Note, ledger::Item};
 use dml_net_client::link::Upload;
-use dml_net_protocol::problem::Problem;
+use dml_net_protocol::{problem::Problem, remedies::Interface};
 use dml_net_worker::serving::{InferencePipeline, task_input::TaskInput};
 use tokio::runtime::Handle;
 
