@@ -22,7 +22,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # use crate::Connections;
+/// # use dml_net_workflows::Connections;
 /// let connections = Connections::parse(
 ///     r#"
 ///     [warehouse]
