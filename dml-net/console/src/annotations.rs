@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
 };
 use dml_core::ErrorCode;
 use dml_net_client::{Client, ClientError};
@@ -105,7 +105,7 @@ pub(super) fn section(description: &str, tags: &Tags, action: Option<&str>) -> M
 }
 
 pub(super) async fn submit(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((collection, id)): Path<(Collection, String)>,
     Form(form): Form<AnnotationForm>,

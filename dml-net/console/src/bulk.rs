@@ -2,7 +2,7 @@
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
     http::StatusCode,
     response::IntoResponse,
 };
@@ -75,7 +75,7 @@ pub(super) fn form(collection: Collection, noun: &str, list_query: &str, table: 
 }
 
 pub(super) async fn submit(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(collection): Path<Collection>,
     Form(fields): Form<Vec<(String, String)>>,

@@ -1,6 +1,6 @@
 //! The cluster page: node states as reported by one db node, with the resource usage of each node.
 
-use axum::extract::State as Extract;
+use axum::extract::Extension;
 use dml_net_client::Client;
 use dml_net_protocol::view::{NodeDetails, NodeUsage, NodeView, Role};
 use maud::{Markup, html};
@@ -17,7 +17,11 @@ use crate::{
 /// Number of nodes per page.
 const PAGE_SIZE: usize = 50;
 
-pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn page(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let details = client.list_nodes().await.map_err(layout.error_page())?;
     let nodes: Vec<NodeView> = details.iter().map(|details| details.node.clone()).collect();
     let pager = Pager::new(&query, PAGE_SIZE, nodes.len());

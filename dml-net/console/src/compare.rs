@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::{extract::State as Extract, http::header, response::IntoResponse};
+use axum::{extract::Extension, http::header, response::IntoResponse};
 use dml_compute::{metrics, plot, search::Trial};
 use dml_core::{Digest, training::State};
 use dml_net_client::{Client, ClientError};
@@ -32,7 +32,7 @@ type Settings = BTreeMap<String, String>;
 
 /// Compares the trainings in the `id` parameters and the models in the `model` parameters, by task and target.
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     LenientQuery(mut selection): LenientQuery<Vec<(String, String)>>,
 ) -> PageResult {
@@ -136,7 +136,7 @@ fn plot_image(algorithm: &str, models: &[(&TrainingDetails, &TrainedView)]) -> M
 
 /// Draws the hyperparameters and scores of the selected models in parallel coordinates, as if they were trials.
 pub(super) async fn plot_svg(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     LenientQuery(mut selection): LenientQuery<Vec<(String, String)>>,
 ) -> PageResult {

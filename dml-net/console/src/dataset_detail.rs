@@ -1,6 +1,6 @@
 //! A dataset's page: one page of its columns with a preview, and its replicas.
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_compute::table::format_date;
 use dml_core::{Column, ColumnType, dataset::Summary};
 use dml_net_client::Client;
@@ -29,7 +29,7 @@ const PAGE_SIZE: usize = 50;
 const BINS: usize = 24;
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
     query: ListQuery,

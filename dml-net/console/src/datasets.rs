@@ -1,6 +1,6 @@
 //! The list of datasets, with the upload form.
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_core::RecordKind;
 use dml_net_client::Client;
 use dml_net_protocol::view::{Collection, DatasetView};
@@ -13,7 +13,11 @@ use crate::{
     upload,
 };
 
-pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let list =
         List::records(&client, &query, Collection::Datasets, row).await.map_err(layout.error_page())?;
     let main = html! {
@@ -35,7 +39,7 @@ pub(super) fn row(dataset: &DatasetView) -> Row {
 }
 
 pub(super) async fn delete(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

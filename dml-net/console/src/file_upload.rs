@@ -3,7 +3,7 @@
 use std::io;
 
 use axum::extract::{
-    Multipart, State as Extract,
+    Extension, Multipart,
     multipart::{Field, MultipartRejection},
 };
 use dml_core::ErrorCode;
@@ -50,7 +50,7 @@ fn upload_form(name_field: Markup) -> Markup {
 }
 
 pub(super) async fn submit(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     form: Result<Multipart, MultipartRejection>,
 ) -> PageResult {

@@ -2,7 +2,7 @@
 
 use axum::{
     Form, Router,
-    extract::{DefaultBodyLimit, Path, State as Extract},
+    extract::{DefaultBodyLimit, Extension, Path},
     routing::{get, post},
 };
 use dml_net_client::Client;
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// Returns the routes. A name is one path segment, so its slashes are percent-encoded.
-pub(super) fn router() -> Router<Client> {
+pub(super) fn router() -> Router {
     Router::new()
         .route("/files", get(list).merge(post(file_upload::submit).layer(DefaultBodyLimit::disable())))
         .route("/files/{name}", get(page))
@@ -35,7 +35,7 @@ pub(super) fn router() -> Router<Client> {
         .route("/files/{name}/versions/{version}/dataset", post(create_dataset))
 }
 
-async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
     let list = List::records(&client, &query, Collection::Files, row).await.map_err(layout.error_page())?;
     let folder = query.get("prefix").filter(|prefix| prefix.ends_with('/'));
     let (toggled, label) = match query.get("deleted") {
@@ -71,7 +71,7 @@ struct PageQuery {
 }
 
 async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     LenientQuery(PageQuery { cursor, version }): LenientQuery<PageQuery>,
@@ -188,7 +188,7 @@ fn holders(replicas: &FileReplicas) -> Markup {
 
 /// Deletes a file, unless it has changed since the page showed `newest`.
 async fn delete(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, newest)): Path<(String, u64)>,
 ) -> PageResult {
@@ -196,13 +196,13 @@ async fn delete(
     Ok(redirect(&layout, &file_path(&name)))
 }
 
-async fn purge(Extract(client): Extract<Client>, layout: Layout, Path(name): Path<String>) -> PageResult {
+async fn purge(Extension(client): Extension<Client>, layout: Layout, Path(name): Path<String>) -> PageResult {
     client.purge_file(&name, None).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, "files"))
 }
 
 async fn purge_version(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, version)): Path<(String, u64)>,
 ) -> PageResult {
@@ -213,7 +213,7 @@ async fn purge_version(
 }
 
 async fn share(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     Form(form): Form<ShareForm>,
@@ -223,7 +223,7 @@ async fn share(
 }
 
 async fn create_dataset(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, version)): Path<(String, u64)>,
 ) -> PageResult {

@@ -50,21 +50,20 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use dml_net_client::Client;
 use dml_net_protocol::permission::Permission;
 
-/// Returns the console's routes, by the permission that they need. Pages get their data through `client`, and stream
-/// live updates until the worker stops.
-pub fn routers(client: &Client, stopping: live::Stopping) -> [(Permission, Router); 3] {
+/// Returns the console's routes, by the permission that they need. Each request must have a `Client` for its user as an
+/// extension. Pages stream live updates until the worker stops.
+pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     // Predicting a row stores nothing.
     let try_model = Router::new().route("/models/{id}", get(models::page).post(models::predict_row));
     let logs = Router::new().route("/logs", get(logs::page));
     let live = middleware::from_fn_with_state(stopping, live::follow);
     [(Permission::ByMethod, pages()), (Permission::Read, try_model), (Permission::Admin, logs)]
-        .map(|(permission, router)| (permission, router.layer(live.clone()).with_state(client.clone())))
+        .map(|(permission, router)| (permission, router.layer(live.clone())))
 }
 
-fn pages() -> Router<Client> {
+fn pages() -> Router {
     Router::new()
         .route("/", get(overview::page))
         .route("/datasets", get(datasets::list).post(upload::submit))

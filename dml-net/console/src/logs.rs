@@ -1,7 +1,7 @@
 //! The logs page: a search of the logs of all nodes.
 
 use axum::{
-    extract::State as Extract,
+    extract::Extension,
     http::{HeaderMap, StatusCode, header},
     response::IntoResponse,
 };
@@ -55,7 +55,7 @@ impl SearchForm {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     headers: HeaderMap,
     LenientQuery(form): LenientQuery<SearchForm>,

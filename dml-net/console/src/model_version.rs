@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
 };
 use dml_core::Digest;
 use dml_net_client::Client;
@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, selector)): Path<(String, String)>,
 ) -> PageResult {
@@ -122,7 +122,7 @@ fn origin_link(section: &str, id: &Digest, name: Option<&str>, is_gone: bool) ->
 }
 
 pub(super) async fn annotate(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, version)): Path<(String, u64)>,
     Form(form): Form<AnnotationForm>,
@@ -133,7 +133,7 @@ pub(super) async fn annotate(
 }
 
 pub(super) async fn purge(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, version)): Path<(String, u64)>,
 ) -> PageResult {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
     http::header,
     response::IntoResponse,
 };
@@ -34,7 +34,11 @@ use crate::{
 /// Maximum number of features in an importance table, or in the list of unused features.
 const MAX_FEATURES: usize = 20;
 
-pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let list = List::records(&client, &query, Collection::Models, row).await.map_err(layout.error_page())?;
     let hint =
         html! { "Open a " a href="datasets" { "dataset" } " and select a target column to train some." };
@@ -59,7 +63,7 @@ pub(super) struct RowQuery {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
     LenientQuery(query): LenientQuery<RowQuery>,
@@ -70,7 +74,7 @@ pub(super) async fn page(
 
 /// Predicts the row in the submitted form and renders the model page with the result.
 pub(super) async fn predict_row(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
     LenientQuery(query): LenientQuery<RowQuery>,
@@ -286,7 +290,7 @@ fn importance_table(scores: &[(&str, f64)], format_score: fn(f64) -> String) -> 
 }
 
 pub(super) async fn plot(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

@@ -1,6 +1,6 @@
 //! The overview page: cluster health, recent activity and the upload form.
 
-use axum::extract::State as Extract;
+use axum::extract::Extension;
 use dml_net_client::Client;
 use dml_net_protocol::view::{DatasetView, NodeView, Paging, Role, TrainingDetails};
 use maud::{Markup, html};
@@ -15,7 +15,7 @@ use crate::{
 /// Number of recent trainings and datasets shown.
 const RECENT_ITEMS: usize = 8;
 
-pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> PageResult {
+pub(super) async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResult {
     let nodes = client.nodes().await.map_err(layout.error_page())?;
     let recent = Paging::newest(RECENT_ITEMS);
     let trainings = client.list_trainings(&recent).await.map_err(layout.error_page())?.items;

@@ -2,7 +2,7 @@
 
 use axum::{
     Form,
-    extract::{Path, Request, State as Extract},
+    extract::{Extension, Path, Request},
     http::header,
 };
 use dml_core::{RecordKind, training::State};
@@ -24,7 +24,11 @@ use crate::{
     upload,
 };
 
-pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let list =
         List::records(&client, &query, Collection::Predictions, row).await.map_err(layout.error_page())?;
     let hint = html! { "Open a " a href="models" { "model" } " to run a batch prediction." };
@@ -56,7 +60,7 @@ fn status(prediction: &PredictionDetails) -> Markup {
 }
 
 pub(super) async fn create(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(request): Form<NewPrediction>,
 ) -> PageResult {
@@ -65,7 +69,7 @@ pub(super) async fn create(
 
 /// Predicts the file in a form, which the API reads by the model's signature.
 pub(super) async fn create_from_file(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(model): Path<String>,
     request: Request,
@@ -91,7 +95,7 @@ async fn start(client: &Client, layout: &Layout, mut request: PredictionRequest)
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
     query: ListQuery,
@@ -145,7 +149,7 @@ pub(super) async fn page(
 }
 
 pub(super) async fn delete(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

@@ -1,13 +1,13 @@
 //! The API reference page, rendered from `/openapi.json`.
 
-use axum::extract::State as Extract;
+use axum::extract::Extension;
 use dml_net_client::Client;
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
 use crate::layout::{Layout, PageResult};
 
-pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> PageResult {
+pub(super) async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResult {
     let api = client.openapi().await.map_err(layout.error_page())?;
     let paths = api["paths"].as_object().into_iter().flatten();
     let main = html! {

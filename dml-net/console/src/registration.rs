@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::{Form, extract::State as Extract};
+use axum::{Form, extract::Extension};
 use dml_net_client::Client;
 use dml_net_protocol::{literal, view::NewModelVersion};
 use maud::{Markup, html};
@@ -40,7 +40,7 @@ pub(super) struct RegistrationForm {
 }
 
 pub(super) async fn submit(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(form): Form<RegistrationForm>,
 ) -> PageResult {

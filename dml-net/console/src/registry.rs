@@ -2,7 +2,7 @@
 
 use axum::{
     Form, Router,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
     routing::{get, post},
 };
 use dml_net_client::{Client, ClientError};
@@ -28,7 +28,7 @@ use crate::{
     registration,
 };
 
-pub(super) fn router() -> Router<Client> {
+pub(super) fn router() -> Router {
     Router::new()
         .route("/registry", get(list).post(registration::submit))
         .route("/registry/{name}", get(page).post(annotate))
@@ -41,7 +41,7 @@ pub(super) fn router() -> Router<Client> {
         .route("/registry/{name}/versions/{version}/purge", post(model_version::purge))
 }
 
-async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
     let list =
         List::records(&client, &query, Collection::Registry, row).await.map_err(layout.error_page())?;
     let main = html! {
@@ -82,7 +82,7 @@ fn version_link(name: &str, version: u64) -> Markup {
 }
 
 async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     query: ListQuery,
@@ -195,7 +195,7 @@ fn history(alias: &AliasView) -> Markup {
 }
 
 async fn annotate(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     Form(form): Form<AnnotationForm>,
@@ -205,13 +205,13 @@ async fn annotate(
     Ok(redirect(&layout, &model_path(&name)))
 }
 
-async fn purge(Extract(client): Extract<Client>, layout: Layout, Path(name): Path<String>) -> PageResult {
+async fn purge(Extension(client): Extension<Client>, layout: Layout, Path(name): Path<String>) -> PageResult {
     client.purge_model(&name, None).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, "registry"))
 }
 
 async fn share(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     Form(form): Form<ShareForm>,
@@ -227,7 +227,7 @@ struct AliasForm {
 }
 
 async fn set_alias(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     Form(form): Form<AliasForm>,
@@ -252,7 +252,7 @@ fn after_move(layout: &Layout, moved: &NamedVersion) -> PageResult {
 }
 
 async fn roll_back(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, alias)): Path<(String, String)>,
 ) -> PageResult {
@@ -261,7 +261,7 @@ async fn roll_back(
 }
 
 async fn remove_alias(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((name, alias)): Path<(String, String)>,
 ) -> PageResult {

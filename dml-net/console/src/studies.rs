@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
     http::header,
     response::IntoResponse,
 };
@@ -24,7 +24,11 @@ use crate::{
     trainings, upload,
 };
 
-pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let list = List::records(&client, &query, Collection::Studies, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Studies" }
@@ -61,7 +65,7 @@ fn row(study: &StudyDetails) -> Row {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -161,7 +165,7 @@ fn search_space_rows(space: &NewSpace) -> Markup {
 }
 
 pub(super) async fn plot(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -175,7 +179,7 @@ pub(super) async fn plot(
 }
 
 pub(super) async fn cancel(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -184,7 +188,7 @@ pub(super) async fn cancel(
 }
 
 pub(super) async fn delete(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     Form, Router,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
     routing::{get, post},
 };
 use dml_core::ErrorCode;
@@ -31,7 +31,7 @@ const FORMATS: [&str; 6] = ["csv", "tsv", "json", "ndjson", "parquet", "feather"
 /// The extensions of the outputs that can be previewed line by line.
 const TEXT_EXTENSIONS: [&str; 3] = [".csv", ".tsv", ".ndjson"];
 
-pub(super) fn router() -> Router<Client> {
+pub(super) fn router() -> Router {
     Router::new()
         .route("/tasks", get(list))
         .route("/tasks/{id}", get(page))
@@ -43,7 +43,7 @@ fn task_path(id: &str) -> String {
     format!("tasks/{}", escape(id))
 }
 
-async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
     let list = List::records(&client, &query, Collection::Tasks, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Tasks" @if let Some(name) = query.get("deployment") { " of " a href=(deployment_path(name)) { (name) } } }
@@ -78,7 +78,7 @@ fn status(task: &TaskView) -> Markup {
     }
 }
 
-async fn page(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
+async fn page(Extension(client): Extension<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
     let task = client.task(&id, Duration::ZERO).await.map_err(layout.error_page())?;
     let preview = preview(&client, &task).await;
     let path = task_path(&task.id);
@@ -169,7 +169,7 @@ pub(super) struct TaskForm {
 }
 
 pub(super) async fn submit(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(deployment): Path<String>,
     Form(form): Form<TaskForm>,
@@ -190,12 +190,12 @@ pub(super) async fn submit(
     Ok(redirect(&layout, &task_path(&task.id)))
 }
 
-async fn cancel(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
+async fn cancel(Extension(client): Extension<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
     client.cancel_task(&id).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &task_path(&id)))
 }
 
-async fn remove(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
+async fn remove(Extension(client): Extension<Client>, layout: Layout, Path(id): Path<String>) -> PageResult {
     client.remove_task(&id).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, "tasks"))
 }

@@ -1,6 +1,6 @@
 //! Training pages: the list, and a live view of a training's leaderboard and leases.
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_compute::metrics::primary;
 use dml_core::{RecordKind, Task, training::State};
 use dml_net_client::Client;
@@ -20,7 +20,11 @@ use crate::{
     models, registration, upload,
 };
 
-pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn list(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let list =
         List::records(&client, &query, Collection::Trainings, row).await.map_err(layout.error_page())?;
     let main = html! {
@@ -68,7 +72,7 @@ pub(super) fn task_name(task: Task) -> &'static str {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -193,7 +197,7 @@ fn progress_section(training: &TrainingView, routing: &RoutingView) -> Markup {
 }
 
 pub(super) async fn cancel(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -202,7 +206,7 @@ pub(super) async fn cancel(
 }
 
 pub(super) async fn delete(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

@@ -2,7 +2,7 @@
 
 use axum::{
     body::Body,
-    extract::State as Extract,
+    extract::Extension,
     http::{Request, header},
 };
 use dml_net_client::Client;
@@ -68,7 +68,7 @@ pub(super) fn form() -> Markup {
 
 /// Handles an upload from a browser without JavaScript by forwarding the form to the API unchanged.
 pub(super) async fn submit(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     request: Request<Body>,
 ) -> PageResult {

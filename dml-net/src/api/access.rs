@@ -19,8 +19,6 @@ use dml_net_services::{Requester, Services, access::authentication::Freshness};
 use dml_net_transport::identity::{Caller, Principal, revoked_response};
 use futures_util::StreamExt;
 
-use super::call;
-
 /// Authenticates a request. Returns its user if it may proceed, or else the error response.
 pub(super) async fn authorize(
     services: &Services,
@@ -88,14 +86,12 @@ async fn reject_unless_db_node(services: &Services, caller: Option<Extension<Cal
     }
 }
 
-/// Runs an event stream on behalf of `user`. With authentication it ends after [`MAX_STREAM_LIFETIME`], so that the
-/// client reconnects and is authorized again.
-pub(crate) fn authorize_stream(services: &Services, user: Requester, response: Response) -> Response {
-    if response.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != "text/event-stream") {
-        return response;
-    }
-    let response = response.map(|events| call::stream_as(user, events));
-    if !services.is_guarded() {
+/// With authentication, ends an event stream after [`MAX_STREAM_LIFETIME`], so that the client reconnects and is
+/// authorized again.
+pub(super) fn limit_stream(services: &Services, response: Response) -> Response {
+    let is_stream =
+        response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
+    if !is_stream || !services.is_guarded() {
         return response;
     }
     response.map(|events| {

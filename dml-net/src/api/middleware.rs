@@ -18,7 +18,7 @@ use dml_net_transport::{
     server::{BodyBudget, MountPath},
 };
 
-use super::{access, call, online, range, remedies::Wording};
+use super::{access, online, range, remedies::Wording};
 
 /// Total memory for request bodies that are buffered in full.
 const MAX_BODY_MEMORY: usize = 256 << 20;
@@ -67,13 +67,14 @@ pub(super) async fn handle(
     }
     let mount_path = MountPath::of(request.uri(), request.extensions());
     let wording = Wording::of(&request);
-    let response = call::run_as(requester.clone(), gate.body_budget.answer(request, next)).await;
+    request.extensions_mut().insert(requester);
+    let response = gate.body_budget.answer(request, next).await;
     let response = wording.apply(response).await;
     if is_inference_protocol && !response.status().is_success() {
         // Not compressed, because tritonclient decompresses only successful responses.
         return online::add_error_field(response).await;
     }
-    let mut response = access::authorize_stream(&gate.services, requester, response);
+    let mut response = access::limit_stream(&gate.services, response);
     mount_path.prepend_to_location(&mut response);
     if is_get {
         response = range::with_etag(response, etags, accepts_gzip).await;

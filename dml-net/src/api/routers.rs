@@ -2,12 +2,17 @@
 
 use std::sync::Arc;
 
-use axum::{Router, extract::DefaultBodyLimit, handler::Handler, middleware::from_fn_with_state};
+use axum::{
+    Extension, Router,
+    extract::{DefaultBodyLimit, Request, State},
+    handler::Handler,
+    middleware::{from_fn_with_state, map_request_with_state},
+};
 use dml_core::{ErrorCode, Scope, ledger::Actor};
 use dml_net_client::Client;
 use dml_net_protocol::{permission::Permission, problem::Problem};
 use dml_net_services::{Requester, Services};
-use dml_net_transport::{peer::Peer, telemetry::metrics::instrument};
+use dml_net_transport::telemetry::metrics::instrument;
 use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
 
@@ -49,13 +54,13 @@ impl Routers {
             .with_state(services);
 
         let requests = worker.metrics.requests.clone();
-        let client = Client::new([Peer::router(internal.clone())]);
+        let client = map_request_with_state(internal.clone(), add_client);
         let stopping = move || {
             let worker = worker.clone();
             async move { worker.stopping().await }.boxed()
         };
-        for (permission, pages) in dml_net_console::routers(&client, Arc::new(stopping)) {
-            public = public.merge(pages.layer(guard(permission)));
+        for (permission, pages) in dml_net_console::routers(Arc::new(stopping)) {
+            public = public.merge(pages.layer(client.clone()).layer(guard(permission)));
         }
         Self { public: instrument(public, requests), internal, step_scope }
     }
@@ -64,6 +69,16 @@ impl Routers {
     pub(crate) fn client_for(&self, actor: Actor) -> Client {
         call::client_for(self.internal.clone(), Requester { actor, scope: self.step_scope })
     }
+}
+
+/// Gives a page of the console the client through which it calls the API as its user.
+async fn add_client(
+    State(api): State<Router>,
+    Extension(user): Extension<Requester>,
+    mut request: Request,
+) -> Request {
+    request.extensions_mut().insert(call::client_for(api, user));
+    request
 }
 
 async fn no_route() -> Problem {
@@ -78,6 +93,7 @@ async fn no_method() -> Problem {
 mod tests {
     use dml_compute::{Engine, Registry};
     use dml_net_client::{ClientError, link::Link};
+    use dml_net_transport::peer::Peer;
     use dml_net_worker::{Options, Resources};
 
     use super::*;

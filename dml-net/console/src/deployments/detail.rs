@@ -2,7 +2,7 @@
 
 use std::{slice, time::Duration};
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     literal,
@@ -24,7 +24,7 @@ use crate::{
 const RECENT_TASKS: usize = 5;
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {

@@ -1,6 +1,6 @@
 //! A deployment's drift: for each feature, its distribution in the training data and in recent queries.
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_net_client::Client;
 use dml_net_protocol::{
     format::drift_level,
@@ -19,7 +19,7 @@ const PREVIEW_FEATURES: usize = 2;
 const MAX_FEATURES: usize = 200;
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
 };
 use dml_core::ErrorCode;
 use dml_net_client::{Client, ClientError};
@@ -127,7 +127,7 @@ fn optional_number<T: FromStr>(text: &str, expected: &str) -> Result<Option<T>, 
 }
 
 pub(super) async fn deploy(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(form): Form<DeployForm>,
 ) -> PageResult {
@@ -143,7 +143,7 @@ pub(super) async fn deploy(
 }
 
 pub(super) async fn roll_back(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -152,7 +152,7 @@ pub(super) async fn roll_back(
 }
 
 pub(super) async fn remove(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {

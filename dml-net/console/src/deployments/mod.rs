@@ -7,7 +7,7 @@ pub(super) mod forms;
 
 use axum::{
     Router,
-    extract::State as Extract,
+    extract::Extension,
     routing::{get, post},
 };
 use dml_net_client::Client;
@@ -22,7 +22,7 @@ use crate::{
     tasks,
 };
 
-pub(super) fn router() -> Router<Client> {
+pub(super) fn router() -> Router {
     Router::new()
         .route("/deployments", get(list).post(forms::deploy))
         .route("/deployments/{name}", get(detail::page))
@@ -32,7 +32,7 @@ pub(super) fn router() -> Router<Client> {
         .route("/deployments/{name}/tasks", post(tasks::submit))
 }
 
-async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
     let mut deployments = Vec::new();
     let to_row = |deployment: &DeploymentView| {
         deployments.push(deployment.clone());

@@ -7,7 +7,7 @@ pub(super) mod timeline;
 
 use std::cmp::Reverse;
 
-use axum::extract::State as Extract;
+use axum::extract::Extension;
 use dml_core::Digest;
 use dml_net_client::Client;
 use dml_net_protocol::view::{LeaseView, NodeView, Paging, PredictionView, Role, StudyView, TrainingView};
@@ -30,7 +30,11 @@ const MAX_SHOWN: usize = 20;
 /// Maximum number of leases shown per resource.
 const MAX_LEASES: usize = 50;
 
-pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+pub(super) async fn page(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    query: ListQuery,
+) -> PageResult {
     let newest = Paging::newest(SCAN_LIMIT);
     let (nodes, timings, trainings, studies, predictions) = tokio::try_join!(
         client.nodes(),

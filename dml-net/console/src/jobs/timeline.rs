@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::elapsed,
@@ -35,7 +35,7 @@ const STAGES: [(&str, u8); 7] = [
 const SETTLE_MS: u64 = 5_000;
 
 pub(crate) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

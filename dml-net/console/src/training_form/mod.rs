@@ -6,7 +6,7 @@ mod request;
 
 use axum::{
     Form,
-    extract::State as Extract,
+    extract::Extension,
     response::{IntoResponse, Response},
 };
 use dml_compute::engine::{default_task, target_notes};
@@ -72,7 +72,7 @@ pub(super) struct FormQuery {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     LenientQuery(query): LenientQuery<FormQuery>,
 ) -> PageResult {
@@ -80,7 +80,7 @@ pub(super) async fn page(
 }
 
 pub(super) async fn tuning_page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     LenientQuery(query): LenientQuery<FormQuery>,
 ) -> PageResult {
@@ -124,7 +124,7 @@ async fn render(
 }
 
 pub(super) async fn submit_training(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
@@ -132,7 +132,7 @@ pub(super) async fn submit_training(
 }
 
 pub(super) async fn submit_study(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
@@ -141,7 +141,7 @@ pub(super) async fn submit_study(
 
 /// Applies a feature set to the form's dataset, and redirects to the form for the result.
 pub(super) async fn apply_feature_set(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(mut fields): Form<Vec<(String, String)>>,
 ) -> PageResult {

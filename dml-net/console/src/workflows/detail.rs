@@ -1,6 +1,6 @@
 //! A workflow's page: its graph, schedule, runs and source.
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
@@ -34,7 +34,7 @@ pub(super) struct DetailQuery {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     LenientQuery(selection): LenientQuery<DetailQuery>,

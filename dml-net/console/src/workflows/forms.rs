@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::{
     Form,
-    extract::{Path, State as Extract},
+    extract::{Extension, Path},
     http::StatusCode,
     response::IntoResponse,
 };
@@ -120,7 +120,7 @@ pub(super) struct DefinitionForm {
 }
 
 pub(super) async fn apply(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Form(form): Form<DefinitionForm>,
 ) -> PageResult {
@@ -137,7 +137,7 @@ pub(super) async fn apply(
 }
 
 pub(super) async fn start(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
     Form(fields): Form<BTreeMap<String, String>>,
@@ -156,7 +156,7 @@ pub(super) async fn start(
 }
 
 pub(super) async fn pause(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -165,7 +165,7 @@ pub(super) async fn pause(
 }
 
 pub(super) async fn resume(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -174,7 +174,7 @@ pub(super) async fn resume(
 }
 
 pub(super) async fn remove(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {
@@ -183,7 +183,7 @@ pub(super) async fn remove(
 }
 
 pub(super) async fn cancel(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
@@ -192,7 +192,7 @@ pub(super) async fn cancel(
 }
 
 pub(super) async fn retry(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

@@ -9,7 +9,7 @@ mod step;
 
 use axum::{
     Router,
-    extract::State as Extract,
+    extract::Extension,
     routing::{get, post},
 };
 use dml_net_client::Client;
@@ -25,7 +25,7 @@ use crate::{
     list::{List, ListQuery, Row},
 };
 
-pub(super) fn router() -> Router<Client> {
+pub(super) fn router() -> Router {
     Router::new()
         .route("/workflows", get(list).post(forms::apply))
         .route("/workflows/{name}", get(detail::page))
@@ -111,7 +111,7 @@ fn time(rfc_3339: &str) -> Markup {
     html! { time datetime=(rfc_3339) { (text) } }
 }
 
-async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQuery) -> PageResult {
     let list =
         List::records(&client, &query, Collection::Workflows, row).await.map_err(layout.error_page())?;
     let main = html! {

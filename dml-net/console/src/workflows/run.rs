@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_net_client::Client;
 use dml_net_protocol::{
     format::utc_time,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use axum::extract::{Path, State as Extract};
+use axum::extract::{Extension, Path};
 use dml_core::Digest;
 use dml_net_client::Client;
 use dml_net_protocol::{
@@ -35,7 +35,7 @@ pub(super) struct StepQuery {
 }
 
 pub(super) async fn page(
-    Extract(client): Extract<Client>,
+    Extension(client): Extension<Client>,
     layout: Layout,
     Path((id, name)): Path<(String, String)>,
     LenientQuery(query): LenientQuery<StepQuery>,
