@@ -144,6 +144,7 @@ async fn formats_survive_a_study_and_a_snapshot() {
         let signature = &copy.get(path).await["signature"];
         assert_eq!(signature["missing"], json!(["-999"]), "{path}");
         assert_eq!(signature["columns"][0]["format"]["decimal"], "comma", "{path}");
+        assert_eq!(signature["columns"][2]["type"], "integer", "{path}");
     }
     // The restored dataset still has its formats.
     assert_eq!(copy.post("/v1/studies", request).await["id"], study["id"]);
@@ -204,6 +205,39 @@ async fn formats_apply_to_the_input_of_a_feature_set_and_not_to_its_output() {
     assert_eq!(api.batch("m", "derived").await, api.batch("m", "local").await);
     api.post("/v1/datasets?name=new", "amount,day,k\n2250,2025-03-04,-999\nopen,2025-03-04,1\n").await;
     assert_eq!(api.batch("m", "new").await, [expected[0], None]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_on_which_a_feature_set_fails_is_a_failed_row() {
+    let api = Api::with_local_table().await;
+    let query = "select amount * 2 as twice, k, y from input where amount > 0";
+    api.client.put_feature_set("f", query, "local", Default::default()).await.unwrap();
+    api.client.apply_feature_set("f", "local", "derived", |_| ()).await.unwrap();
+    api.train("m", "derived").await;
+    let expected = [None, api.online("m", "amount,k\n2250,1\n").await[0], None];
+    let table = "ref,amount,k\na,-5,1\nb,2250,1\nc,open,1\n";
+    let response = api.post("/v1/models/m/predict?max_failed=1", table).await;
+    assert_eq!(predictions(&response["predictions"]), expected);
+    assert!(response["predictions"][2]["error"].as_str().unwrap().contains("open"), "{response}");
+
+    let stored = api.post("/v1/models/m/inputs?max_failed=1", table).await;
+    assert_eq!(api.batch("m", id(&stored)).await, expected);
+    let derived = api.client.prepare_inputs("m", id(&stored), None).await.unwrap();
+    assert_eq!(api.get(&format!("/v1/datasets/{}/content", derived.id)).await[0]["ref"], "a");
+    let request = json!({"model": "m", "dataset": id(&stored), "max_failed": 0.5});
+    assert_eq!(api.send("POST", "/v1/predictions", request).await.1["code"], "too-many-failed-rows");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evaluation_has_its_notes_in_a_header() {
+    let api = Api::with_local_table().await;
+    api.train("m", "local").await;
+    api.post("/v1/datasets?name=far", "amount,day,k,y\n99000000,2025-03-04,1,2000\n3000,2025-03-05,2,3100\n")
+        .await;
+    let headers = [("content-type", "application/json")];
+    let response = call(&api.peer, "POST", "/v1/models/m/evaluate", &headers, r#"{"dataset": "far"}"#).await;
+    assert!(response.headers()["dml-notes"].to_str().unwrap().contains("outside-training-range"));
+    assert_eq!(api.client.evaluate("m", "far").await.unwrap().rows, 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -404,7 +404,7 @@ class Training(_Thing):
         frame = as_frame(with_levels(rows, lambda: index_levels(rows)))
         if frame is not None:
             path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.prediction_options()])
-            with self._cluster._workers.send("POST", path, frame.chunks, frame.media_type, "application/json") as answer:
+            with self._cluster._workers.send("POST", path, frame.prediction_chunks, frame.media_type, "application/json") as answer:
                 return warned(json.loads(answer.read()))
         plain = json_rows(rows)
         return warned(self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain}))

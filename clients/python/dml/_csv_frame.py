@@ -25,11 +25,11 @@ class _Column:
     write: Callable[[Scalar], str]
     is_categorical: bool = False
 
-    def fields(self) -> list[str]:
+    def fields(self, missing: str) -> list[str]:
         values = self.values.tolist()
         if self.values.dtype.kind == "f":
-            return [repr(value) if value == value else MISSING for value in values]
-        return [MISSING if is_missing(value) else self.write(value) for value in values]
+            return [repr(value) if value == value else missing for value in values]
+        return [missing if is_missing(value) else self.write(value) for value in values]
 
 
 class CsvFrame(Frame):
@@ -83,10 +83,17 @@ class CsvFrame(Frame):
         return {column.name: "text" for column in text}
 
     def chunks(self) -> Iterator[bytes]:
+        return self._chunks(MISSING)
+
+    def prediction_chunks(self) -> Iterator[bytes]:
+        # NA is a string to an imported model, and to one that has its own markers.
+        return self._chunks('""')
+
+    def _chunks(self, missing: str) -> Iterator[bytes]:
         yield (",".join(map(_write_text, self.names)) + "\n").encode()
         step = self._batch_rows()
         for start in range(0, len(self), step):
-            fields = [column.fields() for column in self[start : start + step]._columns]
+            fields = [column.fields(missing) for column in self[start : start + step]._columns]
             yield "".join(",".join(row) + "\n" for row in zip(*fields, strict=True)).encode()
 
 

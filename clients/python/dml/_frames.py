@@ -51,6 +51,10 @@ class Frame(ABC):
         """Returns the query parameters with which the cluster reads the chunks exactly."""
         return []
 
+    def prediction_chunks(self) -> Iterator[bytes]:
+        """Like `chunks`, for a model."""
+        return self.chunks()
+
     def prediction_options(self) -> list[tuple[str, str]]:
         """Like `read_options`, for a model, which reads text in the formats of its training file."""
         return []

@@ -23,12 +23,12 @@ from ._upload import in_batches, multipart
 
 def predict_with_program(program: str, model: bytes, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
     """Runs `dml predict`, and returns the numeric columns `outputs`."""
-    options = [_flag(name, value) for name, value in rows.read_options()]
+    options = [_flag(name, value) for name, value in rows.prediction_options()]
     with tempfile.TemporaryDirectory(prefix="dml-predict-") as name:
         directory = pathlib.Path(name)
         (directory / "model.dml").write_bytes(model)
         with (directory / "rows").open("wb") as file:
-            file.writelines(rows.chunks())
+            file.writelines(rows.prediction_chunks())
         output = "output.arrows" if has_pyarrow() else "output.ndjson"
         command = [program, "predict", "model.dml", "rows", "--json", "--output", output, *options]
         done = subprocess.run(
@@ -51,12 +51,12 @@ def predict_on_cluster(
         body: Body
         if isinstance(model, str):
             path = f"/v1/models/{model}/predict"
-            body, media_type = batch.chunks, batch.media_type
+            body, media_type = batch.prediction_chunks, batch.media_type
         else:
             path = "/v1/model-files/predict"
             file = ("model", "application/octet-stream", model)
-            body, media_type = multipart([file, ("rows", batch.media_type, batch.chunks)])
-        path = with_query(path, batch.read_options())
+            body, media_type = multipart([file, ("rows", batch.media_type, batch.prediction_chunks)])
+        path = with_query(path, batch.prediction_options())
         with cluster._workers.send("POST", path, body, media_type, accept) as answer:
             return _columns(read_warned(answer), outputs)
 

@@ -52,7 +52,7 @@ def predict(
 
 def _send_frame(workers: Workers, path: str, frame: Frame, size: int, accept: str) -> list[bytes]:
     def send(part: Frame) -> bytes:
-        with workers.send("POST", path, part.chunks, part.media_type, accept) as answer:
+        with workers.send("POST", path, part.prediction_chunks, part.media_type, accept) as answer:
             return read_warned(answer)
 
     return in_batches(frame, size, send)

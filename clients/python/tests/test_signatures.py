@@ -32,3 +32,13 @@ def test_max_failed_lets_rows_fail_alone(remote):
     online = pd.DataFrame(model.predict(rows, max_failed=0.5))
     for result in (online, model.predict_dataset(rows, max_failed=0.5).to_pandas()):
         assert list(result["prediction"].isna()) == list(result["error"].notna()) == [False, True]
+
+
+@pytest.mark.usefixtures("encoding")
+def test_a_missing_string_is_not_the_string_na(remote):
+    table = b"region,y\n" + b"NA,10\nEU,20\nunknown,30\n" * 20
+    model = remote.train(remote.upload(table, missing="unknown"), "y", "ridge", task="regression").wait().best
+    regions = [None, "NA", None]
+    expected = [row["prediction"] for row in model.predict([{"region": region} for region in regions])]
+    assert expected[0] != pytest.approx(expected[1])
+    assert list(model.predict(pd.DataFrame({"region": regions}))["prediction"]) == pytest.approx(expected)

@@ -218,12 +218,23 @@ impl FeatureSet {
         rows: usize,
         rows_before: u64,
     ) -> Result<RowBuffer, Problem> {
+        self.run_with(inputs, rows, rows_before, |_, _, outcome| outcome)
+    }
+
+    /// Like [`Self::run`]. `after_row` gets each row's index, the results so far and its outcome. Only its error ends the run.
+    pub(super) fn run_with(
+        &self,
+        inputs: &[ArrayRef],
+        rows: usize,
+        rows_before: u64,
+        mut after_row: impl FnMut(usize, &mut RowBuffer, Result<(), Problem>) -> Result<(), Problem>,
+    ) -> Result<RowBuffer, Problem> {
         let database = self.database(rows)?;
         let mut clear = database.prepare(&format!("delete from {TABLE}"))?;
         let mut insert = database.prepare_insert(TABLE, inputs.len())?;
         let mut prepared = database.prepare_query(&self.query)?;
         let mut buffer = RowBuffer::new(prepared.columns.len());
-        let mut run_row = |row: usize| {
+        let mut run_row = |row: usize, buffer: &mut RowBuffer| {
             let failed = |error| database.problem(error);
             clear.raw_execute().map_err(failed)?;
             bind_row(&mut insert, inputs, row).map_err(failed)?;
@@ -248,11 +259,12 @@ impl FeatureSet {
         };
         for row in 0..rows {
             let number = rows_before + row as u64 + 1;
-            run_row(row).map_err(|problem| Problem {
+            let outcome = run_row(row, &mut buffer).map_err(|problem| Problem {
                 detail: format!("row {number}: {}", problem.detail),
                 row: Some(number),
                 ..problem
-            })?;
+            });
+            after_row(row, &mut buffer, outcome)?;
         }
         Ok(buffer)
     }

@@ -1,10 +1,12 @@
 //! Applying one version of a feature set to raw rows, for training or for a model.
 
+mod failed_rows;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow_schema::DataType;
-use dml_compute::table::{self, InputColumn, InputFormats, InputSignature, Note, find_columns};
+use dml_compute::table::{self, BadRows, InputColumn, InputFormats, InputSignature, Note, find_columns};
 use dml_core::ColumnType;
 use dml_net_protocol::problem::Problem;
 
@@ -104,13 +106,7 @@ impl FeatureTransform {
         let or_nulls = |input: &Option<ArrayRef>| input.clone().unwrap_or_else(|| missing_values(rows));
         let arrays: Vec<ArrayRef> = inputs.iter().map(or_nulls).collect();
         let computed = on_query_thread(|| self.set.run(&arrays, rows.num_rows(), rows_before))?;
-        let types = self.set.outputs.iter().zip(&self.dependencies).map(|(output, dependencies)| {
-            // A model accepts any number for a feature that had integers in training.
-            let has_floats = dependencies.inputs.iter().any(|input| arrays[*input].data_type().is_floating());
-            let is_widened = output.r#type == ColumnType::Integer && !dependencies.is_computed && has_floats;
-            (output.name.clone(), if is_widened { ColumnType::Float } else { output.r#type })
-        });
-        let types: Vec<_> = types.collect();
+        let types = self.output_types(&arrays);
         let computed = computed.finish(&types, rows_before)?;
 
         let mut columns: Vec<(String, ArrayRef, bool)> = Vec::new();
@@ -148,14 +144,29 @@ impl FeatureTransform {
         &self,
         rows: &RecordBatch,
         rows_before: &mut u64,
+        bad_rows: BadRows,
         sink: &mut dyn FnMut(RecordBatch) -> Result<(), Problem>,
     ) -> Result<(), Problem> {
         for start in (0..rows.num_rows()).step_by(SLICE_ROWS) {
             let slice = rows.slice(start, SLICE_ROWS.min(rows.num_rows() - start));
-            sink(self.apply(&slice, *rows_before)?)?;
+            let features = match bad_rows == BadRows::Mark {
+                true => self.apply_marking(&slice, *rows_before)?,
+                false => self.apply(&slice, *rows_before)?,
+            };
+            sink(features)?;
             *rows_before += slice.num_rows() as u64;
         }
         Ok(())
+    }
+
+    fn output_types(&self, arrays: &[ArrayRef]) -> Vec<(String, ColumnType)> {
+        let types = self.set.outputs.iter().zip(&self.dependencies).map(|(output, dependencies)| {
+            // A model accepts any number for a feature that had integers in training.
+            let has_floats = dependencies.inputs.iter().any(|input| arrays[*input].data_type().is_floating());
+            let is_widened = output.r#type == ColumnType::Integer && !dependencies.is_computed && has_floats;
+            (output.name.clone(), if is_widened { ColumnType::Float } else { output.r#type })
+        });
+        types.collect()
     }
 
     /// Returns the values of each input in its declared type, or `None` if the rows lack an optional one.

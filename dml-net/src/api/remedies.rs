@@ -46,7 +46,9 @@ impl Wording {
         let interface = self.interface();
         let media_type = response.headers().get(header::CONTENT_TYPE).cloned();
         let media_type = media_type.as_ref().map_or(&[][..], HeaderValue::as_bytes);
-        if let Some(PredictionNotes(notes)) = predicted.filter(|_| media_type != b"application/json") {
+        // Released clients read every unknown field of an evaluation as a number, so its body has no notes.
+        let needs_headers = media_type != b"application/json" || self.uri.path().ends_with("/evaluate");
+        if let Some(PredictionNotes(notes)) = predicted.filter(|_| needs_headers) {
             let worded = interface.map(|interface| interface.notes(&notes));
             note_headers::insert(response.headers_mut(), &worded.unwrap_or(notes));
         }

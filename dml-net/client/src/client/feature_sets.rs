@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::table::{InputFormats, OutputFormat};
+use dml_compute::table::{BadRows, InputFormats, OutputFormat};
 use dml_core::{
     ColumnType, ErrorCode,
     ledger::{Key, Namespace, Reference, Selector},
@@ -128,7 +128,7 @@ impl Client {
         let produce = move |sink: BatchSink<'_>| {
             let mut rows_before = 0;
             client.read_batches(&Handle::current(), &raw, |rows| {
-                transform.apply_in_slices(&rows, &mut rows_before, sink)?;
+                transform.apply_in_slices(&rows, &mut rows_before, BadRows::Fail, sink)?;
                 on_progress(rows_before);
                 Ok(true)
             })

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
-use dml_compute::{model::PredictError, table::ReadOptions};
+use dml_compute::{
+    model::PredictError,
+    table::{BadRows, ReadOptions},
+};
 use dml_core::{Dataset, Digest, Scope};
 use dml_net_client::client::{BatchSink, upload_batches};
 use dml_net_protocol::problem::Problem;
@@ -18,6 +21,7 @@ pub(crate) async fn derive(
     cx: &Context,
     transform: Arc<FeatureTransform>,
     id: Digest,
+    bad_rows: BadRows,
 ) -> Result<Digest, Problem> {
     let raw: Arc<Dataset> = cx.worker.dataset(id).await?;
     if transform.is_applied(raw.columns.iter().map(|column| column.name.as_str()))? {
@@ -30,7 +34,7 @@ pub(crate) async fn derive(
         let mut rows_before = 0;
         raw.chunks.iter().try_for_each(|chunk| {
             let rows = inputs.rows(chunk, raw.chunks.len()).map_err(PredictError::from)?;
-            transform.apply_in_slices(&rows, &mut rows_before, sink)
+            transform.apply_in_slices(&rows, &mut rows_before, bad_rows, sink)
         })
     };
     let import = TableImport { name: None, options: ReadOptions::default(), model: None };

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use arrow_array::{ArrayRef, RecordBatch};
 use dml_compute::table::{
-    self, ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder, RowErrors,
+    self, BadRows, ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder, RowErrors,
     SignatureColumn, Statistics, TableError, condense, find_columns,
 };
 use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
 use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetDetails};
 use dml_net_sql::FeatureSetVersion;
+use dml_net_sql::FeatureTransform;
 use tokio::runtime::Handle;
 
 use super::{
@@ -66,11 +67,17 @@ impl ModelInput {
         if reader.feature_set.is_some() || reader.max_failed.is_some() {
             input.store(cx, reader).await?;
         }
-        input.notes.extend(reader.check_failures(&input.dataset)?);
         if let Some(feature_set) = &reader.feature_set {
-            input.id = feature_sets::derive(cx, feature_set.clone(), input.id).await?;
+            // Marking adds a column, so it is the second choice: valid rows must yield the same dataset as in training.
+            let mut derived = feature_sets::derive(cx, feature_set.clone(), input.id, BadRows::Fail).await;
+            let may_fail = reader.max_failed.is_some() || input.has_failed_rows();
+            if may_fail && derived.as_ref().is_err_and(FeatureTransform::is_row_error) {
+                derived = feature_sets::derive(cx, feature_set.clone(), input.id, BadRows::Mark).await;
+            }
+            input.id = derived?;
             input.dataset = cx.worker.dataset(input.id).await?;
         }
+        input.notes.extend(reader.check_failures(&input.dataset)?);
         Ok(input)
     }
 

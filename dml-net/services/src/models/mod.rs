@@ -16,6 +16,7 @@ use bytes::Bytes;
 use dml_compute::{
     Algorithm, Model,
     metrics::Report,
+    model::CategoryReport,
     onnx::OnnxError,
     table::{InputColumn, InputSignature},
 };
@@ -24,7 +25,7 @@ use dml_net_protocol::{
     json::CachedJson,
     problem::Problem,
     routes::escape,
-    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, NoteList, Page, Paging},
+    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, Note, NoteList, Page, Paging},
 };
 use dml_net_sql::FeatureTransform;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -229,8 +230,13 @@ impl Models<'_> {
     }
 
     /// Evaluates a model on all rows of a dataset that contains the target. No rows are held out, because the
-    /// dataset is assumed to differ from the training data.
-    pub async fn evaluate(&self, user: &Requester, id: &str, dataset: &str) -> Result<Report, Problem> {
+    /// dataset is assumed to differ from the training data. Also returns the notes of [`Self::check`].
+    pub async fn evaluate(
+        &self,
+        user: &Requester,
+        id: &str,
+        dataset: &str,
+    ) -> Result<(Report, Vec<Note>), Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let resolved = resolve_native(&cx, id).await?;
         let predictor = load(&cx, resolved.digest).await?;
@@ -245,7 +251,13 @@ impl Models<'_> {
             return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
         }
         scan::run(&cx, dataset, move |batches| {
-            predictor.evaluate(batches.map(|batch| Ok(input.valid_rows(&batch?)?.0)))
+            let mut values = CategoryReport::default();
+            let report = predictor.evaluate(batches.map(|batch| {
+                let rows = input.valid_rows(&batch?)?.0;
+                predictor.check_categories(&rows, &mut values)?;
+                Ok(rows)
+            }))?;
+            Ok((report, [input.notes, values.notes()].concat()))
         })
         .await
     }

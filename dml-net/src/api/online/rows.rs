@@ -119,6 +119,9 @@ impl RowsBody {
             RequestRows { notes, ..RequestRows::new(batch, options) }
         };
         if let Some(max_failed) = self.max_failed {
+            if let Some(feature_set) = signature.feature_set {
+                rows.batch = feature_set.apply_marking(&rows.batch, 0)?;
+            }
             let (valid, errors) = RowErrors::split(&rows.batch);
             let example = errors.first().unwrap_or_default();
             rows.notes.extend(max_failed.report(errors.failed() as u64, errors.rows() as u64, example)?);

@@ -3,7 +3,7 @@
 use axum::{
     extract::Path,
     http::{HeaderMap, header},
-    response::Response,
+    response::{IntoResponse, Response},
 };
 use dml_compute::{Algorithm, metrics::Report};
 use dml_net_protocol::{
@@ -66,7 +66,9 @@ pub(super) fn declare(api: &mut Operations) {
     )
     .description("All rows are used, so choose a dataset that the model was not trained on.")
     .request_body([new])
-    .response("200", "The evaluation report.", [report]);
+    .response("200", "The evaluation report.", [report])
+    .response_header("DML-Notes", "The notes on the rows, as a JSON array.")
+    .response_header("DML-Warnings", "The warnings as text.");
     let notes = api.json_body::<NoteList>();
     api.get(
         "/v1/models/{id}/check",
@@ -162,8 +164,9 @@ async fn evaluate(
     Call(services, user): Call,
     Path(id): Path<String>,
     JsonBody(new): JsonBody<NewEvaluation>,
-) -> Result<Json<Report>, Problem> {
-    services.models().evaluate(&user, &id, &new.dataset).await.map(Json)
+) -> Result<Response, Problem> {
+    let (report, notes) = services.models().evaluate(&user, &id, &new.dataset).await?;
+    Ok(note_headers::attach(Json(report).into_response(), &notes))
 }
 
 async fn check(
