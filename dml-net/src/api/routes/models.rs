@@ -66,9 +66,9 @@ pub(super) fn declare(api: &mut Operations) {
     )
     .description("All rows are used, so choose a dataset that the model was not trained on.")
     .request_body([new])
-    .response("200", "The evaluation report.", [report])
     .response_header("DML-Notes", "The notes on the rows, as a JSON array.")
-    .response_header("DML-Warnings", "The warnings as text.");
+    .response_header("DML-Warnings", "The warnings as text.")
+    .response("200", "The evaluation report.", [report]);
     let notes = api.json_body::<NoteList>();
     api.get(
         "/v1/models/{id}/check",
