@@ -68,6 +68,8 @@ pub(in crate::table) struct CellDecoder<'a> {
     pub(in crate::table) assumed: Conventions,
     /// The decimal separator that the current row evidently has.
     pub(in crate::table) row_mark: Option<DecimalMark>,
+    /// True if the file quotes every string, so that an unquoted `NA` is not one.
+    pub(in crate::table) quotes_strings: bool,
     pub(super) findings: Findings,
 }
 
@@ -85,6 +87,7 @@ impl<'a> CellDecoder<'a> {
             categories: Vec::new(),
             assumed: Conventions::default(),
             row_mark: None,
+            quotes_strings: false,
             findings: Findings::default(),
         };
         let values = decoder.markers().iter().filter_map(|marker| match column.r#type {
@@ -208,11 +211,11 @@ impl<'a> CellDecoder<'a> {
             self.findings.has_quoted_marker = true;
             return Ok(builder.push_field(field, true)?);
         }
+        let is_category = self.column.categories.iter().any(|category| category == text);
         // Declared markers replace the built-in ones in text columns.
         if self.decoder.signature.origin == Origin::Declared || !self.decoder.markers().is_empty() {
-            return Ok(builder.push_field(text, true)?);
+            return Ok(builder.push_field(text, is_category || !self.quotes_strings)?);
         }
-        let is_category = self.column.categories.iter().any(|category| category == text);
         self.findings.has_unquoted_category_marker |= is_category;
         let needs_quotes = matches!(self.dialect, Dialect::Delimited(_))
             && (self.column.format.quoted_markers || self.assumed.quoted_markers);

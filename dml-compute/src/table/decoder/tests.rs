@@ -180,6 +180,7 @@ fn declared_types_are_not_inferred() {
             .with_bad_rows(BadRows::Mark)
     };
     assert_eq!(read(&decoder(ColumnType::Text), "x,k\n1.10,1\nNA,1\n,\n"), "1.10 NA null");
+    assert_eq!(read(&decoder(ColumnType::Text), "\"x\",\"k\"\n\"NA\",1\nNA,1\n"), "NA null");
     assert_eq!(read(&decoder(ColumnType::Integer), "x,k\n3.0,1\n3.5,1\n"), "3 !");
 }
 

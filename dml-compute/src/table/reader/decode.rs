@@ -198,6 +198,7 @@ impl<'a> Pass<'a> {
             let mut cells = entry.map(|entry| CellDecoder::new(decoder, entry, dialect));
             if let Some(cells) = &mut cells {
                 cells.assumed = *assumed;
+                cells.quotes_strings = layout.quotes_strings;
                 let is_required = entry.is_some_and(|entry| entry.required);
                 if is_required && layout.delimiter == b',' && cells.stated_mark() == Some(DecimalMark::Comma)
                 {

@@ -48,6 +48,8 @@ pub(super) struct Layout {
     /// The number of fields that a row needs if it omits its empty last values.
     pub(super) required_fields: usize,
     pub(super) first_column: FirstColumn,
+    /// True if the header has quotes that it does not need, so that the writer evidently quotes every string.
+    pub(super) quotes_strings: bool,
 }
 
 impl Layout {
@@ -107,6 +109,11 @@ impl Layout {
             false => short_rows::required_fields(&rows, names.len()),
         };
         let first_column = FirstColumn::of(&rows);
+        let header_record = sample.records.iter().find(|record| record.end.bytes == header.rows_start.bytes);
+        let special = [char::from(sample.delimiter), '"', '\n', '\r'];
+        let quotes_strings = source == TextSource::Csv
+            && header_record
+                .is_some_and(|record| record.starts_quoted && !record.fields[0].contains(special));
         Ok((
             Self {
                 source,
@@ -117,6 +124,7 @@ impl Layout {
                 start,
                 required_fields,
                 first_column,
+                quotes_strings,
             },
             input,
         ))
