@@ -20,8 +20,8 @@ const MAX_FOOTER_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 1 << 20;
 
 /// Words that introduce a remark, if a colon follows them.
-const KEYWORDS: &str =
-    "source|sources|data source|note|notes|footnote|quelle|anmerkung|fuente|fonte|nota|bron";
+const KEYWORDS: &str = "source|sources|data source|note|notes|footnote|unit|units|updated|last updated|\
+     quelle|anmerkung|fuente|fonte|nota|bron";
 
 /// The values of a table's first column, from which a remark below the table must differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,10 +172,14 @@ fn is_prose(record: &SampledRecord, is_row: bool, first_column: FirstColumn) -> 
         FirstColumn::Typed => {
             words > 1 && !text.starts_with(|c: char| c.is_ascii_digit()) || is_sentence(text)
         }
-        FirstColumn::Names => is_sentence(text) || !is_row && words > 3,
+        // A name may have a colon, as `Alien: Covenant` does.
+        FirstColumn::Names if is_row => is_sentence(&text.replace(':', "")),
+        FirstColumn::Names => is_sentence(text) || words > 3,
         FirstColumn::Prose => false,
     };
-    starts_with_keyword(text) && (!is_row || first_column != FirstColumn::Prose)
+    let has_values = first_column == FirstColumn::Names
+        && record.fields[1..].iter().any(|field| !field.starts_with(' ') && is_typed(ValueClass::of(field)));
+    starts_with_keyword(text) && (!is_row || first_column != FirstColumn::Prose && !has_values)
         || is_one_text && is_remark && ValueClass::of(text) == ValueClass::Text
 }
 

@@ -382,11 +382,15 @@ impl<'a> HeaderSearch<'a> {
         // Metadata consists of keys and values.
         let follows_pairs =
             is_fuller(0) && self.records[first..at].iter().all(|above| above.filled_width() <= 2);
+        // Below a complete row, numbers such as 2000 and 2010 are amounts.
+        let is_row = |above: &SampledRecord| {
+            above.filled() >= record.filled() && self.resemblance(&above.fields) == Resemblance::Data
+        };
         (record.follows_gap || is_fuller(1) || follows_pairs && self.names_periods(at))
             && record.fields != self.records[first].fields
             && self.may_start_table(at)
             && (record.is_all_text() && self.resemblance(&record.fields) == Resemblance::Header
-                || self.names_periods(at))
+                || self.names_periods(at) && !self.records[first..at].iter().any(is_row))
             && self.resemblance(&self.records[at + 1].fields) == Resemblance::Data
     }
 

@@ -72,7 +72,14 @@ impl HeaderSearch<'_> {
     /// Returns the records at `first` and below it, if both hold labels and data follows them.
     fn header_pair(&self, first: usize) -> Option<HeaderPair<'_>> {
         let [upper, lower, rows @ ..] = &self.records[first..] else { return None };
+        // Amounts such as 1900 and 2150 beside a name of their own are not years.
+        let is_row = self.resemblance(&lower.fields) == Resemblance::Data
+            && !upper.fields[0].is_empty()
+            && !lower.fields[0].is_empty()
+            && lower.fields[0] != upper.fields[0]
+            && !self.names_periods(first + 1);
         let is_pair = lower.width() == self.sample.width
+            && !is_row
             && upper.width() <= lower.width()
             && upper.filled() > 1
             && !upper.is_comment()

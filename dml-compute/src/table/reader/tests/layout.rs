@@ -340,3 +340,13 @@ fn rows_may_omit_their_empty_last_values() {
         assert_eq!(try_read(file, &[]).unwrap_err().code(), "ragged-row");
     }
 }
+
+#[test]
+fn rows_that_resemble_remarks_or_years_are_kept() {
+    for last in ["Alien: Covenant,,", "Source: Code,7.5,3"] {
+        assert_eq!(read(format!("{CLEAN}{last}\n")).summary.rows, 5, "{last}");
+    }
+    let rows = "Rome,700,950\nLima,400,520\nBern,2500,3100\nKyiv,300,410\n";
+    assert_eq!(read(format!("city,low,high\nRiga,500,600\n\nOslo,2000,2010\n{rows}")).summary.rows, 6);
+    assert_eq!(read(format!("city,rent,\nOslo,1900,2150\n{rows}")).summary.rows, 5);
+}
