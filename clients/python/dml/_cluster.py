@@ -17,9 +17,9 @@ from ._deployments import Deployments, Tasks
 from ._display import Listing, Plot
 from ._download import save
 from ._files import Files
-from ._http import Answer, Problem, Workers, left, segment, with_query
+from ._http import Answer, Problem, Workers, encoded, left, segment, with_query
 from ._index import for_upload, index_levels, with_levels, without_index
-from ._notes import header_notes, warn, warn_once, warned
+from ._notes import header_notes, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict
 from ._progress import Progress
@@ -529,11 +529,10 @@ class Model(_Thing):
 
     def evaluate(self, dataset: Dataset | Table, **reading: Any) -> dict[str, Any]:
         """Evaluates the model on all rows of a table that contains the target."""
-        body = {"dataset": self._input(dataset, reading)}
-        path = f"/v1/models/{segment(self._reference)}"
-        report = self._cluster._workers.json("POST", f"{path}/evaluate", body)
-        warned(self._cluster._workers.json("GET", with_query(f"{path}/check", body.items())))
-        return report
+        body = encoded({"dataset": self._input(dataset, reading)})
+        path = f"/v1/models/{segment(self._reference)}/evaluate"
+        with self._cluster._workers.send("POST", path, body, "application/json", "application/json") as answer:
+            return json.loads(read_warned(answer))
 
     def plot(self) -> Plot:
         """Plots the evaluation, such as ROC curves or predicted against actual values."""

@@ -8,7 +8,7 @@ import os
 import uuid
 import warnings
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
@@ -254,7 +254,7 @@ def _task_source(cluster: Cluster, table: Dataset | Table | None) -> Iterator[di
         name = f"tasks/inputs/{uuid.uuid4().hex}"
         if not isinstance(table, (bytes, str, os.PathLike)):
             name += ".ndjson"
-            table = b"\n".join(map(encoded, json_rows(table)))
+            table = b"\n".join(map(encoded, json_rows(cast("Iterable[View]", table))))
         cluster.files.put(name, table)
         try:
             yield {"table": name}

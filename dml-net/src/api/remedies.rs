@@ -3,7 +3,7 @@
 //! This works on the encoded response, because services cache the JSON of a resource for all clients.
 
 use axum::{
-    body::{Body, Bytes, to_bytes},
+    body::{Body, Bytes, HttpBody, to_bytes},
     extract::Request,
     http::{HeaderValue, Uri, header},
     response::{IntoResponse, Response},
@@ -46,13 +46,16 @@ impl Wording {
         let interface = self.interface();
         let media_type = response.headers().get(header::CONTENT_TYPE).cloned();
         let media_type = media_type.as_ref().map_or(&[][..], HeaderValue::as_bytes);
+        // A streamed table has no place for notes, and is too large to buffer.
+        let is_streamed = predicted.is_some() && response.body().size_hint().exact().is_none();
         // Released clients read every unknown field of an evaluation as a number, so its body has no notes.
-        let needs_headers = media_type != b"application/json" || self.uri.path().ends_with("/evaluate");
+        let needs_headers =
+            is_streamed || media_type != b"application/json" || self.uri.path().ends_with("/evaluate");
         if let Some(PredictionNotes(notes)) = predicted.filter(|_| needs_headers) {
             let worded = interface.map(|interface| interface.notes(&notes));
             note_headers::insert(response.headers_mut(), &worded.unwrap_or(notes));
         }
-        let Some(interface) = interface else { return response };
+        let Some(interface) = interface.filter(|_| !is_streamed) else { return response };
         match media_type {
             b"application/json" => rewrite(response, |json| reword_notes(json, interface)).await,
             b"application/problem+json" => rewrite(response, |json| reword_problem(json, interface)).await,
@@ -142,4 +145,20 @@ fn reword_notes(json: &[u8], interface: Interface) -> Option<Vec<u8>> {
         }
     }
     (copied > 0).then(|| [&changed[..], &json[copied..]].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn streamed_json_has_its_notes_in_headers_and_is_not_buffered() {
+        let rows = Body::from_stream(futures_util::stream::iter([Ok::<_, std::io::Error>("[]")]));
+        let response = ([(header::CONTENT_TYPE, "application/json")], rows).into_response();
+        let response = note_headers::attach(response, &[Note::warning("failed-rows", "1 row failed")]);
+        let wording = Wording { uri: Uri::from_static("/v1/ml-distributed/predict"), client: None };
+        let response = wording.apply(response).await;
+        assert_eq!(response.headers()["dml-warnings"], "1 row failed");
+        assert_eq!(response.body().size_hint().exact(), None);
+    }
 }

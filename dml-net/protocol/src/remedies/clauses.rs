@@ -68,15 +68,17 @@ fn scan_clause(text: &str) -> (usize, Vec<Flag<'_>>) {
 
 /// Returns the content of the quotation that starts `text`. An apostrophe within a word does not end it.
 fn quoted(text: &str) -> Option<&str> {
-    let quote = text.chars().next().filter(|first| matches!(first, '\'' | '`'))?;
+    let quote = text.chars().next().filter(|first| matches!(first, '\'' | '"' | '`'))?;
     let rest = &text[1..];
     let is_end = |at: &usize| rest[at + 1..].chars().next().is_none_or(|next| " ,;:.)".contains(next));
     rest.match_indices(quote).map(|(at, _)| at).find(is_end).map(|end| &rest[..end])
 }
 
 fn flag_at(text: &str, start: usize) -> Option<Flag<'_>> {
-    let name =
-        text[start..].strip_prefix("--")?.split(|c: char| !matches!(c, 'a'..='z' | '-' | '=')).next()?;
+    let name = text[start..]
+        .strip_prefix("--")?
+        .split(|c: char| !(c.is_alphanumeric() || matches!(c, '-' | '_' | '=')))
+        .next()?;
     let option = options::find(name)?;
     let name_end = start + 2 + name.len();
     let rest = text[name_end..].strip_prefix(' ').filter(|_| option.takes_value());

@@ -39,9 +39,15 @@ fn values_are_told_from_prose() {
 
 #[test]
 fn data_commands_and_the_flags_of_nodes_stay() {
-    for message in
-        ["unseen: 'a; use --sheet' (1)", "run `dml x --header`", "slow: raise --onnx-timeout", "a: ", "'"]
-    {
+    for message in [
+        "unseen: 'a; use --sheet' (1)",
+        "run `dml x --header`",
+        "slow: raise --onnx-timeout",
+        "a: ",
+        "'",
+        r#"invalid type: string "ls --type f", expected u64"#,
+        "no such column: --type_id or --sheet2",
+    ] {
         assert_eq!(Interface::new(Syntax::Python, &[]).error(message), message);
     }
 }
