@@ -10,6 +10,7 @@ mod formats;
 mod functions;
 mod limits;
 mod marker;
+mod partial_dates;
 mod query;
 mod result;
 mod time;
@@ -22,6 +23,7 @@ pub use self::{
     database::Database,
     feature_set::MAX_FEATURE_SET_BYTES,
     limits::{QueryLimits, on_query_thread},
+    partial_dates::PartialDates,
     query::{MAX_TABLES, check_query, placeholders},
     result::QueryResult,
     time::to_sql_instant,

@@ -20,10 +20,10 @@ pub(super) const COLLATION: &str = "chronological";
 const TEMPLATE: &[u8] = b"0000-00-00 00:00:00.000";
 
 const DATE_LENGTH: usize = 10;
-const DAY_MS: i64 = 86_400_000;
+pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// SQLite's date functions, each with the positions of the arguments that are times. Modifiers follow them.
-const FUNCTIONS: [(&str, Range<usize>); 7] = [
+pub(super) const FUNCTIONS: [(&str, Range<usize>); 7] = [
     ("date", 0..1),
     ("time", 0..1),
     ("datetime", 0..1),

@@ -12,7 +12,9 @@ use dml_net_protocol::{
     problem::Problem,
     view::DatasetDetails,
 };
-use dml_net_sql::{Database, QueryLimits, QueryResult, on_query_thread, over_limit, to_sql_instant};
+use dml_net_sql::{
+    Database, PartialDates, QueryLimits, QueryResult, on_query_thread, over_limit, to_sql_instant,
+};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -135,6 +137,7 @@ fn execute(
 ) -> Result<QueryResult, Problem> {
     let attempt = context.clone();
     let mut database = Database::new(limits, move || attempt.is_stopped())?;
+    let mut partial_dates = PartialDates::default();
     for (table, dataset) in tables {
         let columns: Vec<_> =
             dataset.columns.iter().map(|column| (column.name.clone(), column.r#type)).collect();
@@ -143,6 +146,7 @@ fn execute(
         context.client().read_batches(runtime, dataset, |rows| {
             context.progress(format!("loading {table}: {} of {} rows", count(loaded), count(dataset.rows)));
             loaded += rows.num_rows() as u64;
+            partial_dates.observe(table, &rows);
             database.insert(table, &rows).map(|()| true)
         })?;
         context.log(format!(
@@ -153,7 +157,9 @@ fn execute(
     }
     context.progress("running the query");
     let on_progress = |rows| context.progress(format!("running the query: {}", counted(rows, "row")));
-    database.run(&arguments.query, &bindings(arguments, context), &arguments.types, on_progress)
+    let values = bindings(arguments, context);
+    context.add_notes(&partial_dates.warnings(&arguments.query, &values));
+    database.run(&arguments.query, &values, &arguments.types, on_progress)
 }
 
 /// Returns the values of the placeholders.
