@@ -148,8 +148,9 @@ async fn by_paths_with_row_errors(api: &Api, name: &str, file: &str, records: &V
     let output = api.get(&format!("/v1/files/{}", task["outputs"][0].as_str().unwrap())).await;
     results.push(("task".into(), predictions(&output)));
 
-    let source =
-        format!("name = 'w'\nsteps.score.predict = {{ model = '{name}', dataset = 'file:new.csv' }}");
+    let source = format!(
+        "name = 'w'\nsteps.score.predict = {{ model = '{name}', dataset = 'file:new.csv', max_failed = 1 }}"
+    );
     let run = workflow_support::succeed(&api.client, &source).await;
     let scored = run.steps["score"].status.outputs["dataset"].as_str().unwrap();
     results.push(("step".into(), predictions(&api.get(&format!("/v1/datasets/{scored}/content")).await)));

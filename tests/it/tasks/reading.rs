@@ -115,10 +115,13 @@ async fn a_predict_step_counts_failed_rows_and_stops_an_export_if_there_are_too_
         name = "score"
         params.share = { type = "float", default = 0.2 }
         [steps]
-        lenient.predict = { PREDICTOR, dataset = "file:mixed.csv" }
-        marked.predict = { PREDICTOR, dataset = "file:mixed.csv", read = { missing = "open" } }
+        load.import = { file = "mixed.csv", model = "d@1" }
+        imported.predict = { PREDICTOR, dataset = "${load.dataset}" }
+        plain.predict = { PREDICTOR, dataset = "file:mixed.csv" }
+        lenient.predict = { PREDICTOR, dataset = "file:mixed.csv", max_failed = 0.5 }
+        marked.predict = { PREDICTOR, dataset = "file:mixed.csv", read = { missing = "open" }, max_failed = 0.5 }
         strict.predict = { PREDICTOR, dataset = "file:mixed.csv", max_failed = "${params.share}" }
-        hopeless.predict = { PREDICTOR, dataset = "file:bad.csv" }
+        hopeless.predict = { PREDICTOR, dataset = "file:bad.csv", max_failed = 1 }
         publish.export = { dataset = "${hopeless.dataset}", file = "scores.csv" }
     "#;
     for predictor in [r#"model = "d@1""#, r#"deployment = "d""#] {
@@ -128,6 +131,13 @@ async fn a_predict_step_counts_failed_rows_and_stops_an_export_if_there_are_too_
             assert_eq!(json!([outputs["rows"], outputs["failed_rows"]]), json!([5, failed]), "{run:?}");
             note(&run.steps[step].status.notes, "failed-rows");
             note(&run.steps[step].status.notes, "unseen-categories");
+        }
+        for (step, reason) in [("plain", "'open'"), ("imported", "2 rows could not be read")] {
+            if predictor.starts_with("model") {
+                assert!(error(&run, step).contains(reason), "{run:?}");
+            } else {
+                assert_eq!(outputs(&run, step)["failed_rows"], 2, "{run:?}");
+            }
         }
         assert!(error(&run, "strict").contains("2 of 5"), "{run:?}");
         assert!(error(&run, "hopeless").contains("2 of 2"), "{run:?}");

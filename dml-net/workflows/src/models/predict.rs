@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use async_trait::async_trait;
-use dml_compute::table::OutputFormat;
+use dml_compute::table::{ERROR_COLUMN, OutputFormat};
 use dml_core::{RecordKind, training::State};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
@@ -50,7 +50,8 @@ pub(crate) struct PredictArguments {
     /// Reading options for a file, such as `decimal = ","`. They override the formats of the model's training file.
     #[serde(default)]
     read: BTreeMap<String, Value>,
-    /// The share of rows that may fail, from 0 to 1. The step fails if more do, or all of them.
+    /// The share of rows that may fail, from 0 to 1. The step fails if more do, or all of them. Defaults to 0 with
+    /// `model`, and to 1 with `deployment`.
     max_failed: Option<MaxFailed>,
     /// The name of the resulting dataset. Defaults to `WORKFLOW.STEP`.
     name: Option<String>,
@@ -161,7 +162,7 @@ impl Batch<'_> {
             }
             ResolvedModel::Ensemble(training) => {
                 let inputs = client
-                    .prepare_inputs(&training, &self.table_for(&training).await?, Some(self.limit()))
+                    .prepare_inputs(&training, &self.table_for(&training).await?, self.max_failed)
                     .await?;
                 let dataset = inputs.id.to_string();
                 self.context.add_notes(&inputs.notes);
@@ -174,6 +175,7 @@ impl Batch<'_> {
                 (training, rows, failed_rows(&inputs))
             }
         };
+        self.check_failures(failed)?;
         self.context.progress("storing the predictions");
         let stored = client
             .create_dataset(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
@@ -181,9 +183,15 @@ impl Batch<'_> {
         Ok(self.outputs(&stored, model, failed))
     }
 
-    /// Returns the limit for requests in which an invalid row would otherwise fail all.
-    fn limit(&self) -> MaxFailed {
-        self.max_failed.unwrap_or(MaxFailed::ANY)
+    /// Fails if rows have failed without `max_failed`. Requests accept those that an earlier step has marked.
+    fn check_failures(&self, failed: u64) -> Result<(), StepError> {
+        if failed == 0 || self.max_failed.is_some() {
+            return Ok(());
+        }
+        Err(StepError::permanent(format!(
+            "{} could not be read: see the dataset's column '{ERROR_COLUMN}', or set max_failed to predict the others",
+            counted(failed, "row")
+        )))
     }
 
     /// Returns the table to predict. A file with reading options is first stored as a dataset.
@@ -194,7 +202,8 @@ impl Batch<'_> {
         let options = literal!(UploadOptions {
             model: Some(model.into()),
             read: read_options(&self.read).map_err(StepError::permanent)?,
-            max_failed: Some(self.limit()),
+            // With a limit, the dataset does not take the name of the file.
+            max_failed: Some(self.max_failed.unwrap_or(MaxFailed::NONE)),
             ..UploadOptions::default()
         });
         let stored = self.context.client().import_file(file, &options).await?;
@@ -210,7 +219,7 @@ impl Batch<'_> {
     ) -> Result<(String, u64), StepError> {
         let client = self.context.client();
         let mut request = PredictionRequest::new(model, self.table_for(model).await?);
-        request.max_failed = Some(self.limit());
+        request.max_failed = self.max_failed;
         request.name.clone_from(&self.upload.name);
         request.requires = requires;
         let mut prediction = client.create_prediction(&request).await?;
