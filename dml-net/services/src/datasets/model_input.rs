@@ -11,6 +11,7 @@ use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
 use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetDetails};
 use dml_net_sql::FeatureSetVersion;
 use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::add_decoding_notes;
 use tokio::runtime::Handle;
 
 use super::{
@@ -123,8 +124,9 @@ impl ModelInput {
                 let decoded = decoder.decode_batch(&chunk, rows)?;
                 rows += chunk.num_rows() as u64;
                 is_needed |= differs(&chunk, &decoded.rows);
-                notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
+                add_decoding_notes(&mut notes, &decoded.notes);
             }
+            notes.retain(|note| note.warning);
             Ok((is_needed.then_some(decoder), condense(notes)))
         };
         let (decoder, notes) = scan::run(cx, self.dataset.clone(), check).await?;

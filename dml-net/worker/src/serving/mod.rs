@@ -4,6 +4,7 @@
 //! node. [`dml_core::serving`] decides which models it keeps loaded and which steps it performs.
 
 mod agent;
+mod decoding_notes;
 mod explanation_limit;
 mod feature_sets;
 mod meter;
@@ -31,6 +32,7 @@ use tokio::sync::Notify;
 pub(crate) use self::agent::run;
 #[doc(hidden)]
 pub use self::{
+    decoding_notes::add_decoding_notes,
     meter::Mode,
     model_cache::{ModelCache, ModelOrigin},
     pipeline::{InferencePipeline, Invocation, VersionDetails},

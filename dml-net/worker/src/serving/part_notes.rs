@@ -6,6 +6,8 @@ use dml_compute::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::decoding_notes::add_decoding_notes;
+
 /// The version of the format.
 const FORMAT: u32 = 1;
 
@@ -22,14 +24,10 @@ impl PartNotes {
         Self { format: FORMAT, decoding, values: CategoryReport::default() }
     }
 
-    /// Adds the counts of a later part. Of the decoding notes for a column, only the first of each code is kept.
+    /// Adds the counts of a later part.
     pub(super) fn merge(&mut self, later: Self) {
         self.values.merge(later.values);
-        for note in later.decoding {
-            if !self.decoding.iter().any(|known| known.code == note.code && known.columns == note.columns) {
-                self.decoding.push(note);
-            }
-        }
+        add_decoding_notes(&mut self.decoding, &later.decoding);
     }
 
     pub(super) fn notes(&self) -> Vec<Note> {
