@@ -283,3 +283,14 @@ async fn a_workflow_trains_with_a_feature_set_and_predicts_raw_rows() {
     let scored = run.steps["score"].status.outputs["dataset"].as_str().unwrap();
     assert_expected(numbers(&json!(client.rows(scored, 0, 10).await.unwrap().rows)));
 }
+
+#[tokio::test]
+async fn months_are_refused_where_the_query_expects_text() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload_whole(client, "raw", "month,y\n2019-02,1\nlater,2\n".into()).await;
+    put(client, "select month = '2019-02' as is_first, y from input").await.unwrap();
+    upload_whole(client, "new", "month,y\n2019-02,1\n2019-03,2\n".into()).await;
+    let error = client.apply_feature_set("f", "new", "derived", |_| ()).await.unwrap_err();
+    assert!(error.to_string().contains("needs 'month' as text"), "{error}");
+}

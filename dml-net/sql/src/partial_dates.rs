@@ -72,7 +72,7 @@ impl PartialDates {
 }
 
 /// Returns `true` if all values are first days of months, or all are times on 1970-01-01.
-fn has_only_partial_dates(values: &ArrayRef) -> bool {
+pub(super) fn has_only_partial_dates(values: &ArrayRef) -> bool {
     if let Some(dates) = values.as_primitive_opt::<Date32Type>() {
         return dates.iter().flatten().all(|days| format_date(i64::from(days)).ends_with("-01"));
     }

@@ -14,6 +14,7 @@ use crate::{
     feature_set::{Dependencies, FeatureSet, bad_feature_set},
     limits::on_query_thread,
     marker::FeatureSetVersion,
+    partial_dates::has_only_partial_dates,
     values::table_problem,
 };
 
@@ -147,6 +148,9 @@ impl FeatureTransform {
         bad_rows: BadRows,
         sink: &mut dyn FnMut(RecordBatch) -> Result<(), Problem>,
     ) -> Result<(), Problem> {
+        if *rows_before == 0 {
+            self.check_text_inputs(rows)?;
+        }
         for start in (0..rows.num_rows()).step_by(SLICE_ROWS) {
             let slice = rows.slice(start, SLICE_ROWS.min(rows.num_rows() - start));
             let features = match bad_rows == BadRows::Mark {
@@ -155,6 +159,22 @@ impl FeatureTransform {
             };
             sink(features)?;
             *rows_before += slice.num_rows() as u64;
+        }
+        Ok(())
+    }
+
+    /// Fails if an upload turned the strings that the query expects, such as `2019-02`, into dates.
+    fn check_text_inputs(&self, rows: &RecordBatch) -> Result<(), Problem> {
+        for input in self.required.iter().filter(|input| input.r#type == ColumnType::Text) {
+            let name = &input.name;
+            let Some(values) = rows.column_by_name(name) else { continue };
+            if values.null_count() < values.len() && has_only_partial_dates(values) {
+                return Err(bad_feature_set(format!(
+                    "the feature set {} needs '{name}' as text, but the dataset has it as months or times of day: \
+                     upload the file with the type text for this column",
+                    self.version
+                )));
+            }
         }
         Ok(())
     }
