@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use dml_core::ColumnType;
+use dml_core::{Column, ColumnType, Note, Summary};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{
     options::{MAX_MARKERS, ReadOptions},
-    value::{date::DateFormat, number::DecimalMark},
+    value::{self, ValueType, date::DateFormat, number::DecimalMark},
 };
 
 /// The number formats, date formats and missing-value markers of a file. Empty if all its values are canonical.
@@ -90,6 +90,20 @@ impl InputFormats {
         };
     }
 
+    /// Warns if an uploaded column's minimum or maximum equals a marker. An upload matches markers by their spelling,
+    /// and a prediction by their value.
+    pub(super) fn unmatched_marker(&self, column: &Column) -> Option<Note> {
+        let Summary::Numeric { min, max, .. } = &column.summary else { return None };
+        let marker = self.missing.iter().find(|marker| {
+            value::classify(marker) != ValueType::Code
+                && value::parse_float(marker).is_some_and(|number| [*min, *max].contains(&number))
+        })?;
+        let message = format!(
+            "another spelling of '{marker}' was kept as a number, but is missing in predictions; to add that spelling, use --missing"
+        );
+        column.r#type.is_numeric().then(|| Note::warning("unmatched-marker", message).in_column(&column.name))
+    }
+
     /// Combines the options of an upload with the formats that its columns turned out to have.
     pub(super) fn new(options: &ReadOptions, found: impl IntoIterator<Item = (String, ValueFormat)>) -> Self {
         let mut columns: BTreeMap<String, ValueFormat> = found.into_iter().collect();
@@ -125,7 +139,7 @@ impl ValueFormat {
     /// Accepts times of day if the training timestamps, from `min` to `max`, fall on 1970-01-01. A table that was
     /// derived from an upload has no formats that say so.
     pub(crate) fn recover_time_of_day(&mut self, min: f64, max: f64) {
-        if 0.0 < min && min <= max && max < super::value::midnight(1) as f64 {
+        if 0.0 < min && min <= max && max < value::midnight(1) as f64 {
             self.date_format.get_or_insert(DateFormat::TimeOfDay);
         }
     }

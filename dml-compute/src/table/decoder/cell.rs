@@ -122,14 +122,17 @@ impl<'a> CellDecoder<'a> {
         self.marker_values.iter().any(|marker| *marker == number || is_rounded(*marker))
     }
 
-    /// Appends a typed value. Only a string is parsed.
+    /// Appends a typed value. Only a string, or the digits of a date, is parsed.
     pub(super) fn push_value(&mut self, builder: &mut ColumnBuilder, cell: Cell) -> Result<(), CellError> {
         let found = match cell {
             Cell::Text(text) => return self.push_field(builder, text, true),
             Cell::Missing => None,
             _ if self.is_marker(cell) => None,
             Cell::Float(number) if number.is_nan() => None,
-            Cell::Integer(_) => Some(ColumnType::Integer),
+            Cell::Integer(digits) => match self.integer_timestamp(digits) {
+                Some(ms) => return self.push_value(builder, Cell::DateTime(ms)),
+                None => Some(ColumnType::Integer),
+            },
             Cell::Float(_) => Some(ColumnType::Float),
             Cell::Boolean(_) => Some(ColumnType::Boolean),
             Cell::Date(_) => Some(ColumnType::Date),

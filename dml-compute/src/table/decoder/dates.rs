@@ -1,5 +1,7 @@
 //! Decoding of dates, and the choice of the order of day and month.
 
+use dml_core::ColumnType;
+
 use super::{CellDecoder, CellError};
 use crate::table::{
     column::{Cell, ColumnBuilder, ConversionError},
@@ -25,6 +27,17 @@ impl CellDecoder<'_> {
     pub(super) fn marker_timestamp(&self, marker: &str) -> Option<f64> {
         let formatted = || self.stated_formats().find_map(|format| format.parse(marker));
         parse_iso(marker).or_else(formatted).map(|ms| ms as f64)
+    }
+
+    /// Returns the timestamp of an integer such as 20240131, if it matches a pattern of a column of dates.
+    pub(super) fn integer_timestamp(&self, digits: i64) -> Option<i64> {
+        if !matches!(self.column.r#type, ColumnType::Date | ColumnType::DateTime) {
+            return None;
+        }
+        // An integer has lost any leading zero, so the year must come first.
+        self.stated_formats()
+            .filter(|format| matches!(format, DateFormat::Pattern(pattern) if pattern.starts_with("%Y")))
+            .find_map(|format| format.parse(&digits.to_string()))
     }
 
     pub(super) fn push_date(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {

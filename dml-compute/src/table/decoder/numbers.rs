@@ -7,7 +7,7 @@ use crate::table::{
     column::{Cell, ColumnBuilder},
     signature::Origin,
     value::{
-        self,
+        self, ValueType,
         number::{
             DecimalMark::{self, Comma, Point},
             FormattedNumber, may_have_thousands_point, to_half_width,
@@ -37,6 +37,11 @@ impl CellDecoder<'_> {
     }
 
     pub(super) fn marker_number(&self, marker: &str) -> Option<f64> {
+        // Neither `00000` nor `$ -` makes every zero missing.
+        let is_code = self.column.r#type != ColumnType::Text && value::classify(marker) == ValueType::Code;
+        if is_code || FormattedNumber::accounting_zero(marker).is_some() {
+            return None;
+        }
         let mark = evident_mark(marker).or(self.stated_mark()).unwrap_or_default();
         let plain = FormattedNumber::split(marker).and_then(|number| number.to_plain(mark));
         value::parse_float(plain.as_deref().unwrap_or(marker))
@@ -112,6 +117,9 @@ impl CellDecoder<'_> {
         let Some(plain) = number.to_plain(mark).filter(|plain| value::parse_float(plain).is_some()) else {
             return self.push_other(builder, text);
         };
+        if value::parse_float(&plain).is_some_and(|parsed| self.is_marker(Cell::Float(parsed))) {
+            return self.push_value(builder, Cell::Missing);
+        }
         if evident.is_some() {
             self.findings.marks[mark as usize] = true;
         } else if number.mantissa.contains(['.', ',']) {

@@ -149,6 +149,30 @@ fn markers_apply_to_typed_values_and_options_win() {
 }
 
 #[test]
+fn a_marker_matches_by_value_unless_it_is_a_code_or_a_dash() {
+    let decoder = trained_on(GERMAN, &[("missing", "-999"), ("missing", "00000"), ("missing", "$ -")]);
+    assert_eq!(read(&decoder, "x;k\n-999,00;1\n0;1\n00000;1\n$ -;1\n"), "null 0 null null");
+}
+
+#[test]
+fn an_upload_warns_about_another_spelling_of_a_marker() {
+    let warns = |file: &str| {
+        let (_, summary) = upload(file, &[("missing", "-999")]);
+        summary.notes.iter().any(|note| note.warning && note.code == "unmatched-marker")
+    };
+    assert!(warns("x,k\n-999.0,1\n2.5,2\n"));
+    assert!(!warns("x,k\n-999,1\n2.5,2\n"));
+}
+
+#[test]
+fn an_integer_is_a_date_in_the_pattern_of_the_training_file() {
+    let decoder = trained_on("x,k\n20240131,1\n", &[("date_format", "%Y%m%d")]);
+    let rows = json!([{"x": 20_240_229}, {"x": 7}]);
+    let decoded = decoder.decode_json(&serde_json::from_value::<Vec<_>>(rows).unwrap(), &[]).unwrap();
+    assert_eq!(show(&decoded.rows, &decoded.notes), "2024-02-29 !");
+}
+
+#[test]
 fn every_row_gets_a_value_or_an_error() {
     let decoder = trained_on(CLEAN, &[]);
     let file = format!("x,k\npending,pending\n{}1,2,3\n4\n,\n\nlate,late\n5,1.5", "7,1\n".repeat(6));

@@ -135,6 +135,7 @@ fn finish(
         output.restart();
     }
     table.by_ref().try_for_each(|chunk| output.push(chunk?))?;
-    let (summary, last_row) = output.summarize(table.statistics(), table.notes());
+    let (mut summary, last_row) = output.summarize(table.statistics(), table.notes());
+    summary.notes.extend(summary.columns.iter().filter_map(|column| formats.unmatched_marker(column)));
     Ok((TableSummary { formats, ..summary }, last_row))
 }
