@@ -59,7 +59,13 @@ pub(crate) async fn run(
     spinner.finish_and_clear();
     let watch::EndedRun { mut run, stopped_by } = ended?;
     match (run.steps.remove(kind), stopped_by) {
-        (Some(step), _) if run.summary.state == RunState::Succeeded => Ok(step.status.outputs),
+        (Some(step), _) if run.summary.state == RunState::Succeeded => {
+            // The notes of an import are shown with its dataset.
+            if kind != "import" {
+                session.console.notes(&step.status.notes);
+            }
+            Ok(step.status.outputs)
+        }
         (_, Some(error)) => Err(error),
         (step, None) => {
             let error = step.and_then(|step| step.status.error).or(run.summary.error);

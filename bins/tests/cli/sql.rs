@@ -26,6 +26,11 @@ fn a_query_reads_datasets_and_files() {
     assert!(sql("select * form penguins").failed(4).contains("line 1, column 10"));
     assert!(sql("select nope from penguins").failed(1).contains("no such column: nope"));
     assert!(sql("select * from penguins where false").failed(1).contains("no rows"));
+
+    fs::write(at.join("gaps.csv"), "x,y\n5,2\n-999,7\n3,4\n").unwrap();
+    run(at, "dataset add gaps.csv --missing=-999").done();
+    let warned = sql("select x, -999 as z from gaps");
+    assert!(warned.err.contains("warning: '-999' means missing"), "{}", warned.err);
 }
 
 /// The limit is shared by a whole process, so this test needs one of its own.
