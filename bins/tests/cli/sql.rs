@@ -33,6 +33,19 @@ fn a_query_reads_datasets_and_files() {
     assert!(warned.err.contains("warning: '-999' means missing"), "{}", warned.err);
 }
 
+#[test]
+fn months_and_times_of_day_match_their_strings() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    let table = "id,month,clock\n1,2019-01,09:00\n2,2019-02,08:15\n3,2019-02,08:30\n4,2019-02,22:45\n";
+    fs::write(at.join("t.csv"), table).unwrap();
+    run(at, "dataset add t.csv").done();
+    let query = "select id from t where month = '2019-02' and clock between '08:30' and '12:00'";
+    let output = dml(at, &["dataset", "sql", query, "-o", "out.csv"]);
+    assert!(output.err.contains("months or times of day"), "{}", output.err);
+    assert_eq!(fs::read_to_string(at.join("out.csv")).unwrap(), "id\n3\n");
+}
+
 /// The limit is shared by a whole process, so this test needs one of its own.
 #[test]
 fn a_query_that_holds_many_large_strings_runs_out_of_its_memory() {

@@ -3,6 +3,7 @@
 use axum::{
     Form, Router,
     extract::{Extension, Path},
+    response::Response,
     routing::{get, post},
 };
 use dml_net_client::{Client, ClientError};
@@ -234,21 +235,21 @@ async fn set_alias(
 ) -> PageResult {
     let moved =
         client.set_alias(&name, form.alias.trim(), form.version, None).await.map_err(layout.error_page())?;
-    after_move(&layout, &moved)
+    Ok(after_move(&layout, &moved))
 }
 
 /// Returns to the model's page, unless there are warnings about the deployments that follow the alias.
-fn after_move(layout: &Layout, moved: &NamedVersion) -> PageResult {
+fn after_move(layout: &Layout, moved: &NamedVersion) -> Response {
     let path = model_path(&moved.name);
     if moved.notes.is_empty() {
-        return Ok(redirect(layout, &path));
+        return redirect(layout, &path);
     }
     let main = html! {
         h1 { "The alias points to " (moved) }
         (crate::upload::notes("Deployments that follow it", &moved.notes))
         p { a.button href=(path) { "Continue" } }
     };
-    Ok(layout.page(&moved.name, main))
+    layout.page(&moved.name, main)
 }
 
 async fn roll_back(
@@ -257,7 +258,7 @@ async fn roll_back(
     Path((name, alias)): Path<(String, String)>,
 ) -> PageResult {
     let moved = client.roll_back_alias(&name, &alias).await.map_err(layout.error_page())?;
-    after_move(&layout, &moved)
+    Ok(after_move(&layout, &moved))
 }
 
 async fn remove_alias(

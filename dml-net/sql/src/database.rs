@@ -79,6 +79,13 @@ impl Database {
         Ok(Self { connection, limits, boolean_columns: BTreeSet::new(), policy })
     }
 
+    /// Lets date columns be compared with months and times of day, such as `'2019-02'` and `'08:30'`.
+    pub fn accept_partial_dates(&self) -> Result<(), Problem> {
+        self.connection
+            .create_collation(time::COLLATION, time::compare_partial)
+            .map_err(|error| self.problem(error))
+    }
+
     pub fn create_table(&mut self, table: &str, columns: &[(String, ColumnType)]) -> Result<(), Problem> {
         if columns.len() > MAX_COLUMNS {
             let count = columns.len();

@@ -1,6 +1,6 @@
 //! Warnings for queries that treat months or times of day as the strings that their file had.
 //!
-//! An upload reads `2019-02` as `2019-02-01` and `08:30` as `1970-01-01 08:30:00`, so those strings match nothing.
+//! An upload reads `2019-02` as `2019-02-01` and `08:30` as `1970-01-01 08:30:00`, which string functions then see.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Dates and date-times in SQL: their text form, their order, and date functions that cannot read the clock.
 
-use std::{cell::OnceCell, cmp::Ordering, ops::Range};
+use std::{borrow::Cow, cell::OnceCell, cmp::Ordering, ops::Range};
 
 use dml_compute::table::format_date;
 use dml_core::ColumnType;
@@ -78,6 +78,20 @@ fn uses_clock(call: &Context<'_>, times: &Range<usize>) -> bool {
 /// Compares ISO 8601 times in UTC, so that `2026-01-31` equals `2026-01-31 00:00:00` and `2026-01-31T00:00:00Z`.
 fn compare(left: &str, right: &str) -> Ordering {
     normalized(left).cmp(normalized(right))
+}
+
+/// Like [`compare`], but reads `2019-02` and `08:30` as an upload does.
+pub(super) fn compare_partial(left: &str, right: &str) -> Ordering {
+    compare(&completed(left), &completed(right))
+}
+
+fn completed(text: &str) -> Cow<'_, str> {
+    match text.as_bytes() {
+        [_, _, _, _, b'-', _, _] => format!("{text}-01").into(),
+        [_, _, b':', ..] => format!("1970-01-01 {text}").into(),
+        [_, b':', ..] => format!("1970-01-01 0{text}").into(),
+        _ => text.into(),
+    }
 }
 
 fn normalized(text: &str) -> impl Iterator<Item = u8> {

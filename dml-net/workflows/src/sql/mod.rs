@@ -158,7 +158,12 @@ fn execute(
     context.progress("running the query");
     let on_progress = |rows| context.progress(format!("running the query: {}", counted(rows, "row")));
     let values = bindings(arguments, context);
-    context.add_notes(&partial_dates.warnings(&arguments.query, &values));
+    let warnings = partial_dates.warnings(&arguments.query, &values);
+    if !warnings.is_empty() {
+        // The query may have been written when uploads kept such columns as text.
+        database.accept_partial_dates()?;
+    }
+    context.add_notes(&warnings);
     database.run(&arguments.query, &values, &arguments.types, on_progress)
 }
 
