@@ -34,7 +34,8 @@ pub(super) fn estimate_from_moments(model: &Model, columns: &mut [SignatureColum
             && (mean, std) != (0.0, 1.0)
         {
             if column.r#type == ColumnType::DateTime {
-                column.format.recover_time_of_day(mean, mean);
+                let day = column.format.recover_time_of_day(mean, mean);
+                column.widen(None, day);
             }
             add_estimate(column, (mean - 2.0 * std, mean + 2.0 * std), (deviations - 2.0) * std);
         }
@@ -68,7 +69,8 @@ pub(super) fn estimate_from_splits(model: &Model, fitted: &dyn AnyModel, columns
             && feature.code == FeatureEncoding::Number
             && column.r#type == ColumnType::DateTime
         {
-            column.format.recover_time_of_day(*min, *max);
+            let day = column.format.recover_time_of_day(*min, *max);
+            column.widen(None, day);
         }
         encoded += model.pipeline.feature_width(at);
     }
@@ -90,15 +92,18 @@ pub(super) struct RangeReport(BTreeMap<String, Outliers>);
 struct Outliers {
     rows: u64,
     first: f64,
-    range: ValueRange,
+    /// `None` for times of day, whose outliers are timestamps on another day.
+    range: Option<ValueRange>,
 }
 
 impl RangeReport {
     pub(super) fn check(&mut self, column: &SignatureColumn, values: &ColumnValues, rows: usize) {
-        let Some(range) = column.range else { return };
-        let margin = EXACT_MARGIN * (range.max - range.min);
-        let bounds =
-            if range.estimated { column.plausible } else { Some((range.min - margin, range.max + margin)) };
+        let range = column.range;
+        let exact = range.filter(|range| !range.estimated).map(|range| {
+            let margin = EXACT_MARGIN * (range.max - range.min);
+            (range.min - margin, range.max + margin)
+        });
+        let bounds = exact.or(column.plausible);
         let Some((low, high)) = bounds.filter(|(low, high)| low < high) else { return };
         let mut outliers =
             (0..rows).filter_map(|row| values.number(row)).filter(|value| !(low..=high).contains(value));
@@ -119,9 +124,14 @@ impl RangeReport {
         self.0.iter().map(|(column, Outliers { rows, first, range })| {
             let rows = counted(*rows, "row");
             let example = if first.abs() < 1e15 { first.to_string() } else { format!("{first:e}") };
-            let message = format!(
-                "{rows} with a value far outside the training range ({range}), such as {example}; check the unit and the format"
-            );
+            let message = match range {
+                Some(range) => format!(
+                    "{rows} with a value far outside the training range ({range}), such as {example}; check the unit and the format"
+                ),
+                None => format!(
+                    "{rows} with a date, but the model was trained on times of day; send only the time, such as 08:30"
+                ),
+            };
             Note::warning("outside-training-range", message).in_column(column)
         })
     }

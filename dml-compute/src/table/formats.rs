@@ -137,11 +137,14 @@ impl ValueFormat {
     }
 
     /// Accepts times of day if the training timestamps, from `min` to `max`, fall on 1970-01-01. A table that was
-    /// derived from an upload has no formats that say so.
-    pub(crate) fn recover_time_of_day(&mut self, min: f64, max: f64) {
-        if 0.0 < min && min <= max && max < value::midnight(1) as f64 {
+    /// derived from an upload has no formats that say so. Returns the bounds of that day if they do.
+    pub(crate) fn recover_time_of_day(&mut self, min: f64, max: f64) -> Option<(f64, f64)> {
+        let end = value::midnight(1) as f64;
+        let is_time_of_day = 0.0 < min && min <= max && max < end;
+        if is_time_of_day {
             self.date_format.get_or_insert(DateFormat::TimeOfDay);
         }
+        is_time_of_day.then_some((0.0, end))
     }
 
     /// Returns true if nothing is stated about the column.

@@ -289,6 +289,21 @@ fn formats_reach_the_final_model_at_every_effort() {
 }
 
 #[test]
+fn a_date_among_times_of_day_is_reported() {
+    let file = table("x,y", |n| format!("{:02}:{:02},{n}", n / 3, n % 3 * 20));
+    let model = train(&file, &[], &["ridge"], "fast");
+    let registry = Registry::default();
+    let predictor = model.predictor(&registry).unwrap();
+    for (value, warnings) in [("00:00", 0), ("23:59", 0), ("1900-01-01T08:30:00", 1), ("2026-01-31", 1)] {
+        let file = format!("x,k\n{value},1\n");
+        let (rows, _) = model.reader(options(&[])).read_batch(file.as_bytes(), 1 << 20).unwrap();
+        let mut report = CategoryReport::default();
+        predictor.check_categories(&rows, &mut report).unwrap();
+        assert_eq!(report.notes().len(), warnings, "{value}");
+    }
+}
+
+#[test]
 fn values_far_outside_the_training_range_are_reported() {
     let file = table("x,y", |n| format!("{n}%,{n}"));
     for kind in ["linear", "decision_tree"] {
