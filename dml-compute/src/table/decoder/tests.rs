@@ -304,6 +304,13 @@ fn a_date_among_times_of_day_is_reported() {
 }
 
 #[test]
+fn a_padded_source_line_is_not_a_row() {
+    let decoder = trained_on(CLEAN, &[]);
+    assert_eq!(read(&decoder, "x,k\n1,1\n2,2\n\nSource: a survey,\n"), "1 2 skipped-footer");
+    assert_eq!(read(&decoder, "x,k\n1,1\n2,2\nSource: a survey,3\n"), "1 2 !");
+}
+
+#[test]
 fn values_far_outside_the_training_range_are_reported() {
     let file = table("x,y", |n| format!("{n}%,{n}"));
     for kind in ["linear", "decision_tree"] {

@@ -113,8 +113,13 @@ fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
             Err(_) => break,
         };
         let is_row = record.as_ref().is_some_and(|record| record.width() == width);
+        // Spreadsheets pad a remark to the width of a row. Below numbers or dates, it cannot be a valid one.
+        let is_padded_remark = layout.first_column == FirstColumn::Typed
+            && record
+                .as_ref()
+                .is_some_and(|record| record.filled() == 1 && starts_with_keyword(&record.fields[0]));
         match record {
-            _ if is_row && context.reader.is_for_prediction() => break,
+            _ if is_row && !is_padded_remark && context.reader.is_for_prediction() => break,
             Some(record) if record.filled() > 0 => {
                 let is_marked = !is_row && is_marked_footnote(&record)
                     || match context.reader.is_for_prediction() {
