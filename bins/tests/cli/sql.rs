@@ -27,6 +27,11 @@ fn a_query_reads_datasets_and_files() {
     assert!(sql("select nope from penguins").failed(1).contains("no such column: nope"));
     assert!(sql("select * from penguins where false").failed(1).contains("no rows"));
 
+    fs::write(at.join("marked.csv"), "x,y,dml.error\n5,2,\n3,4,\n,7,invalid\n").unwrap();
+    run(at, "dataset add marked.csv").done();
+    assert!(sql("select x from marked").err.contains("1 row of table 'marked' could not be read"));
+    assert!(!sql(r#"select x, "dml.error" from marked"#).err.contains("could not be read"));
+
     fs::write(at.join("gaps.csv"), "x,y\n5,2\n-999,7\n3,4\n").unwrap();
     run(at, "dataset add gaps.csv --missing=-999").done();
     let warned = sql("select x, -999 as z from gaps");

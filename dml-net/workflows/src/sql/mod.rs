@@ -5,12 +5,12 @@ mod arguments;
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use dml_compute::table::{OutputFormat, to_json_rows};
+use dml_compute::table::{ERROR_COLUMN, Note, OutputFormat, to_json_rows};
 use dml_net_client::{ClientError, client::upload_batches};
 use dml_net_protocol::{
     format::{count, counted},
     problem::Problem,
-    view::DatasetDetails,
+    view::{DatasetDetails, failed_rows},
 };
 use dml_net_sql::{
     Database, PartialDates, QueryLimits, QueryResult, on_query_thread, over_limit, to_sql_instant,
@@ -66,6 +66,7 @@ impl Step for SqlStep {
         for (table, dataset) in &arguments.tables {
             tables.push((table.clone(), context.client().get_dataset(dataset).await?));
         }
+        context.add_notes(&failed_row_warnings(&arguments.query, &tables));
         let name = arguments.name.clone().unwrap_or_else(|| context.default_name());
         let output = arguments.output;
         let allow_empty = arguments.allow_empty;
@@ -119,6 +120,23 @@ impl Step for SqlStep {
         }
         Ok(outputs)
     }
+}
+
+/// Returns a warning for each table with failed rows, unless the query refers to their errors.
+fn failed_row_warnings(query: &str, tables: &[(String, DatasetDetails)]) -> Vec<Note> {
+    let mut notes = Vec::new();
+    for (table, dataset) in tables {
+        let failed = failed_rows(&dataset.view);
+        if failed > 0 && !query.contains(ERROR_COLUMN) {
+            let rows = counted(failed, "row");
+            let message = format!(
+                "{rows} of table '{table}' could not be read, and the query sees the invalid values as null; \
+                 select \"{ERROR_COLUMN}\" to keep such rows marked as failed, or filter on it"
+            );
+            notes.push(Note::warning("failed-rows", message));
+        }
+    }
+    notes
 }
 
 async fn blocking<T: Send + 'static>(
