@@ -130,6 +130,23 @@ fn describe_failure(row: &Map<String, Value>) -> Option<String> {
     let error = row.get("error")?.as_str()?;
     let file = row.get("file").and_then(Value::as_str).map(String::from);
     let number = row.get("row").and_then(Value::as_u64).map(|number| format!("row {number}"));
+    // The error of an unreadable row starts with its number already.
+    let number = number.filter(|number| {
+        !error.strip_prefix(number.as_str()).is_some_and(|rest| rest.starts_with([' ', ',', ':']))
+    });
     let location: Vec<String> = file.into_iter().chain(number).collect();
-    Some(format!("{}: {error}", location.join(", ")))
+    Some(if location.is_empty() { error.into() } else { format!("{}: {error}", location.join(", ")) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::describe_failure;
+
+    #[test]
+    fn a_failure_names_its_row_once() {
+        for (error, expected) in [("row 4 (line 5): bad", "row 4 (line 5): bad"), ("bad", "row 4: bad")] {
+            let row = serde_json::json!({"row": 4, "error": error});
+            assert_eq!(describe_failure(row.as_object().unwrap()).unwrap(), expected);
+        }
+    }
 }

@@ -29,8 +29,10 @@ fn a_query_reads_datasets_and_files() {
 
     fs::write(at.join("marked.csv"), "x,y,dml.error\n5,2,\n3,4,\n,7,invalid\n").unwrap();
     run(at, "dataset add marked.csv").done();
-    assert!(sql("select x from marked").err.contains("1 row of table 'marked' could not be read"));
+    assert!(sql("select x from marked").failed(1).contains("1 row of table 'marked' could not be read"));
     assert!(!sql(r#"select x, "dml.error" from marked"#).err.contains("could not be read"));
+    sql("select *, x + 1 as z from marked").done();
+    sql(r#"select x from marked where "DML.ERROR" is null"#).done();
 
     fs::write(at.join("gaps.csv"), "x,y\n5,2\n-999,7\n3,4\n").unwrap();
     run(at, "dataset add gaps.csv --missing=-999").done();

@@ -422,10 +422,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             }
         }
         if let Some(report) = report {
-            // Later rows are meant to lie beyond the time column's range.
+            // Later rows are meant to lie beyond the time column's range. Only the bounds of dates allow for that.
             let time = self.model.params.time_column();
             for (column, values) in self.signature().columns.iter().zip(&columns) {
-                if let Some(values) = values.as_ref().filter(|_| time != Some(column.name.as_str())) {
+                let is_exempt = column.r#type.is_numeric() && time == Some(column.name.as_str());
+                if let Some(values) = values.as_ref().filter(|_| !is_exempt) {
                     report.ranges.check(column, values, batch.num_rows());
                 }
             }

@@ -1,9 +1,10 @@
-//! The training range of numeric features, and the values that lie far outside it.
+//! The training range of numbers and dates, and the values that lie far outside it.
 //!
 //! A model file stores no minimum or maximum, so the range is estimated unless the training dataset is at hand.
 
 use std::collections::BTreeMap;
 
+use chrono::DateTime;
 use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,14 @@ const EXACT_MARGIN: f64 = 3.0;
 
 /// The same for the range of a feature's split thresholds, which leaves out the tails of the distribution.
 const SPLIT_MARGIN: f64 = 20.0;
+
+/// The same for the estimated range of dates.
+const DATE_MARGIN: f64 = 8.0;
+
+/// Minimum margin for dates, so that the passing of time causes no warning.
+const MIN_DATE_MARGIN_MS: f64 = 50.0 * 365.25 * DAY_MS;
+
+const DAY_MS: f64 = 86_400_000.0;
 
 /// Number of distinct thresholds below which they say too little about a feature's range.
 const MIN_THRESHOLDS: usize = 5;
@@ -82,6 +91,20 @@ fn add_estimate(column: &mut SignatureColumn, (min, max): (f64, f64), margin: f6
     if column.r#type.is_numeric() && (range.max - range.min).is_finite() {
         column.widen(Some(range), Some((min - margin, max + margin)));
     }
+    let is_time_of_day = column.r#type == ColumnType::DateTime && -DAY_MS <= min && max <= 2.0 * DAY_MS;
+    if let Some(unit) = unit_ms(column.r#type).filter(|_| !is_time_of_day) {
+        let margin = (DATE_MARGIN * (max - min)).max(MIN_DATE_MARGIN_MS / unit);
+        column.widen(None, Some((min - margin, max + margin)));
+    }
+}
+
+/// Returns the unit in which a date or a date-time is encoded, in milliseconds.
+fn unit_ms(r#type: ColumnType) -> Option<f64> {
+    match r#type {
+        ColumnType::Date => Some(DAY_MS),
+        ColumnType::DateTime => Some(1.0),
+        ColumnType::Integer | ColumnType::Float | ColumnType::Boolean | ColumnType::Text => None,
+    }
 }
 
 /// The values that lie far outside the training range, by column.
@@ -92,8 +115,10 @@ pub(super) struct RangeReport(BTreeMap<String, Outliers>);
 struct Outliers {
     rows: u64,
     first: f64,
-    /// `None` for times of day, whose outliers are timestamps on another day.
+    /// `None` for dates and times of day.
     range: Option<ValueRange>,
+    /// `first` as a date. `None` for numbers and times of day.
+    date: Option<String>,
 }
 
 impl RangeReport {
@@ -108,7 +133,11 @@ impl RangeReport {
         let mut outliers =
             (0..rows).filter_map(|row| values.number(row)).filter(|value| !(low..=high).contains(value));
         if let Some(first) = outliers.next() {
-            self.add(column.name.clone(), Outliers { rows: 1 + outliers.count() as u64, first, range });
+            let date = unit_ms(column.r#type)
+                .filter(|unit| (high - low) * unit > DAY_MS)
+                .and_then(|unit| DateTime::from_timestamp_millis((first * unit) as i64))
+                .map(|instant| instant.date_naive().to_string());
+            self.add(column.name.clone(), Outliers { rows: 1 + outliers.count() as u64, first, range, date });
         }
     }
 
@@ -121,14 +150,20 @@ impl RangeReport {
     }
 
     pub(super) fn notes(&self) -> impl Iterator<Item = Note> {
-        self.0.iter().map(|(column, Outliers { rows, first, range })| {
+        self.0.iter().map(|(column, Outliers { rows, first, range, date })| {
             let rows = counted(*rows, "row");
             let example = if first.abs() < 1e15 { first.to_string() } else { format!("{first:e}") };
-            let message = match range {
-                Some(range) => format!(
+            let message = match (range, date) {
+                (Some(range), _) if range.estimated => format!(
+                    "{rows} with a value far outside the training range ({range}, an estimate that omits rare values), such as {example}; check the unit and the format"
+                ),
+                (Some(range), _) => format!(
                     "{rows} with a value far outside the training range ({range}), such as {example}; check the unit and the format"
                 ),
-                None => format!(
+                (None, Some(date)) => format!(
+                    "{rows} with a date far outside the estimated training range, such as {date}; check the year"
+                ),
+                (None, None) => format!(
                     "{rows} with a date, but the model was trained on times of day; send only the time, such as 08:30"
                 ),
             };

@@ -192,6 +192,15 @@ pub enum TableError {
         /// The column's type.
         wanted: ColumnType,
     },
+    /// A value in a column of times of day is invalid.
+    #[error("{place}: '{}' is not a time of day; use a value like 08:30, or leave it empty", Truncated(.value))]
+    #[non_exhaustive]
+    NotTimeOfDay {
+        /// The location of the error.
+        place: Location,
+        /// The value.
+        value: String,
+    },
     /// A number matches more than one of a model's string categories, such as `1.1` and `1.10`.
     #[error(
         "{place}: {value} may be any of {}, which are distinct categories in the model: send the rows as \
@@ -372,7 +381,9 @@ impl TableError {
             Self::RecordTooLong { .. } => ErrorCode::RecordTooLong,
             Self::NotFinite { .. } => ErrorCode::NotFinite,
             Self::OutOfRange { .. } => ErrorCode::OutOfRange,
-            Self::WrongType { .. } | Self::Ambiguous { .. } => ErrorCode::WrongType,
+            Self::WrongType { .. } | Self::NotTimeOfDay { .. } | Self::Ambiguous { .. } => {
+                ErrorCode::WrongType
+            }
             Self::MissingColumns { .. } => ErrorCode::MissingColumn,
             Self::UnknownColumn { .. } => ErrorCode::UnknownColumn,
             Self::EmptyRow { .. } => ErrorCode::EmptyRow,
@@ -421,6 +432,7 @@ impl TableError {
             | Self::NotFinite { place, .. }
             | Self::OutOfRange { place, .. }
             | Self::WrongType { place, .. }
+            | Self::NotTimeOfDay { place, .. }
             | Self::Ambiguous { place, .. }
             | Self::UnknownColumn { place, .. }
             | Self::EmptyRow { place, .. }

@@ -35,6 +35,7 @@ pub(in crate::table) enum CellError {
     /// A typed value stands for each of these categories.
     AmbiguousCategory(Vec<String>),
     Nested,
+    NotTimeOfDay,
 }
 
 impl From<ConversionError> for CellError {
@@ -52,6 +53,7 @@ impl CellError {
             }
             Self::AmbiguousCategory(texts) => TableError::Ambiguous { place, value, texts },
             Self::Nested => TableError::Nested { place },
+            Self::NotTimeOfDay => TableError::NotTimeOfDay { place, value },
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::table::{
     column::{Cell, ColumnBuilder, ConversionError},
     value::{
         self,
-        date::{DateFormat, DateOrder, FormattedDate},
+        date::{DateFormat, DateOrder, FormattedDate, parse_month},
     },
 };
 
@@ -47,7 +47,11 @@ impl CellDecoder<'_> {
             return self.push_value(builder, Cell::DateTime(ms));
         }
         let Some(date) = FormattedDate::parse(text) else {
-            let Some(ms) = self.stated_formats().find_map(|format| format.parse(text)) else {
+            let stated = self.stated_formats().find_map(|format| format.parse(text));
+            if stated.is_none() && self.column.format.date_format == Some(DateFormat::TimeOfDay) {
+                return self.push_other(builder, text).map_err(|_| CellError::NotTimeOfDay);
+            }
+            let Some(ms) = stated.or_else(|| parse_unpadded_month(text)) else {
                 return self.push_other(builder, text);
             };
             return self.push_value(builder, Cell::DateTime(ms));
@@ -90,4 +94,10 @@ pub(super) fn likely_orders(excluded: [bool; 3], separator: Option<char>) -> Vec
 
 fn parse_iso(text: &str) -> Option<i64> {
     value::parse_date(text).map(value::midnight).or_else(|| value::parse_date_time(text))
+}
+
+/// Parses a month such as `3/2021`, which is one only in a column that is known to hold dates.
+fn parse_unpadded_month(text: &str) -> Option<i64> {
+    text.split_once('/').filter(|(month, _)| month.len() == 1)?;
+    parse_month(&format!("0{text}")).map(|date| value::midnight(date.to_epoch_days()))
 }

@@ -288,19 +288,50 @@ fn formats_reach_the_final_model_at_every_effort() {
     }
 }
 
+/// Returns the messages of a prediction for one value of `x`.
+fn messages_for(model: &Model, value: &str) -> Vec<String> {
+    let file = format!("x,k\n{value},1\n");
+    let (rows, _) = model.reader(options(&[])).read_batch(file.as_bytes(), 1 << 20).unwrap();
+    let mut report = CategoryReport::default();
+    model.predictor(&Registry::default()).unwrap().check_categories(&rows, &mut report).unwrap();
+    report.notes().into_iter().map(|note| note.message).collect()
+}
+
 #[test]
 fn a_date_among_times_of_day_is_reported() {
     let file = table("x,y", |n| format!("{:02}:{:02},{n}", n / 3, n % 3 * 20));
     let model = train(&file, &[], &["ridge"], "fast");
-    let registry = Registry::default();
-    let predictor = model.predictor(&registry).unwrap();
     for (value, warnings) in [("00:00", 0), ("23:59", 0), ("1900-01-01T08:30:00", 1), ("2026-01-31", 1)] {
-        let file = format!("x,k\n{value},1\n");
-        let (rows, _) = model.reader(options(&[])).read_batch(file.as_bytes(), 1 << 20).unwrap();
-        let mut report = CategoryReport::default();
-        predictor.check_categories(&rows, &mut report).unwrap();
-        assert_eq!(report.notes().len(), warnings, "{value}");
+        assert_eq!(messages_for(&model, value).len(), warnings, "{value}");
     }
+    assert!(messages_for(&model, "1971-01-31")[0].contains("times of day"));
+}
+
+#[test]
+fn only_distant_dates_are_reported() {
+    for (kind, time) in [("ridge", ""), ("ridge", "T08:30:00"), ("decision_tree", "")] {
+        let file = table("x,y", |n| format!("2023-{:02}-{:02}{time},{n}", 1 + n / 5, 1 + n % 5 * 6));
+        let model = train(&file, &[], &[kind], "fast");
+        for (date, is_far) in
+            [("1990-01-31", false), ("2060-01-31", false), ("2203-01-31", true), ("1900-01-01", true)]
+        {
+            assert_eq!(messages_for(&model, date).concat().contains(date), is_far, "{kind}: {date}{time}");
+        }
+    }
+}
+
+#[test]
+fn an_invalid_time_of_day_gets_a_time_as_its_example() {
+    let decoder = trained_on("x,k\n08:15,1\n17:45,2\n", &[]).with_bad_rows(BadRows::Fail);
+    let error = decoder.reader().read_batch("x,k\n09:00,1\n25:61,2\n".as_bytes(), 1 << 20).unwrap_err();
+    assert!(error.to_string().contains("is not a time of day; use a value like 08:30"), "{error}");
+    assert_eq!((error.code(), error.row()), ("wrong-type", Some(2)));
+}
+
+#[test]
+fn a_month_needs_no_leading_zero() {
+    let decoder = trained_on("x,k\n03/2021,1\n04/2021,2\n11/2021,3\n", &[]);
+    assert_eq!(read(&decoder, "x,k\n03/2021,1\n3/2021,2\n0/2021,3\n"), "2021-03-01 2021-03-01 !");
 }
 
 #[test]
@@ -324,6 +355,7 @@ fn values_far_outside_the_training_range_are_reported() {
         };
         assert_eq!(check("x\n0%\n80%\n", &[]), "0 0.8");
         assert_eq!(check("x\n25\n", &[]), "25 outside-training-range");
+        assert!(messages_for(&model, "25")[0].contains("an estimate"));
         assert_eq!(check("x\n3\n", &upload(&file, &[]).1.columns), "3 outside-training-range");
     }
 }

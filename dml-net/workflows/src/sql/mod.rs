@@ -5,7 +5,7 @@ mod arguments;
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
-use dml_compute::table::{ERROR_COLUMN, Note, OutputFormat, to_json_rows};
+use dml_compute::table::{ERROR_COLUMN, OutputFormat, to_json_rows};
 use dml_net_client::{ClientError, client::upload_batches};
 use dml_net_protocol::{
     format::{count, counted},
@@ -66,7 +66,7 @@ impl Step for SqlStep {
         for (table, dataset) in &arguments.tables {
             tables.push((table.clone(), context.client().get_dataset(dataset).await?));
         }
-        context.add_notes(&failed_row_warnings(&arguments.query, &tables));
+        let mentions_errors = arguments.query.to_ascii_lowercase().contains(ERROR_COLUMN);
         let name = arguments.name.clone().unwrap_or_else(|| context.default_name());
         let output = arguments.output;
         let allow_empty = arguments.allow_empty;
@@ -81,6 +81,9 @@ impl Step for SqlStep {
             on_query_thread(|| execute(&arguments, &sources, limits, &attempt, &runtime))
         });
         let result = result.await?;
+        if !mentions_errors && !result.columns.iter().any(|(name, _)| name == ERROR_COLUMN) {
+            reject_failed_rows(&tables)?;
+        }
         let columns: Vec<_> =
             result.columns.iter().map(|(name, r#type)| format!("{name} {}", r#type.name())).collect();
         context.log(format!("the result has {}: {}", counted(result.rows, "row"), columns.join(", ")));
@@ -122,21 +125,19 @@ impl Step for SqlStep {
     }
 }
 
-/// Returns a warning for each table with failed rows, unless the query refers to their errors.
-fn failed_row_warnings(query: &str, tables: &[(String, DatasetDetails)]) -> Vec<Note> {
-    let mut notes = Vec::new();
+/// Fails if a table has failed rows, which a query that drops their errors would turn into valid ones.
+fn reject_failed_rows(tables: &[(String, DatasetDetails)]) -> Result<(), StepError> {
     for (table, dataset) in tables {
         let failed = failed_rows(&dataset.view);
-        if failed > 0 && !query.contains(ERROR_COLUMN) {
+        if failed > 0 {
             let rows = counted(failed, "row");
-            let message = format!(
-                "{rows} of table '{table}' could not be read, and the query sees the invalid values as null; \
-                 select \"{ERROR_COLUMN}\" to keep such rows marked as failed, or filter on it"
-            );
-            notes.push(Note::warning("failed-rows", message));
+            return Err(StepError::permanent(format!(
+                "{rows} of table '{table}' could not be read, and the query would treat the invalid values as missing: \
+                 select \"{ERROR_COLUMN}\" to keep such rows marked as failed, or skip them with WHERE \"{ERROR_COLUMN}\" IS NULL"
+            )));
         }
     }
-    notes
+    Ok(())
 }
 
 async fn blocking<T: Send + 'static>(
