@@ -150,7 +150,8 @@ mod tests {
             created_ms: 0,
             replicas: None,
         };
-        let dataset = DatasetDetails::new(view, table.notes);
+        // A warning of the upload would take the place of the note on the same column.
+        let dataset = DatasetDetails::new(view, Vec::new());
         let args = ["dml", "train", "t.csv", "--target", "y"].iter().chain(args);
         let Some(Command::Train(options)) = Args::parse_from(args).command else { panic!() };
         let request = training_request(&options, &dataset).unwrap();

@@ -146,14 +146,17 @@ where
             }
         }
     }
-    // The wrappers report positions in a rewritten body.
-    let without_position = |problem: Problem| problem.detail.split(" at line ").next().map(String::from);
+    // The wrappers report positions in a rewritten body, and do not list later fields among the expected ones.
+    let comparable = |problem: Problem| {
+        let detail = problem.detail.replace(", `formats`", "").replace(", `max_failed`", "");
+        detail.split(" at line ").next().map(String::from)
+    };
     for body in bodies {
         let request = Request::builder().header("content-type", "application/json");
         let request = request.body(body.to_string().into()).expect("the header is valid");
         let old = Old::from_request(request, &()).await.map(|old| json!(old));
         let new = parse::<New>(&body.to_string()).map(|new| json!(new));
-        assert_eq!(new.map_err(without_position), old.map_err(without_position), "{body}");
+        assert_eq!(new.map_err(comparable), old.map_err(comparable), "{body}");
     }
 }
 
