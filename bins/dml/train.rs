@@ -78,13 +78,6 @@ fn data_notes(dataset: &DatasetDetails, request: &TrainingRequest) -> Vec<String
             );
             notes.extend(((is_target || is_feature(name)) && !has_warning(name)).then_some(note));
         }
-        if is_target && column.nulls > 0 {
-            notes.push(format!(
-                "{} of {} have no '{name}' and are skipped",
-                column.nulls,
-                counted(dataset.rows, "row")
-            ));
-        }
     }
     notes
 }
@@ -175,7 +168,6 @@ mod tests {
         assert_eq!(notes_for(&table(number, ["a", "b", "c"]), &[]), [""; 0]);
         let strays = table(|n| if n % 20 == 19 { "pending".into() } else { n.to_string() }, ["a", "b", "c"]);
         assert!(only_note(&strays).contains(r#"numeric except for "pending" in row 20"#));
-        assert!(only_note(&table(number, ["a", "b", ""])).starts_with("200 of 600 rows have no 'y'"));
         assert!(only_note(&table(number, ["0", "1", "2"])).contains("--task classification"));
         let two = table(number, ["0", "1", "1"]);
         assert!(only_note(&two).contains("--task regression"));

@@ -54,6 +54,16 @@ fn a_local_training_warns_of_a_leaking_feature() {
     assert_eq!(training.unwrap().notes[0].code, "target-leakage");
 }
 
+#[test]
+fn rows_without_a_target_are_counted() {
+    let rows: String = (0..600).map(|row| format!("{row},{}\n", ["a", "b", ""][row % 3])).collect();
+    let table = format!("x,y\n{rows}");
+    let training =
+        plan::train(&Engine::new(Registry::default()), &request("y", &["logistic"]), table.as_bytes());
+    let notes = training.unwrap().notes;
+    assert!(notes.iter().any(|note| note.message.starts_with("200 of 600 rows have no 'y'")), "{notes:?}");
+}
+
 #[tokio::test]
 async fn the_default_portfolio_gives_the_model_of_a_cluster() {
     assert_same_as_on_a_cluster(request("sex", &[])).await;

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     engine::target_notes,
     metrics::{baseline_warning, leakage_warning},
-    table::Note,
+    table::{Note, counted},
 };
 
 /// Returns the notes that follow from the statistics of the target and the features.
@@ -17,6 +17,15 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     let problem = &spec.problem;
     let target = dataset.column(&problem.target).into_iter();
     let mut notes: Vec<Note> = target.flat_map(|target| target_notes(target, problem.task)).collect();
+    if let Some(target) = dataset.column(&problem.target).filter(|target| target.nulls > 0) {
+        let message = format!(
+            "{} of {} have no '{}' and are skipped",
+            target.nulls,
+            counted(dataset.rows, "row"),
+            target.name
+        );
+        notes.push(Note::info("target-missing", message));
+    }
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();
