@@ -1,8 +1,8 @@
 //! The web console, served by every worker. It is an in-process client of the REST API, so it can show and do only
 //! what the API allows.
 //!
-//! Pages are rendered on the worker and work without JavaScript. One small script adds live updates ([`live`]) and
-//! upload progress. No assets come from other origins, and the Content Security Policy enforces this ([`layout`]).
+//! Pages are rendered on the worker and work without JavaScript. One small script adds live updates (`live`) and
+//! upload progress. No assets come from other origins, and the Content Security Policy enforces this (`layout`).
 
 mod annotations;
 mod bulk;

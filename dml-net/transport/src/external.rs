@@ -137,7 +137,7 @@ pub fn backoff(attempt: u32) -> Duration {
     ceiling.mul_f64(0.5 + (random() % 500) as f64 / 1000.0)
 }
 
-/// Returns the delay that a response asks for in seconds, up to [`MAX_BACKOFF`].
+/// Returns the delay that a response asks for in seconds, up to `MAX_BACKOFF`.
 pub fn retry_after(headers: &HeaderMap) -> Duration {
     let seconds = headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     Duration::from_secs(seconds.unwrap_or(0)).min(MAX_BACKOFF)

@@ -68,7 +68,7 @@ fn method_label(method: &Method) -> &'static str {
     known.into_iter().find(|known| *known == method.as_str()).unwrap_or("other")
 }
 
-/// Wraps `router` so that its requests are counted and logged, and its responses carry a [`REQUEST_ID`].
+/// Wraps `router` so that its requests are counted and logged, and its responses carry a `REQUEST_ID`.
 pub fn instrument(router: Router, requests: Arc<RequestMetrics>) -> Router {
     router.layer(from_fn_with_state(requests, observe))
 }
