@@ -600,7 +600,7 @@ class Prediction(_Thing, Downloadable):
     def notes(self) -> list[dict[str, Any]]:
         """Notes on the input, such as unseen categories. Empty if the dataset or the model has been deleted."""
         try:
-            return self._cluster._workers.json("GET", f"/v1/predictions/{self.id}/notes", timeout=330)["notes"]
+            return self._cluster._workers.json("GET", f"/v1/predictions/{self.id}/notes", timeout=330).get("notes", [])
         except Problem as problem:
             if problem.status != 404:
                 raise
