@@ -36,6 +36,11 @@ impl CellDecoder<'_> {
         self.findings.has_floats
     }
 
+    /// Like [`Self::has_floats`], but only once the column shows that its points are decimal separators.
+    pub(in crate::table) fn has_evident_floats(&self) -> bool {
+        self.has_floats() && self.findings.marks[Point as usize]
+    }
+
     pub(super) fn marker_number(&self, marker: &str) -> Option<f64> {
         // Neither `00000` nor `$ -` makes every zero missing.
         let is_code = self.column.r#type != ColumnType::Text && value::classify(marker) == ValueType::Code;

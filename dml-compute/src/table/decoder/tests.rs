@@ -329,6 +329,17 @@ fn an_invalid_time_of_day_gets_a_time_as_its_example() {
 }
 
 #[test]
+fn a_float_in_any_segment_widens_a_column_of_integers() {
+    let decoder = trained_on("x,k\n1,1\n2,2\n", &[]);
+    for position in [0, 40_000, 69_999] {
+        let mut values = vec!["3"; 70_000];
+        values[position] = "2.5";
+        let file = format!("x,k\n{},1\n", values.join(",1\n"));
+        assert!(read(&decoder, &file) == values.join(" "), "{position}");
+    }
+}
+
+#[test]
 fn a_month_needs_no_leading_zero() {
     let decoder = trained_on("x,k\n03/2021,1\n04/2021,2\n11/2021,3\n", &[]);
     assert_eq!(read(&decoder, "x,k\n03/2021,1\n3/2021,2\n0/2021,3\n"), "2021-03-01 2021-03-01 !");

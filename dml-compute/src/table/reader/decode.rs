@@ -52,8 +52,14 @@ impl<'a> SpooledRows<'a> {
         let mut output = Output::for_text(self.context, sink);
         let mut pass = loop {
             let mut pass = Pass::new(self.decoder, self.layout, &plan);
-            self.for_each_record(|reader, record| pass.push(reader, record, &plan, &mut output))?;
-            if !pass.revise(&mut plan) {
+            let mut is_widened = false;
+            self.for_each_record(|reader, record| {
+                pass.push(reader, record, &plan, &mut output)?;
+                // Floats usually show in the first segment, and the rest of such a pass would be wasted.
+                is_widened = pass.ends.is_empty() && pass.widen(&mut plan);
+                Ok(!is_widened)
+            })?;
+            if !is_widened && !pass.revise(&mut plan) {
                 break pass;
             }
             output.restart();
@@ -118,7 +124,7 @@ impl<'a> SpooledRows<'a> {
                 if let Ok(record) = record {
                     inferences.iter_mut().for_each(|inference| inference.observe(&record));
                 }
-                Ok(())
+                Ok(true)
             })?;
         }
         let mut notes = Vec::new();
@@ -136,10 +142,10 @@ impl<'a> SpooledRows<'a> {
         if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
     }
 
-    /// Visits each record, or the error of a row with the wrong number of fields.
+    /// Visits each record, or the error of a row with the wrong number of fields, until `visit` returns false.
     fn for_each_record(
         &mut self,
-        mut visit: impl FnMut(&RecordReader, Result<CsvRecord, TableError>) -> Result<(), TableError>,
+        mut visit: impl FnMut(&RecordReader, Result<CsvRecord, TableError>) -> Result<bool, TableError>,
     ) -> Result<(), TableError> {
         self.spool.rewind()?;
         let mut input = BufReader::new(&mut self.spool);
@@ -148,12 +154,14 @@ impl<'a> SpooledRows<'a> {
             let mut bytes = input.fill_buf()?;
             let available = bytes.len();
             let found = if available == 0 { reader.finish() } else { reader.advance(&mut bytes) };
-            match found {
+            let continues = match found {
                 Ok(Some(found)) => visit(&reader, Ok(reader.record(found)))?,
-                Ok(None) if available == 0 => return Ok(()),
-                Ok(None) => {}
+                Ok(None) => available > 0,
                 Err(error @ TableError::RaggedRow { .. }) => visit(&reader, Err(error))?,
                 Err(error) => return Err(error),
+            };
+            if !continues {
+                return Ok(());
             }
             let consumed = available - bytes.len();
             input.consume(consumed);
@@ -301,6 +309,21 @@ impl<'a> Pass<'a> {
             self.chunks.push(segment);
         }
         std::iter::from_fn(|| self.chunks.next_chunk()).try_for_each(|chunk| output.push(chunk))
+    }
+
+    /// Turns integer columns into floats where no later row can change that, and returns true if there were any.
+    fn widen(&self, plan: &mut [ColumnPlan]) -> bool {
+        let mut is_changed = false;
+        for (column, plan) in self.columns.iter().zip(plan) {
+            if let Some(cells) = &column.cells
+                && cells.has_evident_floats()
+                && plan.format.r#type != cells.accepted_type()
+            {
+                plan.format = ColumnFormat::new(cells.accepted_type());
+                is_changed = true;
+            }
+        }
+        is_changed
     }
 
     /// Updates the plan with what this pass has found, and returns true if it changed. Each of the three changes
