@@ -14,7 +14,7 @@ const MAX_DEPTH: usize = 256;
 /// The rounding error that the weights of an average may have.
 const TOLERANCE: f64 = 1e-4;
 
-/// What is known about all elements of a tensor.
+/// The inferred properties that hold for every element of a tensor.
 #[derive(Clone, Copy)]
 struct Bounds {
     low: f64,

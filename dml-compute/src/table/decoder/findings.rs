@@ -1,4 +1,4 @@
-//! What the cells of an input show about its formats, and the notes that follow.
+//! Evidence of the formats of a prediction input, and the notes derived from it.
 
 use super::{CellDecoder, Dialect, dates::likely_orders};
 use crate::table::{
