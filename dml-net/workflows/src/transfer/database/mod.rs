@@ -3,6 +3,9 @@
 //! An export inserts a marker row into [`MARKER_TABLE`] in the transaction that writes its rows. The marker's primary
 //! key is the step's idempotency key, so a later attempt finds it, and an overlapping one waits for the outcome.
 
+mod connect;
+mod connect_mysql;
+mod connect_postgres;
 mod mysql;
 mod mysql_export;
 mod placeholders;
@@ -241,27 +244,6 @@ impl<'a> Source<'a> {
             _ if is_invalid => StepError::permanent(message),
             _ => StepError::new(message),
         }
-    }
-
-    /// Returns the error for a failure to reach the server, or for a lost connection.
-    fn transport_error(&self, cause: impl Display) -> StepError {
-        let Database { host, port, .. } = self.database;
-        let cause = cause.to_string();
-        let hint = if cause.contains("certificate") {
-            "set its ca_file to the certificate of the server's authority, and use the name in the server's certificate"
-        } else if cause.contains("not support TLS") || cause.contains("SSL") {
-            "turn on TLS in the server, or set tls = false"
-        } else {
-            "check that the server is running and reachable"
-        };
-        StepError::new(format!("the connection '{}' to {host}:{port} failed ({cause}): {hint}", self.name))
-    }
-
-    /// Limits the time to establish a connection.
-    async fn connecting<T>(&self, connect: impl Future<Output = T>) -> Result<T, StepError> {
-        let timed_out =
-            |_| self.transport_error(format!("no response within {} s", CONNECT_TIMEOUT.as_secs()));
-        tokio::time::timeout(CONNECT_TIMEOUT, connect).await.map_err(timed_out)
     }
 }
 

@@ -1,24 +1,21 @@
-//! Connects to MySQL or MariaDB, and reads the result of a query.
+//! Reads the result of a query from MySQL or MariaDB.
 
 use arrow_array::RecordBatch;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime, Timelike};
 use dml_core::ColumnType;
 use dml_net_transport::external::root_cause;
 use mysql_async::{
-    Column, Conn, Error, Opts, OptsBuilder, SslOpts, Value, consts::ColumnType as WireType,
+    Column, Conn, Error, Value, consts::ColumnType as WireType,
     prelude::Queryable,
 };
 use serde_json::Value as Json;
 use tokio::sync::mpsc;
 
 use super::{
-    CleanupGuard, KEEPALIVE, Query, Source, is_instant, no_columns, positional_parameters,
+    CleanupGuard, Query, Source, connect_mysql::connect, is_instant, no_columns, positional_parameters,
     rows::{DAY_MS, RowSink, SqlValue},
 };
 use crate::{connection::Dialect, step::StepError, transfer::http::plain_text};
-
-/// The number of prepared statements that a session keeps. An export's statements are large.
-const STATEMENT_CACHE: usize = 4;
 
 /// The error for too many connections of a user, which has the SQLSTATE of a syntax error.
 const USER_LIMIT_ERRORS: [u16; 2] = [1203, 1226];
@@ -36,27 +33,8 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) async fn open(source: Source<'_>) -> Result<Self, StepError> {
-        let database = source.database;
-        let certificates = database.tls.as_ref().map(|roots| roots.certificates()).transpose();
-        let tls = certificates.map_err(|error| source.transport_error(error))?.map(|certificates| {
-            let roots = certificates.iter().map(|certificate| certificate.to_vec().into()).collect();
-            SslOpts::default().with_disable_built_in_roots(true).with_root_certs(roots)
-        });
-        let options: Opts = OptsBuilder::default()
-            .ip_or_hostname(&database.host)
-            .tcp_port(database.port)
-            .db_name(Some(&database.database))
-            .user(Some(&database.user))
-            .pass(database.password.as_ref())
-            .ssl_opts(tls)
-            // By default, the driver moves to any Unix socket that the server names.
-            .prefer_socket(false)
-            .tcp_keepalive(Some(KEEPALIVE))
-            .stmt_cache_size(STATEMENT_CACHE)
-            .init(vec!["SET NAMES utf8mb4", "SET time_zone = '+00:00'"])
-            .into();
-        let connected = source.connecting(Conn::new(options.clone())).await?;
-        let connection = connected.map_err(|error| failed(source, &error))?;
+        let connection = connect(source).await?;
+        let options = connection.opts().clone();
         let id = connection.id();
         let guard = CleanupGuard::new(async move {
             if let Ok(mut other) = Conn::new(options).await {

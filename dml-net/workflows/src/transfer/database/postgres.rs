@@ -1,66 +1,29 @@
-//! Connects to PostgreSQL, and reads the result of a query.
+//! Reads the result of a query from PostgreSQL.
 
 use std::{error::Error, pin::pin};
 
 use arrow_array::RecordBatch;
 use bytes::BytesMut;
 use dml_core::ColumnType;
-use dml_net_transport::external::{root_cause, tls_config};
+use dml_net_transport::external::root_cause;
 use futures_util::TryStreamExt;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio_postgres::{
-    Client, Column, Config, Statement,
-    config::SslMode,
+    Column, Statement,
     error::ErrorPosition,
     types::{Format, FromSql, IsNull, ToSql, Type, to_sql_checked},
 };
-use tokio_postgres_rustls::MakeRustlsConnect;
 
+pub(super) use super::connect_postgres::Session;
 use super::{
-    CleanupGuard, KEEPALIVE, Query, Source, is_instant, no_columns, positional_parameters,
+    Query, Source, is_instant, no_columns, positional_parameters,
     rows::{DAY_MS, RowSink, SqlValue},
 };
 use crate::{connection::Dialect, step::StepError, transfer::http::plain_text};
 
 /// The days from 1970-01-01 to 2000-01-01, from which PostgreSQL counts.
 const EPOCH_DAYS: i32 = 10_957;
-
-/// A connection to the server.
-pub(super) struct Session {
-    pub(super) client: Client,
-    /// Stops the running statement and closes the socket, unless the session ends with [`Self::close`].
-    guard: CleanupGuard,
-}
-
-impl Session {
-    pub(super) async fn open(source: Source<'_>) -> Result<Self, StepError> {
-        let database = source.database;
-        let mut config = Config::new();
-        config.host(&database.host).port(database.port).dbname(&database.database).user(&database.user);
-        config.application_name("dml").keepalives_idle(KEEPALIVE);
-        config.ssl_mode(if database.tls.is_some() { SslMode::Require } else { SslMode::Disable });
-        if let Some(password) = &database.password {
-            config.password(password);
-        }
-        let tls = tls_config(database.tls.as_ref()).map_err(|error| source.transport_error(error))?;
-        let tls = MakeRustlsConnect::new(tls);
-        let connected = source.connecting(config.connect(tls.clone())).await?;
-        let (client, connection) = connected.map_err(|error| failed(source, &error))?;
-        let socket = tokio::spawn(connection);
-        let token = client.cancel_token();
-        let guard = CleanupGuard::new(async move {
-            socket.abort();
-            // The server would notice the closed socket only when it next writes to it.
-            let _ = token.cancel_query(tls).await;
-        });
-        Ok(Self { client, guard })
-    }
-
-    pub(super) fn close(mut self) {
-        self.guard.disarm();
-    }
-}
 
 pub(super) fn failed(source: Source<'_>, error: &tokio_postgres::Error) -> StepError {
     let Some(report) = error.as_db_error() else { return source.transport_error(root_cause(error)) };
