@@ -6,7 +6,6 @@
 mod by_record;
 mod evidence;
 mod formats;
-mod padding;
 mod partial_dates;
 mod resolve;
 mod rules;
@@ -37,8 +36,8 @@ use super::{
     formats::ValueFormat,
     notes::Note,
     number::NumberParser,
+    padding::ZeroPadding,
     records::RecordReader,
-    value,
 };
 
 /// Number of bytes to parse in one parallel batch of blocks.
@@ -72,13 +71,20 @@ impl BlockColumn<'_> {
         let fast = FastPaths { numbers: plain, canonical };
         let mut updated = evidence.clone();
         let mut spellings = StringEvidence::default();
-        let on_canonical = |text: &str, quoted| spellings.observe_present(text, quoted);
+        let mut padding = ZeroPadding::default();
+        let on_canonical = |text: &str, quoted| {
+            spellings.observe_present(text, quoted);
+            if format.r#type == ColumnType::Float {
+                padding.observe(text);
+            }
+        };
         let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
         let Ok(array) = self.block.column(self.index, format, fast, parser, on_canonical, observe) else {
             self.observe(evidence, parser);
             return None;
         };
         updated.strings.merge(spellings);
+        updated.numbers.padding.merge(padding);
         *evidence = updated;
         self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());
         Some(array)
@@ -95,24 +101,6 @@ impl BlockColumn<'_> {
                 evidence.observe(text, quoted, self.rules, keep_classifying);
             }
             self.observe_plain_numbers(evidence, plain, rows);
-        }
-    }
-
-    /// Observes trailing zeros. The vectorized parser does not report them, so after the first block of a CSV file
-    /// only a fixed number of rows per block is inspected.
-    fn observe_padding(&self, evidence: &mut ColumnEvidence, is_first_block: bool) {
-        const SAMPLED_ROWS: usize = 16;
-        // A prime, so that the sample does not follow a cycle in the rows.
-        const MIN_STRIDE: usize = 67;
-        let is_csv = self.rules.source == TextSource::Csv;
-        let has_spellings = evidence.numbers.plain_decimal && (is_csv || evidence.strings.quoted);
-        if !has_spellings || self.rules.columns[self.index].r#type != TypeRule::Inferred {
-            return;
-        }
-        let rows = self.block.rows.len();
-        let stride = if is_first_block || !is_csv { 1 } else { MIN_STRIDE.max(rows / SAMPLED_ROWS) };
-        for row in (stride / 2..rows).step_by(stride) {
-            evidence.numbers.padding.observe(value::trim(self.block.value(row, self.index).0));
         }
     }
 
@@ -255,13 +243,12 @@ impl TypeInference {
         let (plan, notes) = self.plan()?;
         let formats =
             formats::found_formats(&plan, &self.evidence, &self.rules, self.header_reader.delimiter());
+        let floats = plan.iter().filter(|column| column.format.r#type == ColumnType::Float);
+        let irregular_floats = floats.map(|column| column.source).filter(|field| self.is_irregular(*field)).collect();
         let chunks = match self.speculation {
             SpeculativeChunks::Active(_, chunks) => Some(*chunks),
             SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
         };
-        let floats = plan.iter().filter(|column| column.format.r#type == ColumnType::Float);
-        let irregular = floats.filter(|column| self.evidence[column.source].numbers.padding.is_irregular());
-        let irregular_floats = irregular.map(|column| column.source).collect();
         let Self { header_reader, blocks, total, last_row_ends, .. } = self;
         Ok(InferredTable {
             header_reader,
@@ -274,6 +261,14 @@ impl TypeInference {
             irregular_floats,
             chunks,
         })
+    }
+
+    /// Returns true if a field of floats may have several spellings of one number.
+    fn is_irregular(&self, field: usize) -> bool {
+        let ColumnEvidence { numbers, strings, .. } = &self.evidence[field];
+        let is_text = self.rules.source == TextSource::Csv || strings.quoted;
+        let is_inferred = self.rules.columns[field].r#type == TypeRule::Inferred;
+        is_text && is_inferred && numbers.plain_decimal && numbers.padding.is_irregular()
     }
 
     /// Parses all complete pending records. If several blocks have errors, returns that of the first.
@@ -363,7 +358,7 @@ impl TypeInference {
                 None if rule.presence == Presence::Skipped => {}
                 None => column.observe(evidence, &mut parser),
             }
-            column.observe_padding(evidence, self.blocks.is_empty() && range.start == 0);
+            evidence.numbers.padding.merge(parser.take_padding());
         }
         let start = self.header_reader.consumed() + first.bytes + range.start as u64;
         let is_complete = !plan.is_empty() && arrays.len() == plan.len();

@@ -49,6 +49,7 @@ mod names;
 mod ndjson;
 mod notes;
 mod number;
+mod padding;
 mod options;
 mod parquet;
 mod reader;

@@ -11,6 +11,8 @@ use std::ops::Range;
 
 use multiversion::multiversion;
 
+use super::padding::ZeroPadding;
+
 /// Number of values parsed together.
 pub(super) const BATCH_SIZE: usize = 64;
 
@@ -30,6 +32,7 @@ pub(super) struct NumberParser {
     /// The last eight characters of each value. `high` has the eight before those.
     low: Digits,
     high: Digits,
+    padding: ZeroPadding,
 }
 
 /// Eight characters of each value, and the result of parsing them.
@@ -60,7 +63,13 @@ impl NumberParser {
             sign: [0; BATCH_SIZE],
             low: zeroed(),
             high: zeroed(),
+            padding: ZeroPadding::default(),
         }
+    }
+
+    /// Returns the trailing zeros of the numbers that were parsed since the last call.
+    pub(super) fn take_padding(&mut self) -> ZeroPadding {
+        std::mem::take(&mut self.padding)
     }
 
     /// Parses the given spans of `text`. Accepts an optional minus sign, digits and, unless `integers_only`
@@ -125,6 +134,9 @@ impl NumberParser {
             low.value[at] =
                 f64::from_bits((low.value[at] / low.scale[at]).to_bits() | sign[at] | nan_if(is_invalid));
         }
+        if !integers_only {
+            self.padding.merge(low.padding(count));
+        }
     }
 
     /// Strips minus signs and converts ASCII digits to their values. Returns the bitwise OR of all lengths
@@ -173,6 +185,16 @@ impl Digits {
             self.scale[at] =
                 factor(0x0001_0001_0001_0001, 1e1) * factor(0x0101_0000_0101, 1e2) * factor(0x0101_0101, 1e4);
         }
+    }
+
+    #[inline(always)]
+    fn padding(&self, count: usize) -> ZeroPadding {
+        let mut padding = ZeroPadding::default();
+        for at in 0..count {
+            let scale = self.scale[at];
+            padding.observe_scale(if self.value[at].is_nan() { 1.0 } else { scale }, self.lanes[at] >> 56 == 0);
+        }
+        padding
     }
 
     /// Combines these digits with the eight characters that precede them.

@@ -7,11 +7,10 @@ use std::sync::Arc;
 use dml_core::ColumnType;
 
 use super::{
-    padding::ZeroPadding,
     partial_dates::PartialDateEvidence,
     rules::{InferenceRules, TextSource},
 };
-use crate::table::{
+use crate::table::{padding::ZeroPadding,
     error::Truncated,
     value::{
         self, ValueType,
@@ -211,6 +210,7 @@ impl ColumnEvidence {
         if rules.custom_markers.iter().any(|marker| marker == text) {
             self.strings.other_missing += 1;
         } else if self.strings.observe(text, quoted) && (!self.is_settled || keep_classifying) {
+            self.numbers.padding.observe(text);
             self.classify(text, quoted, rules);
         }
     }

@@ -7,6 +7,7 @@ use crate::table::{
     error::{TableError, Truncated},
     infer::stray_note,
     notes::Note,
+    padding::MAX_CODE_BYTES,
     records::RecordReader,
     value::{self, ValueType},
 };
@@ -19,7 +20,6 @@ pub(super) fn merged_numbers(
 ) -> Result<Vec<Note>, TableError> {
     /// Number of spellings that are remembered for all columns together.
     const MAX_SPELLINGS: usize = 1 << 17;
-    const MAX_CODE_BYTES: usize = 12;
     let mut undecided: Vec<(usize, BTreeMap<u64, String>)> =
         columns.iter().map(|column| (*column, BTreeMap::new())).collect();
     let mut notes = Vec::new();

@@ -242,3 +242,16 @@ fn spellings_that_become_one_number_are_reported() {
     }
     assert!(!read_with(column("1.1|1.10"), &[("type", "x=float")]).codes().contains(&"merged-numbers"));
 }
+
+#[test]
+fn single_other_spelling_is_reported_in_any_row() {
+    let spellings = [("1.1", "1.10"), ("1.10", "1.1"), ("20240101.1", "20240101.10"), ("1.1", " 1.10")];
+    // The second batch of blocks is read differently from the first, as are the last bytes of a block.
+    for (common, rare) in spellings {
+        for (before, after) in [(30_001, 100), (220_001, 100), (220_001, 0)] {
+            let row = |version| format!("123456789012345,{version}\n");
+            let text = format!("n,v\n{}{}{}", row(common).repeat(before), row(rare), row(common).repeat(after));
+            assert_eq!(read(text).codes(), ["merged-numbers"], "{rare} after {before} rows");
+        }
+    }
+}
