@@ -8,7 +8,6 @@ use std::{
 
 use dml_net::transport::identity::{
     CertificateOptions, ClusterKey, Credentials, Identity, JoinToken, ParseJoinTokenError, Principal,
-    join_with,
 };
 use program::identity::{self, renewal::expiry};
 use serde_json::json;
@@ -80,7 +79,7 @@ pub(crate) fn certify(
         CertifyRole::Worker => Principal::worker(),
         CertifyRole::Admin => Principal::admin(),
     };
-    save_certificate(console, &key.certify_with(principal, options)?, out)
+    save_certificate(console, &key.issue(principal, options)?, out)
 }
 
 /// Rewrites an identity file with a new certificate for the same principal and key.
@@ -131,7 +130,7 @@ pub(crate) async fn join(
     write_new_file(out, "", true)
         .and_then(|()| fs::remove_file(out))
         .map_err(|error| CliError::file(out, &error))?;
-    let identity = join_with(&token, at, options).await?;
+    let identity = token.redeem(at, options).await?;
     save_certificate(console, &identity, out)
 }
 

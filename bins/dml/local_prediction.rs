@@ -143,7 +143,7 @@ impl LocalPredictor {
                 let mut encode = || -> Result<Vec<u8>, Problem> {
                     let (valid, errors) = RowErrors::split(&slice);
                     let scores = self.predictor.scores(&valid)?;
-                    let output = self.predictor.output_with(&valid, &scores, self.output)?;
+                    let output = self.predictor.output(&valid, &scores, self.output)?;
                     let output = if has_failures { errors.merge(&output) } else { output };
                     let mut output =
                         table::prepend_columns(std::slice::from_ref(&slice), &self.download.keep, &output)?;

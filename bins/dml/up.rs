@@ -93,7 +93,7 @@ pub(crate) async fn run(
         cluster.stop_workers().await;
     };
     let result = tokio::select! {
-        () = server.serve_with(proxy, listener, cluster.workers()[0].router(), shutdown) => Ok(()),
+        () = server.behind(proxy).serve(listener, cluster.workers()[0].router(), shutdown) => Ok(()),
         error = cluster.failed() => Err(CliError::failed(error.to_string())),
     };
     cluster.stop().await;

@@ -130,7 +130,7 @@ pub fn for_node(
     let own = match credentials {
         Credentials::Key(key) => {
             options.names.push(address.ip().into());
-            return Ok(key.certify_with(principal, &options)?);
+            return Ok(key.issue(principal, &options)?);
         }
         Credentials::Own(own) => own,
     };

@@ -132,7 +132,7 @@ impl Penguins {
 
     /// Runs a batch prediction with two units per chunk.
     fn predict(&mut self, model: &Model) -> RecordBatch {
-        let plan = Plan { units: 4, ..self.engine.plan_predict_with(&self.dataset, model) };
+        let plan = Plan { units: 4, ..self.engine.plan_prediction(&self.dataset, model) };
         let model = self.inputs.put(model.to_bytes());
         let job = job(plan, Work::Predict { model, dataset: self.dataset.id() });
         let unit = |index| table::decode(&self.engine.unit(&job, 0, index, None, &self.inputs).unwrap());
@@ -250,7 +250,7 @@ fn the_plan_grows_with_the_members() {
     dataset.rows = 500 * dataset.chunks[0].rows;
     for member in [penguins.fit("ridge"), Model { rows: 1 << 20, ..penguins.fit("knn_regressor") }] {
         let ensemble = Model::ensemble(Method::Bagging, &[(&member, 0.125); 8]).unwrap();
-        let units = |model| penguins.engine.plan_predict_with(&dataset, model).units;
+        let units = |model| penguins.engine.plan_prediction(&dataset, model).units;
         assert!(units(&ensemble) >= 2 * units(&member), "{}: {}", member.kind, units(&ensemble));
     }
 }

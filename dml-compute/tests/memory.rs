@@ -306,7 +306,7 @@ impl Harness {
         let model = Model::ensemble(Method::Averaging, &weighted).expect("the members match");
         let file = model.to_bytes();
         let estimate = self.engine.memory_estimator(dataset, rayon::current_num_threads()).predict(&file);
-        let plan = self.engine.plan_predict_with(dataset, &model);
+        let plan = self.engine.plan_prediction(dataset, &model);
         let work = Work::Predict { model: self.store.put(file), dataset: dataset.id() };
         self.requires_tight = true;
         self.check(&format!("{what}, predict"), estimate, plan, work);
@@ -355,7 +355,7 @@ impl Harness {
         }
         let file = self.store.blob(models[0].0).expect("the model is stored");
         let fitted = Model::from_bytes(&file).expect("the model is valid");
-        let plan = engine.plan_predict_with(dataset, &fitted);
+        let plan = engine.plan_prediction(dataset, &fitted);
         let work = Work::Predict { model: models[0].0, dataset: dataset.id() };
         self.check(&format!("{what}, predict"), estimator.predict(&file), plan, work);
         let work = Work::Evaluate { problem: training.problem.clone(), models };

@@ -155,7 +155,7 @@ async fn contributions_add_up_for_single_models_and_their_ensembles() {
             ensemble.reader(ReadOptions::default()).read_batch(&penguins()[..], 1 << 20).unwrap();
         let mut output = dml::compute::model::OutputOptions::default();
         output.explain = true;
-        let explained = predictor.output_with(&batch, &predictor.scores(&batch).unwrap(), output).unwrap();
+        let explained = predictor.output(&batch, &predictor.scores(&batch).unwrap(), output).unwrap();
         let scale = if target == "body_mass_g" { Scale::Value } else { Scale::Probability };
         dml::compute::table::to_json_rows(&explained).iter().for_each(|row| assert_adds_up(row, scale));
 

@@ -32,7 +32,7 @@ async fn serve(router: Router, limits: Limits, proxy: ProxyOptions) -> SocketAdd
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let server = Server { limits, ..Server::default() };
-    tokio::spawn(server.serve_with(proxy, listener, router, std::future::pending()));
+    tokio::spawn(server.behind(proxy).serve(listener, router, std::future::pending()));
     address
 }
 

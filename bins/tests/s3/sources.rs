@@ -79,7 +79,7 @@ fn keys(store: &Mock) -> [(&str, &str); 3] {
 
 async fn download(url: &str, variables: &[(&str, &str)]) -> Result<Vec<u8>, SourceError> {
     let source =
-        TableSource::open_with(&TableUrl::parse(url)?, &Default::default(), lookup(variables)).await?;
+        TableSource::from_variables(&TableUrl::parse(url)?, &Default::default(), lookup(variables)).await?;
     Ok(source.try_collect::<Vec<_>>().await?.concat())
 }
 
@@ -218,7 +218,7 @@ async fn an_embedding_program_uploads_a_prefix() {
     let options = UploadOptions::default();
     let url = TableUrl::parse("s3://lake/sales/").unwrap();
     let variables = keys(&store);
-    let open = || TableSource::open_with(&url, &options.read, lookup(&variables));
+    let open = || TableSource::from_variables(&url, &options.read, lookup(&variables));
     assert_eq!(
         open().await.unwrap().size(),
         Some(PARTS[2..].iter().map(|(_, content)| content.len() as u64).sum())
@@ -243,7 +243,7 @@ async fn a_download_starts_again_if_the_worker_gave_up_waiting() {
     let web = Mock::start(serve_files);
     let options = UploadOptions::default();
     let url = TableUrl::parse(&format!("{}/penguins.csv", web.url)).unwrap();
-    let open = || TableSource::open_with(&url, &options.read, lookup(&[]));
+    let open = || TableSource::from_variables(&url, &options.read, lookup(&[]));
     let error = client.upload_source(&options, "text/csv", open).await.unwrap_err();
     assert!(error.to_string().contains("too slow"), "{error}");
     assert_eq!(web.received().len(), 3);

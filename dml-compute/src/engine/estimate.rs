@@ -286,7 +286,7 @@ impl MemoryEstimator<'_> {
     }
 
     /// Returns the estimate for a batch prediction with the serialized model `model`, under the plan of
-    /// [`Engine::plan_predict_with`].
+    /// [`Engine::plan_prediction`].
     pub fn predict(&self, model: &[u8]) -> u64 {
         let file = model.len() as f64;
         // A worker fails on an invalid model as soon as it has parsed it.
@@ -310,7 +310,7 @@ impl MemoryEstimator<'_> {
             if ensemble.is_some() { members.map(member_bytes).sum() } else { self.loaded_bytes(&model) };
         let metadata = metadata(&model, file);
 
-        let plan = self.engine.plan_predict_with(self.dataset, &model);
+        let plan = self.engine.plan_prediction(self.dataset, &model);
         let slices = (plan.units as usize / self.dataset.chunks.len().max(1)).max(1);
         let rows = (self.rows_in(self.unit_chunks(plan)) / slices as f64).ceil();
         let label = model.classes.iter().map(|class| 4 + 2 * class.len()).max().unwrap_or(8);

@@ -74,7 +74,7 @@ impl Engine {
 
     /// Partitions a batch prediction with `model`. Unlike [`Engine::plan_predict`], it bounds the time and the
     /// result of each unit for models that are costly or have many classes. See [`UnitRows`].
-    pub fn plan_predict_with(&self, dataset: &Dataset, model: &Model) -> Plan {
+    pub fn plan_prediction(&self, dataset: &Dataset, model: &Model) -> Plan {
         let cost = dataset.rows as f64 * model.prediction_cost(&self.registry) as f64;
         let scores = dataset.rows.saturating_mul(model.classes.len() as u64);
         let units = units_for_cost(cost).max(scores / SCORES_PER_UNIT);

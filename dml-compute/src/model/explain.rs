@@ -19,7 +19,7 @@ use crate::{
 /// Number of rows per parallel batch. A row can take milliseconds.
 const BATCH_ROWS: usize = 16;
 
-/// The options of [`Predictor::output_with`].
+/// The options of [`Predictor::output`].
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 #[non_exhaustive]
 pub struct OutputOptions {
@@ -60,7 +60,7 @@ struct Totals<'a> {
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Converts the `scores` of `batch` to output columns like [`Model::output`], with options.
-    pub fn output_with(
+    pub fn output(
         &self,
         batch: &RecordBatch,
         scores: &Scores,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use dml_net_protocol::view::*;
 use futures_util::Stream;
 
-use crate::client::{Body, Client, ClientError, UploadChunk};
+use crate::{client::{Body, Client, ClientError, UploadChunk}, source::{SourceError, TableSource, TableUrl}};
 
 pub(crate) mod client {
     #[doc(hidden)]
@@ -236,4 +236,10 @@ fn set_options(options: &mut FitOptions, recipe: RecipeOptions, requires: NewReq
     options.positive = recipe.positive;
     options.recipe = recipe.recipe;
     options.requires = requires;
+}
+
+impl TableSource {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `from_variables`")]
+pub async fn open_with(url: &TableUrl, options: &ReadOptions, variable: impl Fn(&str) -> Option<String>) -> Result<Self, SourceError> { Self::from_variables(url, options, variable).await }
 }

@@ -22,6 +22,21 @@ pub(crate) mod view {
     pub use super::requests::{RecipeOptions, WithRecipe, WithRequirements};
 
     #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `DatasetDetails`")]
+    #[cfg(feature = "compute")]
+    pub type WithNotes<T> = crate::view::DatasetDetails<T>;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `TokenDetails`")]
+    #[cfg(feature = "compute")]
+    pub type WithOwner<T> = crate::view::TokenDetails<T>;
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `OnlinePredictions`")]
+    #[cfg(feature = "compute")]
+    pub type WithModelVersion<T> = crate::view::OnlinePredictions<T>;
+
+    #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `RetainedResource`")]
     pub type Kept = crate::view::RetainedResource;
 

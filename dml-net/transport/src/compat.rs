@@ -4,11 +4,14 @@
 
 use std::net::SocketAddr;
 
+use axum::Router;
+use tokio::net::TcpListener;
 use hyper::header::{HeaderValue, IntoHeaderName};
 
 use crate::{
     discovery::Discovery,
-    identity::{Identity, IdentityError, Principal},
+    identity::{CertificateOptions, ClusterKey, Identity, IdentityError, Principal},
+    server::{ProxyOptions, Server},
     peer::Peer,
 };
 
@@ -48,6 +51,14 @@ pub(crate) mod handshake {
 }
 
 pub(crate) mod identity {
+    use crate::identity::{CertificateOptions, Identity, JoinError, JoinToken};
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `JoinToken::redeem`")]
+    pub async fn join_with(token: &JoinToken, at: &str, options: &CertificateOptions) -> Result<Identity, JoinError> {
+        token.redeem(at, options).await
+    }
+
     #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `ParseJoinTokenError`")]
     pub use crate::identity::ParseJoinTokenError as NotAJoinToken;
@@ -116,4 +127,16 @@ impl Peer {
     pub fn telling(self, name: impl IntoHeaderName, value: HeaderValue) -> Self {
         self.with_header(name, value)
     }
+}
+
+impl ClusterKey {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "renamed to `issue`")]
+pub fn certify_with(&self, principal: Principal, options: &CertificateOptions) -> Result<Identity, IdentityError> { self.issue(principal, options) }
+}
+
+impl Server {
+    #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "use `behind(proxy).serve(…)`")]
+pub async fn serve_with(self, proxy: ProxyOptions, listener: TcpListener, router: Router, end: impl Future<Output = ()>) { self.behind(proxy).serve(listener, router, end).await; }
 }

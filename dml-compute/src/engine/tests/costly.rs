@@ -111,7 +111,7 @@ fn a_costly_prediction_is_sliced_without_changing_it() {
     let mut fixture = fixture();
     let digest = fixture.model("costly", HOLDOUT);
     let model = Model::from_bytes(&fixture.inputs.blob(digest).unwrap()).unwrap();
-    let plan = fixture.engine.plan_predict_with(&fixture.dataset, &model);
+    let plan = fixture.engine.plan_prediction(&fixture.dataset, &model);
     assert!(plan.units > 20 && !plan.fold, "{plan:?}");
     let predictions = |plan: Plan| {
         let job = job("predict", plan, Work::Predict { model: digest, dataset: fixture.dataset.id() });

@@ -30,11 +30,11 @@ pub struct TableSource(Content);
 impl TableSource {
     /// Opens a table with the credentials and proxies of the environment. For a prefix, `options` choose the files.
     pub async fn open(url: &TableUrl, options: &ReadOptions) -> Result<Self, SourceError> {
-        Self::open_with(url, options, |name| std::env::var(name).ok()).await
+        Self::from_variables(url, options, |name| std::env::var(name).ok()).await
     }
 
     /// Like [`Self::open`], but looks up the variables of [`S3Settings::from_variables`] with `variable`.
-    pub async fn open_with(
+    pub async fn from_variables(
         url: &TableUrl,
         options: &ReadOptions,
         variable: impl Fn(&str) -> Option<String>,

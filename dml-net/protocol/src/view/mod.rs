@@ -81,7 +81,7 @@ pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};
 #[cfg(feature = "compute")]
-pub use owner::{TokenDetails, TokenRequest, WithOwner};
+pub use owner::{TokenDetails, TokenRequest};
 pub use page::{Page, Paging};
 #[cfg(feature = "compute")]
 pub use prediction::{
@@ -94,7 +94,6 @@ pub use reading::read_options;
 #[cfg(feature = "compute")]
 pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
-    WithModelVersion,
 };
 pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
@@ -105,7 +104,7 @@ pub use study::{StudyDetails, StudyView, TrialsView};
 #[cfg(feature = "compute")]
 pub use table::{
     DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions,
-    UploadOptions, WithNotes, failed_rows,
+    UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[cfg(feature = "compute")]

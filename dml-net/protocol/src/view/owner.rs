@@ -57,14 +57,12 @@ impl<'de> Deserialize<'de> for TokenRequest {
 }
 
 /// A token with its owner.
-pub type TokenDetails = WithOwner<TokenView>;
-
-/// A token, or a request to create one, with its owner.
+// The parameter serves only the deprecated alias.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}")]
 #[non_exhaustive]
-pub struct WithOwner<T> {
-    /// The token or the request.
+pub struct TokenDetails<T = TokenView> {
+    /// The token.
     #[serde(flatten)]
     pub token: T,
     /// The owner of the files and registered models that the token creates. Defaults to `default`.
@@ -72,14 +70,14 @@ pub struct WithOwner<T> {
     pub owner: Option<String>,
 }
 
-impl<T> WithOwner<T> {
+impl<T> TokenDetails<T> {
     /// Adds an owner.
     pub fn new(token: T, owner: Option<String>) -> Self {
         Self { token, owner }
     }
 }
 
-impl<T> Deref for WithOwner<T> {
+impl<T> Deref for TokenDetails<T> {
     type Target = T;
 
     fn deref(&self) -> &T {

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
 
-use super::{MaxFailed, NewRequirements, Note, ReadOptions, WithModelVersion};
+use super::{MaxFailed, NewRequirements, Note, ReadOptions};
 use crate::{Literal, routes::query};
 
 /// A request to evaluate a model on a dataset.
@@ -198,7 +198,29 @@ impl PredictOptions {
 }
 
 /// The predictions for some rows, with the registered version that made them.
-pub type OnlinePredictions = WithModelVersion<PredictedRows>;
+// The parameter serves only the deprecated alias.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
+#[schemars(rename = "{T}WithModelVersion")]
+#[non_exhaustive]
+pub struct OnlinePredictions<T = PredictedRows> {
+    /// The predictions.
+    #[serde(flatten)]
+    pub view: T,
+    /// The version as `NAME@NUMBER`. Absent unless the request named a registered model.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model_version: Option<String>,
+    /// Notes on the input, such as categories that the model has not seen. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}
+
+impl<T> Deref for OnlinePredictions<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.view
+    }
+}
 
 /// The response to a synchronous prediction request.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]

@@ -1,6 +1,6 @@
 //! Request and response types for the model registry.
 
-use std::{collections::BTreeMap, ops::Deref};
+use std::collections::BTreeMap;
 
 use dml_core::{Digest, Params, Task, ledger::AliasMove};
 use schemars::JsonSchema;
@@ -175,28 +175,4 @@ pub struct AnnotationChange {
     pub description: Option<String>,
     /// The tags to set. Null removes a tag.
     pub tags: BTreeMap<String, Option<String>>,
-}
-
-/// A response with the registered version that produced it.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema, Literal)]
-#[schemars(rename = "{T}WithModelVersion")]
-#[non_exhaustive]
-pub struct WithModelVersion<T> {
-    /// The response.
-    #[serde(flatten)]
-    pub view: T,
-    /// The version as `NAME@NUMBER`. Absent unless the request named a registered model.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub model_version: Option<String>,
-    /// Notes on the input, such as categories that the model has not seen. Absent if there are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<dml_core::Note>,
-}
-
-impl<T> Deref for WithModelVersion<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.view
-    }
 }

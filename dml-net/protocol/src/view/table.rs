@@ -12,38 +12,37 @@ use serde::{Deserialize, Serialize};
 use super::MaxFailed;
 use crate::routes::{escape, query};
 
-/// A dataset, with notes on how it was read.
-pub type DatasetDetails = WithNotes<super::DatasetView>;
-
 /// Returns the number of rows that were marked as failed when a dataset was read for a model.
 pub fn failed_rows(dataset: &super::DatasetView) -> u64 {
     let errors = dataset.columns.iter().find(|column| column.name == ERROR_COLUMN);
     errors.map_or(0, |column| dataset.rows.saturating_sub(column.nulls))
 }
 
-/// A response with notes on how its input was interpreted.
+/// A dataset, with notes on how it was read.
+// The parameter serves only the deprecated alias.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "WithNotes")]
 #[non_exhaustive]
-pub struct WithNotes<T> {
-    /// The response.
+pub struct DatasetDetails<T = super::DatasetView> {
+    /// The dataset.
     #[serde(flatten)]
     pub view: T,
     /// Notes on how the file was read, with warnings first. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
-    /// For a dataset, the number formats, date formats and missing markers of its file. Absent if it has none.
+    /// The number formats, date formats and missing markers of its file. Absent if it has none.
     #[serde(default, skip_serializing_if = "InputFormats::is_empty")]
     pub formats: InputFormats,
 }
 
-impl<T> WithNotes<T> {
-    /// Adds notes to a response.
+impl<T> DatasetDetails<T> {
+    /// Adds notes to a dataset.
     pub fn new(view: T, notes: Vec<Note>) -> Self {
         Self { view, notes, formats: InputFormats::default() }
     }
 }
 
-impl<T> Deref for WithNotes<T> {
+impl<T> Deref for DatasetDetails<T> {
     type Target = T;
 
     fn deref(&self) -> &T {

@@ -9,7 +9,7 @@ use dml_core::{
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{
     problem::Problem,
-    view::{DatasetView, WithNotes},
+    view::{DatasetView, DatasetDetails},
 };
 
 use crate::{
@@ -20,12 +20,12 @@ use crate::{
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
 pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
 
-pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<WithNotes<DatasetView>, Problem> {
+pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetDetails, Problem> {
     let entries = fetch_family(cx, id).await?;
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
     let formats = entry.record.names.metadata().formats();
-    let mut details = WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes);
+    let mut details = DatasetDetails::new(view(entry).ok_or_else(unexpected_response)?, notes);
     details.formats = formats;
     Ok(details)
 }

@@ -17,7 +17,7 @@ use dml_net_protocol::{
     ledger::Consistency,
     problem::Problem,
     routes::FILE_PREFIX,
-    view::{DatasetView, WithNotes},
+    view::{DatasetView, DatasetDetails},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use futures_util::future::join_all;
@@ -45,7 +45,7 @@ pub(crate) async fn resolve_dataset(
     cx: &Context,
     text: &str,
     model: Option<&ModelReader>,
-) -> Result<WithNotes<DatasetView>, Problem> {
+) -> Result<DatasetDetails, Problem> {
     let Some(file) = text.strip_prefix(FILE_PREFIX) else {
         return fetch(cx, resolve_id(cx, RecordKind::Dataset, text).await?).await;
     };
@@ -77,7 +77,7 @@ impl TableImport {
         cx: &Context,
         file: &str,
         key: &IdempotencyKey,
-    ) -> Result<WithNotes<DatasetView>, Problem> {
+    ) -> Result<DatasetDetails, Problem> {
         let item = UserLedger::new(cx, Consistency::Linearizable).resolve(Namespace::File, file).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
         if self.takes_file_name() {
@@ -94,7 +94,7 @@ impl TableImport {
         bytes: ByteStream,
         is_json: bool,
         key: &IdempotencyKey,
-    ) -> Result<WithNotes<DatasetView>, Problem> {
+    ) -> Result<DatasetDetails, Problem> {
         self.of_upload(cx, bytes, move |bytes| ready(Ok(TableUpload::new(bytes, is_json))), key).await
     }
 
@@ -105,7 +105,7 @@ impl TableImport {
         bytes: ByteStream,
         unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
-    ) -> Result<WithNotes<DatasetView>, Problem> {
+    ) -> Result<DatasetDetails, Problem> {
         let destination = cx.worker.link.begin_upload().await?;
         let permit = cx.upload_permits.acquire().await?;
         let upload = unpack(permit.preemptible(bytes)).await?;
@@ -173,7 +173,7 @@ impl TableImport {
                 recorded => recorded?,
             }
         }
-        let mut details = WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
+        let mut details = DatasetDetails::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
         details.formats = formats;
         Ok(details)
     }

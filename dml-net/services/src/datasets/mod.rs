@@ -16,7 +16,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{
         Annotated, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Page, Paging, RowsView,
-        WithNotes,
+        DatasetDetails,
     },
 };
 use dml_net_worker::ChunkOwner;
@@ -75,7 +75,7 @@ impl Datasets<'_> {
         bytes: ByteStream,
         unpack: impl FnOnce(ByteStream) -> F,
         key: &IdempotencyKey,
-    ) -> Result<WithNotes<DatasetView>, Problem> {
+    ) -> Result<DatasetDetails, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.map(check_name).transpose()?;
         let model = match request.model {
@@ -96,10 +96,10 @@ impl Datasets<'_> {
         model: &str,
         dataset: &str,
         max_failed: Option<MaxFailed>,
-    ) -> Result<WithNotes<DatasetView>, Problem> {
+    ) -> Result<DatasetDetails, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let input = ModelInput::stored(&cx, dataset, &reader_of(&cx, model, max_failed).await?).await?;
-        Ok(WithNotes::new(fetch(&cx, input.id).await?.view, input.notes))
+        Ok(DatasetDetails::new(fetch(&cx, input.id).await?.view, input.notes))
     }
 
     /// Replaces a dataset's formats, which is how a derived dataset gets those of its sources.

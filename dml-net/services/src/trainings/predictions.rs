@@ -73,7 +73,7 @@ impl Predictions<'_> {
             None => default_name(&cx, dataset_id, &predictor.model().target).await?,
         };
         let work = Work::Predict { model: resolved.digest, dataset: dataset_id };
-        let plan = cx.worker.engine.plan_predict_with(&input.dataset, predictor.model());
+        let plan = cx.worker.engine.plan_prediction(&input.dataset, predictor.model());
         let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
         cx.idempotency.register(key, &("prediction", job.spec.id(), &name))?;
         let mut body = Body::Job(job);

@@ -14,7 +14,7 @@ use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{DownloadOptions, MaxFailed, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+    view::{DownloadOptions, MaxFailed, PredictedRows, RowsToPredict, OnlinePredictions},
 };
 use dml_net_services::{download::apply_options, inference::Offload};
 use dml_net_worker::serving::ModelSignature;
@@ -203,29 +203,24 @@ impl RequestRows {
         model_version: Option<&str>,
     ) -> Result<HttpResponse, Problem> {
         let model_version = model_version.map(Into::into);
-        // `respond` adds the notes.
-        let document = |predictions| {
-            literal!(WithModelVersion::<PredictedRows> {
-                view: PredictedRows { predictions },
-                model_version,
-                notes: Vec::new()
-            })
+        let document = |predictions, notes| {
+            literal!(OnlinePredictions::<PredictedRows> { view: PredictedRows { predictions }, model_version, notes })
         };
         self.respond(predicted, format, document)
     }
 
-    /// Builds the response. For JSON, `document` wraps the predicted rows.
+    /// Builds the response. For JSON, `document` wraps the predicted rows and the notes.
     pub(crate) fn respond<T: Serialize>(
         self,
         predicted: &RecordBatch,
         format: OutputFormat,
-        document: impl FnOnce(Vec<Map<String, Value>>) -> T,
+        document: impl FnOnce(Vec<Map<String, Value>>, Vec<Note>) -> T,
     ) -> Result<HttpResponse, Problem> {
         let merged = self.errors.map(|errors| errors.merge(predicted));
         let predicted = merged.as_ref().unwrap_or(predicted);
         let rows = apply_options(&self.options, &[self.kept], predicted)?;
         let response = if format == OutputFormat::Json {
-            Json(WithNotes::new(document(table::to_json_rows(&rows)), self.notes.clone())).into_response()
+            Json(document(table::to_json_rows(&rows), self.notes.clone())).into_response()
         } else {
             ([(header::CONTENT_TYPE, format.media_type())], format.encode(&rows)?).into_response()
         };

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, DatasetView, InputFormats, NoteList, Paging, RowsView, WithNotes},
+    view::{Annotated, DatasetView, InputFormats, NoteList, Paging, RowsView, DatasetDetails},
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
 use serde::Deserialize;
@@ -46,12 +46,12 @@ pub(super) fn declare(api: &mut Operations) {
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
         .optional_body()
-        .json::<WithNotes<DatasetView>>("201", "The dataset.");
+        .json::<DatasetDetails>("201", "The dataset.");
     api.get("/v1/datasets", Read, list, "Lists datasets, newest first")
         .record_page::<Annotated<DatasetView>>();
     let summary = "Shows a dataset: its columns with types, missing-value counts and statistics, and notes \
                    on how it was read";
-    api.get("/v1/datasets/{id}", Read, show, summary).view::<WithNotes<DatasetView>>();
+    api.get("/v1/datasets/{id}", Read, show, summary).view::<DatasetDetails>();
     let summary = "Deletes a dataset, unless an unfinished training, study or prediction uses it";
     declare_deletion(api, "/v1/datasets/{id}", RecordKind::Dataset, summary);
     describe_rows(api.get("/v1/datasets/{id}/rows", Read, rows, "Shows a range of rows"));
@@ -84,7 +84,7 @@ pub(super) fn declare_model_inputs(api: &mut Operations) {
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
         .optional_body()
-        .json::<WithNotes<DatasetView>>("201", "The dataset.");
+        .json::<DatasetDetails>("201", "The dataset.");
 }
 
 /// Describes an operation that selects rows and columns of a table.
@@ -164,7 +164,7 @@ async fn upload(
     query: &TableQuery,
     Idempotent(key): Idempotent,
     request: Request,
-) -> Result<WithNotes<DatasetView>, Problem> {
+) -> Result<DatasetDetails, Problem> {
     let dataset = NewDataset {
         name: query.get("name")?,
         options: query.read_options()?,

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, WithNotes},
+    view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, Note},
 };
 use dml_net_worker::serving::ModelSignature;
 use serde::Deserialize;
@@ -66,7 +66,7 @@ pub(super) fn declare(api: &mut Operations) {
         .response_header("DML-Degraded", degraded)
         .response("200", "The ensemble, its quality and any errors.", [view]);
     let rows = api.json_body::<RowsToPredict>();
-    let predicted = api.json_body::<WithNotes<EnsemblePredictions>>();
+    let predicted = api.json_body::<EnsembleResponse>();
     let dataset = "A dataset, or `file:NAME[@VERSION]`, to predict in full instead of the rows in the body. The \
                    response is CSV by default, and all rows use the same members.";
     api.post("/v1/ml-distributed/predict", Read, predict, "Predicts rows with an ensemble")
@@ -134,6 +134,16 @@ async fn evaluate(
     Ok(respond(Json(&view), &view))
 }
 
+/// An ensemble's predictions for some rows.
+#[derive(serde::Serialize, schemars::JsonSchema)]
+struct EnsembleResponse {
+    #[serde(flatten)]
+    predicted: EnsemblePredictions,
+    /// Notes on the input, such as categories that the members have not seen. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    notes: Vec<Note>,
+}
+
 async fn predict(
     Call(services, user): Call,
     query: TableQuery,
@@ -144,12 +154,12 @@ async fn predict(
     if let Some(dataset) = query.get("dataset")? {
         let options = query.download_options()?;
         let format = negotiate_format(request.headers(), OutputFormat::Csv);
-        let (view, table) = services
+        let (view, notes, table) = services
             .ensembles()
             .predict_dataset(&user, name, dataset, options, query.max_failed()?, format.clone())
             .await?;
         let headers = [(header::CONTENT_TYPE, format?.media_type())];
-        return Ok(note_headers::attach(respond((headers, Body::from_stream(table)), &view), &view.notes));
+        return Ok(note_headers::attach(respond((headers, Body::from_stream(table)), &view), &notes));
     }
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), OutputFormat::Json)?;
@@ -162,7 +172,7 @@ async fn predict(
     };
     let encode = move |view: &EnsembleView, mut rows: RequestRows, predicted, unseen: CategoryReport| {
         rows.notes.extend(unseen.notes());
-        let document = |predictions| EnsemblePredictions { predictions, ensemble: view.clone() };
+        let document = |predictions, notes| EnsembleResponse { predicted: EnsemblePredictions { predictions, ensemble: view.clone() }, notes };
         Ok(respond(rows.respond(&predicted, format, document)?, view))
     };
     ensemble.predict(offload, decode, encode).await

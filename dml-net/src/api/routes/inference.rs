@@ -3,7 +3,7 @@
 use dml_net_protocol::{
     inference::{InferRequest, InferResponse, InferenceError, ModelConfig, ModelMetadata, ServerMetadata},
     permission::Permission::{Online, Public, Read},
-    view::{Note, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+    view::{Note,  RowsToPredict, OnlinePredictions},
 };
 use serde_json::{Value, json};
 
@@ -48,7 +48,7 @@ fn declare_predict(api: &mut Operations) {
     let matrix = json!({ "type": "array", "items": { "type": "array" } });
     let by_position = json!({ "type": "object", "required": ["rows"], "properties": { "rows": matrix } });
     let json_bodies = (JSON, json!({ "anyOf": [rows, row_array(), by_position, matrix, images] }));
-    let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
+    let predicted = api.json_body::<OnlinePredictions>();
     let summary = "Predicts rows or images with a deployment";
     api.post("/v1/deployments/{name}/predict", Online, predict::with_deployment, summary)
         .description(

@@ -11,8 +11,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows,
-        RowsToPredict, WithModelVersion, WithNotes,
+        Annotated, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging, 
+        RowsToPredict, OnlinePredictions,
     },
 };
 use serde::Deserialize;
@@ -79,7 +79,7 @@ pub(super) fn declare(api: &mut Operations) {
     .required_query("dataset", "The ID or name of the dataset, or `file:NAME[@VERSION]`.")
     .response("200", "One note for each affected column.", [notes]);
     let rows = api.json_body::<RowsToPredict>();
-    let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
+    let predicted = api.json_body::<OnlinePredictions>();
     api.post("/v1/models/{id}/predict", Read, predict::with_model, "Predicts rows synchronously")
         .description(
             "The body may be up to 32 MiB. Columns that the model does not use are not parsed. In JSON, an absent \
@@ -107,7 +107,7 @@ fn declare_model_files(api: &mut Operations) {
         "required": ["model", "rows"],
         "properties": { "model": binary(), "rows": binary() },
     });
-    let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
+    let predicted = api.json_body::<OnlinePredictions>();
     api.post("/v1/model-files/predict", Write, model_file::predict, "Predicts rows with a model file")
         .body_limit(model_file::MAX_FORM_BYTES)
         .description(

@@ -25,7 +25,7 @@ use std::{
 use dml_core::{Digest, id::Digester, training::State};
 use dml_net_client::client::UploadChunk;
 use dml_net_protocol::view::{
-    Annotations, BackupItem, Collection, DatasetView, StudyView, TrainedView, TrainingView, WithNotes,
+    Annotations, BackupItem, Collection,  StudyView, TrainedView, TrainingView, DatasetDetails,
 };
 use futures_util::{Stream, stream};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -43,7 +43,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// The metadata of a snapshot. Resources are in the order in which they must receive their names.
 pub(super) struct Contents {
     directory: PathBuf,
-    pub(super) datasets: Vec<WithNotes<DatasetView>>,
+    pub(super) datasets: Vec<DatasetDetails>,
     pub(super) trainings: Vec<TrainingView>,
     pub(super) studies: Vec<StudyView>,
     pub(super) versions: Vec<BackupItem>,

@@ -7,7 +7,7 @@ use std::{
 
 use dml_core::{Digest, Effort, Recipe, RecordKind, training::State};
 use dml_net_client::Client;
-use dml_net_protocol::view::{AnnotationChange, DatasetView, NewModelVersion, TrainingView, WithNotes};
+use dml_net_protocol::view::{AnnotationChange,  NewModelVersion, TrainingView, DatasetDetails};
 use dml_net_transport::rpc::OCTET_STREAM;
 
 use super::contents::{Contents, finished_models};
@@ -102,7 +102,7 @@ impl Replay<'_> {
         if self.taken.contains(&(kind, name.clone())) { substitute(&name) } else { name }
     }
 
-    async fn upload(&mut self, saved: &WithNotes<DatasetView>, name: &str) -> Result<(), SnapshotError> {
+    async fn upload(&mut self, saved: &DatasetDetails, name: &str) -> Result<(), SnapshotError> {
         let id =
             self.client.upload(name, OCTET_STREAM, self.contents.table(saved.id).open().await?).await?.id;
         if !saved.notes.is_empty() {

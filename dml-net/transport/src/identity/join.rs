@@ -167,15 +167,13 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// Requests a ten-year certificate from the db node at address `at`, which must have the cluster key. This consumes
 /// the token.
 pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<Identity, JoinError> {
-    join_with(token, at, &CertificateOptions::long_lived(addresses)).await
+    token.redeem(at, &CertificateOptions::long_lived(addresses)).await
 }
 
-/// Like [`join`], with a choice of DNS names and lifetime. The db node's own certificate must be valid for the DNS names.
-pub async fn join_with(
-    token: &JoinToken,
-    at: &str,
-    options: &CertificateOptions,
-) -> Result<Identity, JoinError> {
+impl JoinToken {
+/// Requests a certificate from the db node at address `at`, which must have the cluster key, and whose own certificate
+/// must be valid for the DNS names. This consumes the token.
+pub async fn redeem(&self, at: &str, options: &CertificateOptions) -> Result<Identity, JoinError> {
     options.check().map_err(IdentityError::from)?;
     let seed: SeedAddress = at.trim_start_matches("https://").parse()?;
     let socket_address = match seed {
@@ -187,16 +185,17 @@ pub async fn join_with(
     };
     let key = KeyPair::generate().map_err(IdentityError::from)?;
     let digits = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
-    let secret = token.secret.clone();
-    let role = token.role;
+    let secret = self.secret.clone();
+    let role = self.role;
     let addresses = options.names.iter().filter_map(SubjectName::address).collect();
     let names = options.names.iter().filter(|name| name.address().is_none()).cloned().collect();
     let request = JoinRequest { secret, role, key: digits, addresses, names };
     let lifetime = options.lifetime.unwrap_or_else(|| default_lifetime(Some(role)));
     let path = format!("{JOIN}?lifetime={}", lifetime.as_secs());
-    let peer = peer::https(&Trust::pinned(token.cluster)?, Role::Db).of(token.cluster).peer(socket_address);
+    let peer = peer::https(&Trust::pinned(self.cluster)?, Role::Db).of(self.cluster).peer(socket_address);
     let own = request_certificate(&peer, &path, &request, key.serialize_der().into()).await?;
-    if own.cluster() == token.cluster { Ok(own) } else { Err(JoinError::Garbled) }
+    if own.cluster() == self.cluster { Ok(own) } else { Err(JoinError::Garbled) }
+}
 }
 
 /// Requests a certificate with the same key, names and lifetime as that of `identity`, which must not have expired.

@@ -60,11 +60,11 @@ impl ClusterKey {
     /// Generates a key and issues a ten-year certificate for `principal`. A node's certificate is also valid for
     /// `addresses` and the loopback addresses, for clients that verify them.
     pub fn certify(&self, principal: Principal, addresses: &[IpAddr]) -> Result<Identity, IdentityError> {
-        self.certify_with(principal, &CertificateOptions::long_lived(addresses))
+        self.issue(principal, &CertificateOptions::long_lived(addresses))
     }
 
-    /// Like [`Self::certify`], with a choice of DNS names and lifetime.
-    pub fn certify_with(
+    /// Generates a key and issues a certificate for `principal`.
+    pub fn issue(
         &self,
         principal: Principal,
         options: &CertificateOptions,

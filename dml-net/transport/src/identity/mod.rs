@@ -55,7 +55,7 @@ use crate::{
 pub use crate::compat::identity::*;
 pub use certificate::{CertificateOptionError, CertificateOptions, SubjectName};
 pub use dml_net_protocol::secret::{ParseSecretError, Secret};
-pub use join::{JoinError, JoinToken, ParseJoinTokenError, join, join_with, request_renewal, scope};
+pub use join::{JoinError, JoinToken, ParseJoinTokenError, join, request_renewal, scope};
 pub use key::ClusterKey;
 #[doc(hidden)]
 pub use key::standard_names;

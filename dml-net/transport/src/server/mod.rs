@@ -174,19 +174,27 @@ pub struct Server {
 impl Server {
     /// Serves a router until `end` completes, then drains the requests in progress.
     pub async fn serve(self, listener: TcpListener, router: Router, end: impl Future<Output = ()>) {
-        self.serve_with(ProxyOptions::default(), listener, router, end).await;
+        self.behind(ProxyOptions::default()).serve(listener, router, end).await;
     }
 
-    /// Like [`Self::serve`], for a server behind a proxy.
-    pub async fn serve_with(
-        self,
-        proxy: ProxyOptions,
-        listener: TcpListener,
-        router: Router,
-        end: impl Future<Output = ()>,
-    ) {
-        let limiter = ConnectionLimiter::new(self.limits.connections, self.limits.per_address);
-        let shared = Arc::new(Shared { server: self, proxy });
+    /// Places the server behind a reverse proxy or a load balancer.
+    pub fn behind(self, proxy: ProxyOptions) -> ProxiedServer {
+        ProxiedServer { server: self, proxy }
+    }
+}
+
+/// A [`Server`] with the settings for its proxy.
+pub struct ProxiedServer {
+    server: Server,
+    proxy: ProxyOptions,
+}
+
+impl ProxiedServer {
+    /// Serves a router until `end` completes, then drains the requests in progress.
+    pub async fn serve(self, listener: TcpListener, router: Router, end: impl Future<Output = ()>) {
+        let limits = &self.server.limits;
+        let limiter = ConnectionLimiter::new(limits.connections, limits.per_address);
+        let shared = Arc::new(self);
         let (shutdown_sender, shutdown) = watch::channel(());
         let mut connections = JoinSet::new();
         let mut end = std::pin::pin!(end);
@@ -223,15 +231,7 @@ impl Server {
             tracing::warn!("some requests did not finish before the shutdown timeout");
         }
     }
-}
 
-/// The state that the connections of one server share.
-struct Shared {
-    server: Server,
-    proxy: ProxyOptions,
-}
-
-impl Shared {
     /// Starts serving a connection. This is neither generic nor async, so callers in other crates do not compile the HTTP
     /// and TLS stacks again.
     fn spawn(

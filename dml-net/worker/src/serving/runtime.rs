@@ -188,7 +188,7 @@ impl ModelRuntime for LoadedModel {
         scores: &Scores,
         options: OutputOptions,
     ) -> Result<RecordBatch, Problem> {
-        Ok(self.output_with(rows, scores, options)?)
+        Ok(self.output(rows, scores, options)?)
     }
 
     fn sample(

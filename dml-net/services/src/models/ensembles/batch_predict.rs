@@ -10,7 +10,7 @@ use dml_compute::{
 use dml_core::dataset::Chunk;
 use dml_net_protocol::{
     problem::Problem,
-    view::{DownloadOptions, EnsembleView, MaxFailed, WithNotes},
+    view::{DownloadOptions, EnsembleView, MaxFailed, Note},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use dml_net_worker::BlockingInputs;
@@ -39,7 +39,7 @@ impl ResolvedEnsemble {
         options: DownloadOptions,
         max_failed: Option<MaxFailed>,
         format: OutputFormat,
-    ) -> Result<(WithNotes<EnsembleView>, ByteStream), Problem> {
+    ) -> Result<(EnsembleView, Vec<Note>, ByteStream), Problem> {
         let (members, errors) = self.load_members(cx).await?;
         let models: Vec<_> = members.iter().map(|member| &*member.model).collect();
         let input =
@@ -51,7 +51,8 @@ impl ResolvedEnsemble {
         }
         let available = self.evaluate_patiently(cx, members, errors).await;
         let inputs = BlockingInputs::new(cx.worker.clone(), input.id);
-        let view = WithNotes::new(available.view.clone(), input.notes.clone());
+        let view = available.view.clone();
+        let notes = input.notes.clone();
         let chunk_count = dataset.chunks.len();
         let predict = move |chunk: &Chunk| -> Result<RecordBatch, Problem> {
             let batch = inputs.rows(chunk, chunk_count).map_err(PredictError::from)?;
@@ -81,7 +82,7 @@ impl ResolvedEnsemble {
             }
         };
         let parts = stream::iter(dataset.chunks.clone()).map(part).buffered(CHUNK_CONCURRENCY);
-        Ok((view, encode(parts, format).map_ok(Into::into).boxed()))
+        Ok((view, notes, encode(parts, format).map_ok(Into::into).boxed()))
     }
 }
 

@@ -22,7 +22,7 @@ use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, Scope, record::RecordKin
 use dml_net_protocol::{
     problem::Problem,
     view::{
-        DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, WithNotes,
+        DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, Note,
     },
 };
 use dml_net_transport::telemetry::trace::propagate;
@@ -111,7 +111,7 @@ impl Ensembles<'_> {
         options: DownloadOptions,
         max_failed: Option<MaxFailed>,
         format: Result<OutputFormat, Problem>,
-    ) -> Result<(WithNotes<EnsembleView>, ByteStream), Problem> {
+    ) -> Result<(EnsembleView, Vec<Note>, ByteStream), Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         ResolvedEnsemble::find(&cx, name).await?.predict_all(&cx, dataset, options, max_failed, format?).await
     }
