@@ -69,6 +69,10 @@ pub enum Feature {
     StoredNotes,
     /// Tasks whose input has a limit on failed rows, or rows that could not be read.
     TaskInput2,
+    /// Reruns, and the record of a workflow's finished intervals.
+    Reruns,
+    /// The local dates of a run's interval.
+    LocalDates,
 }
 
 impl Feature {
@@ -80,6 +84,8 @@ impl Feature {
             | Self::InputFormats
             | Self::StrictInputs
             | Self::StoredNotes
+            | Self::Reruns
+            | Self::LocalDates
             | Self::TaskInput2 => FeatureLevel(3),
         }
     }
@@ -94,6 +100,8 @@ impl fmt::Display for Feature {
             Self::Restore => "restores from snapshots",
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
+            Self::Reruns => "reruns",
+            Self::LocalDates => "local dates of runs",
             Self::StoredNotes => "notes of tasks and steps",
             Self::TaskInput2 => "limits on the failed rows of a task",
         })
