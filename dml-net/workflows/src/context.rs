@@ -34,6 +34,9 @@ const MAX_NOTE_TEXT_BYTES: usize = 2048;
 /// The number of notes from which an attempt only logs further ones.
 const MAX_NOTES: usize = 1000;
 
+/// The fields of `run` that SQL and commands can use by name.
+pub(crate) const INTERVAL_BINDINGS: [&str; 4] = ["interval_start", "interval_end", "start_date", "end_date"];
+
 /// The run that an attempt belongs to, and the services that it can use. Cloning it is cheap.
 #[derive(Clone)]
 pub struct StepContext(Arc<Attempt>);
@@ -131,6 +134,11 @@ impl StepContext {
         &self.0.grant.idempotency_key
     }
 
+    /// Returns `true` if an earlier run may have had its effects for the same interval, under other idempotency keys.
+    pub fn is_rerun(&self) -> bool {
+        self.0.grant.scope.get("run").and_then(|run| run["rerun"].as_bool()).unwrap_or(false)
+    }
+
     /// Returns the run's parameters.
     pub fn params(&self) -> BTreeMap<String, Value> {
         let params = self.0.grant.scope.get("params").and_then(Value::as_object);
@@ -138,12 +146,15 @@ impl StepContext {
     }
 
     /// Returns the values that SQL and commands can use by name: the parameters, `interval_start` and `interval_end`
-    /// as RFC 3339 strings in UTC, and `item` if the step has `for_each`.
+    /// as RFC 3339 strings in UTC, the local dates `start_date` and `end_date` unless parameters have those names,
+    /// and `item` if the step has `for_each`.
     pub fn bindings(&self) -> BTreeMap<String, Value> {
         let scope = &self.0.grant.scope;
         let mut bindings = self.params();
-        for name in ["interval_start", "interval_end"] {
-            bindings.insert(name.into(), scope.get("run").map_or(Value::Null, |run| run[name].clone()));
+        for name in INTERVAL_BINDINGS {
+            if let Some(value) = scope.get("run").and_then(|run| run.get(name)) {
+                bindings.entry(name.into()).or_insert_with(|| value.clone());
+            }
         }
         bindings.extend(scope.get("item").map(|item| ("item".into(), item.clone())));
         bindings
