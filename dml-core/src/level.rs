@@ -69,6 +69,8 @@ pub enum Feature {
     StoredNotes,
     /// Tasks whose input has a limit on failed rows, or rows that could not be read.
     TaskInput2,
+    /// Datasets and tasks without rows.
+    EmptyTables,
     /// Reruns, and the record of a workflow's finished intervals.
     Reruns,
     /// The local dates of a run's interval.
@@ -84,6 +86,7 @@ impl Feature {
             | Self::InputFormats
             | Self::StrictInputs
             | Self::StoredNotes
+            | Self::EmptyTables
             | Self::Reruns
             | Self::LocalDates
             | Self::TaskInput2 => FeatureLevel(3),
@@ -103,6 +106,7 @@ impl fmt::Display for Feature {
             Self::Reruns => "reruns",
             Self::LocalDates => "local dates of runs",
             Self::StoredNotes => "notes of tasks and steps",
+            Self::EmptyTables => "tables without rows",
             Self::TaskInput2 => "limits on the failed rows of a task",
         })
     }

@@ -124,6 +124,13 @@ pub enum ProblemError {
         /// The number of rows with a target.
         rows: u64,
     },
+    /// The table has no rows.
+    #[error("the table has no rows; training needs at least {MIN_ROWS} with a value for '{target}'")]
+    #[non_exhaustive]
+    NoRows {
+        /// The target column.
+        target: String,
+    },
 }
 
 impl ProblemError {
@@ -146,7 +153,7 @@ impl ProblemError {
             Self::FeatureMissing { .. } => ErrorCode::FeatureMissing,
             Self::GroupMissing { .. } => ErrorCode::GroupMissing,
             Self::TargetAmongFeatures { .. } => ErrorCode::TargetAmongFeatures,
-            Self::TooFewRows { .. } => ErrorCode::TooFewRows,
+            Self::TooFewRows { .. } | Self::NoRows { .. } => ErrorCode::TooFewRows,
         }
     }
 
@@ -163,6 +170,7 @@ impl ProblemError {
             | Self::TooManyClasses { target, .. }
             | Self::ClassWithOneRow { target, .. }
             | Self::NoFeatures { target }
+            | Self::NoRows { target }
             | Self::TargetAmongFeatures { target }
             | Self::TooFewRows { target, .. } => target,
         }
@@ -212,6 +220,9 @@ pub fn check_problem(
         let (known, near) = column_hints(dataset, target);
         return Err(ProblemError::TargetMissing { target: target.into(), known, near });
     };
+    if dataset.rows == 0 {
+        return Err(ProblemError::NoRows { target: target.into() });
+    }
     let chosen = |column: &&Column| match features {
         None => column.name != target,
         Some(names) => names.contains(&column.name),

@@ -83,8 +83,10 @@ impl Stamp {
 
     /// Returns the record that holds `chunks` as content.
     ///
-    /// [`Body`](crate::Body) is exhaustive, so content has the form of a table with no rows, which no upload can
-    /// produce. `nonce` must be random. It gives each version a record of its own, so that deleting one version's
+    /// [`Body`](crate::Body) is exhaustive, so content has the form of a table with no rows, and a column name
+    /// that uploads refuse for such a table.
+    ///
+    /// `nonce` must be random. It gives each version a record of its own, so that deleting one version's
     /// record never affects another. Equal chunks are still stored once per node.
     pub fn record(self, nonce: u128, chunks: Vec<Chunk>) -> Dataset {
         let name = format!("{MARKER}{}/{}/{nonce:032x}", self.origin, self.epoch);

@@ -55,7 +55,10 @@ impl ParquetWriter {
 
     /// Encodes a batch and returns the next bytes of the file.
     pub fn write(&mut self, rows: &RecordBatch) -> Result<Vec<u8>, TableError> {
-        self.write_group(rows).map_err(|error| write_error(&error))?;
+        // Not every reader accepts a row group without rows.
+        if rows.num_rows() > 0 {
+            self.write_group(rows).map_err(|error| write_error(&error))?;
+        }
         Ok(std::mem::take(self.writer.inner_mut()))
     }
 

@@ -122,6 +122,7 @@ pub struct TableReader {
     only_expected: bool,
     /// True if the caller adds the features that JSON rows omit.
     fills_absent_features: bool,
+    allows_no_rows: bool,
     temporary_storage: Arc<dyn TemporaryStorage>,
 }
 
@@ -136,6 +137,7 @@ impl TableReader {
             decoder: None,
             only_expected: false,
             fills_absent_features: false,
+            allows_no_rows: false,
             temporary_storage: Arc::new(LocalStorage),
         }
     }
@@ -171,6 +173,13 @@ impl TableReader {
         Self { only_expected: self.expected().count() > 0, ..self }
     }
 
+    /// Accepts Arrow and Parquet input without rows, and reads it as one empty chunk. Other formats declare no types, so
+    /// they still need a row.
+    #[must_use]
+    pub fn allowing_no_rows(self) -> Self {
+        Self { allows_no_rows: true, ..self }
+    }
+
     /// Sets the treatment of rows that cannot be decoded. It has no effect unless the rows are for prediction.
     #[must_use]
     pub fn with_bad_rows(self, bad_rows: BadRows) -> Self {
@@ -196,7 +205,7 @@ impl TableReader {
         self.decoder.as_ref().is_some_and(|decoder| decoder.bad_rows == BadRows::Mark)
     }
 
-    /// Reads a table, and passes its chunks to `sink`. A table without rows is an error.
+    /// Reads a table, and passes its chunks to `sink`. By default, a table without rows is an error.
     pub fn read(&self, input: impl Read, sink: &mut dyn ChunkSink) -> Result<TableSummary, TableError> {
         let context = ReadContext::new(self);
         let summary = container::read(&context, context.counting_stored(input), sink);

@@ -1,5 +1,7 @@
 //! The last stage for every format: applies the remaining overrides, and checks the finished table.
 
+use std::iter::once;
+
 use arrow_array::RecordBatch;
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
     totals::{self, LastRow},
 };
 use crate::table::{
-    InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, notes::Note,
+    InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, notes::Note, schema_of,
     statistics::Statistics,
 };
 
@@ -23,13 +25,24 @@ pub(super) fn read_typed(
         return decode_typed(context, decoder, table, sink);
     }
     let mut output = Output { is_typed: true, ..Output::for_text(context, sink) };
-    for chunk in &mut *table {
+    for chunk in once(first_chunk(context, table)).chain(&mut *table) {
         output.push(chunk?)?;
     }
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
     output.warn_about(last_row, summary.rows, false);
     let formats = InputFormats::new(context.options, output.retyper.iter().flat_map(Retyper::formats));
     Ok(TableSummary { formats, ..summary })
+}
+
+/// Returns a table's first chunk, which is empty if the table has no rows and the reader allows that.
+fn first_chunk(context: &ReadContext, table: &mut dyn TypedTable) -> Result<RecordBatch, TableError> {
+    match table.next() {
+        Some(Err(TableError::HeaderOnly { .. })) | None if context.reader.allows_no_rows => {
+            Ok(RecordBatch::new_empty(schema_of(table.types())))
+        }
+        Some(chunk) => chunk,
+        None => Err(TableError::HeaderOnly { columns: table.types().len() }),
+    }
 }
 
 fn decode_typed(
@@ -41,7 +54,7 @@ fn decode_typed(
     let mut output = Output { is_typed: true, ..Output::for_text(context, sink) };
     let mut statistics = None;
     let mut notes: Vec<Note> = Vec::new();
-    for chunk in &mut *table {
+    for chunk in once(first_chunk(context, table)).chain(&mut *table) {
         let decoded = decoder.decode_batch(&chunk?, output.rows)?;
         let fields = decoded.rows.schema_ref().fields().iter();
         let types = fields.filter_map(|field| Some((field.name().clone(), column_type(field.data_type())?)));
@@ -84,7 +97,7 @@ impl<'a> Output<'a> {
             chunk = retyper.apply(&chunk, self.rows)?;
         }
         self.rows += chunk.num_rows() as u64;
-        self.last_chunk = Some(chunk.clone());
+        self.last_chunk = (chunk.num_rows() > 0).then(|| chunk.clone());
         Ok(self.sink.push(chunk)?)
     }
 

@@ -2,9 +2,9 @@
 
 use std::io::{self, Read};
 
-use arrow_array::RecordBatch;
+use arrow_array::{RecordBatch, new_empty_array};
 use axum::body::{BodyDataStream, Bytes};
-use dml_compute::table::{ArrowTable, Limits, OutputFormat, TableWriter};
+use dml_compute::table::{ArrowTable, Limits, OutputFormat, TableWriter, data_type};
 use dml_net_protocol::{problem::Problem, view::DatasetView};
 use futures_util::{
     StreamExt,
@@ -50,7 +50,8 @@ pub async fn upload_batches<T, E: From<Problem>, F: Future<Output = Result<T, E>
 }
 
 impl Client {
-    /// Downloads a dataset and passes its rows to `consume`, until that returns `false`. This blocks.
+    /// Downloads a dataset and passes its rows to `consume`, until that returns `false`. A dataset without rows
+    /// yields one empty batch. This blocks.
     #[doc(hidden)]
     pub fn read_batches(
         &self,
@@ -58,6 +59,13 @@ impl Client {
         dataset: &DatasetView,
         mut consume: impl FnMut(RecordBatch) -> Result<bool, Problem>,
     ) -> Result<(), Problem> {
+        if dataset.rows == 0 {
+            let columns = dataset.columns.iter();
+            let columns =
+                columns.map(|column| (&column.name, new_empty_array(&data_type(column.r#type)), true));
+            let empty = RecordBatch::try_from_iter_with_nullable(columns);
+            return consume(empty.map_err(|error| Problem::internal(error.to_string()))?).map(drop);
+        }
         let interrupted = |why: String| {
             Problem::unavailable(format!("cannot read the dataset {}: {why}", dataset.id.short()))
         };

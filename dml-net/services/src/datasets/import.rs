@@ -10,14 +10,16 @@ use arrow_array::RecordBatch;
 use bytes::Bytes;
 use dml_compute::table::{self, ChunkSink, InputFormats, Note, ReadOptions, TableReader};
 use dml_core::{
-    Body, Chunk, Dataset, Digest, ErrorCode, RecordKind, Scope, ledger::Namespace, node::Response,
+    Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
+    ledger::{Namespace, Stamp},
+    node::Response,
 };
 use dml_net_client::link::{LinkError, Upload};
 use dml_net_protocol::{
     ledger::Consistency,
     problem::Problem,
     routes::FILE_PREFIX,
-    view::{DatasetView, DatasetDetails},
+    view::{DatasetDetails, DatasetView},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
 use futures_util::future::join_all;
@@ -186,6 +188,14 @@ pub(crate) async fn create(
     dataset: &Dataset,
     name: Option<String>,
 ) -> Result<Response, Problem> {
+    // Db nodes would take this record for the content of a file, and collect it as garbage.
+    if Stamp::of(dataset).is_some() {
+        let detail = "the table has no rows, and its only column has a reserved name: rename the column";
+        return Err(Problem::of(ErrorCode::HeaderOnly, detail));
+    }
+    if dataset.rows == 0 {
+        cx.worker.link.require(Feature::EmptyTables).await?;
+    }
     after_write(cx, destination.create(Body::Dataset(dataset.clone()), name).await)
 }
 
@@ -236,7 +246,8 @@ impl<'a> ChunkUploader<'a> {
         reader: TableReader,
         body: impl Read,
     ) -> Result<(Dataset, Vec<Note>, InputFormats), Problem> {
-        let table = self.destination.spooling(reader, self.runtime).read(body, &mut self)?;
+        let table =
+            self.destination.spooling(reader.allowing_no_rows(), self.runtime).read(body, &mut self)?;
         let dataset = Dataset { rows: table.rows, columns: table.columns, chunks: self.finish()? };
         Ok((dataset, table.notes, table.formats))
     }

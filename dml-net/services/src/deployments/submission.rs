@@ -232,8 +232,11 @@ async fn row_parts(
         let checked = check_columns(model, table, input).await;
         checked.map_err(|problem| file.iter().fold(problem, |problem, file| in_file(problem, file)))?;
     }
-    let Some(first) = sources.iter().find_map(|source| source.table.chunks.first()) else {
-        return Ok(Vec::new());
+    let first =
+        sources.iter().find(|source| source.table.rows > 0).and_then(|source| source.table.chunks.first());
+    let Some(first) = first else {
+        cx.worker.link.require(Feature::EmptyTables).await?;
+        return Ok(Vec::from_iter(sources.first().and_then(empty_part)));
     };
     let bytes = match input.dataset {
         None => uploaded.get(first.digest).await?,
@@ -267,6 +270,12 @@ async fn row_parts(
         }
     }
     Ok(parts)
+}
+
+/// Returns the only part of a task without rows, which gives the output its columns.
+fn empty_part(source: &Source) -> Option<TaskPart> {
+    let chunk = source.table.chunks.first()?.digest;
+    Some(TaskPart::Rows { file: source.file.clone(), chunk, rows: 0..0, offset: 0 })
 }
 
 /// Predicts a table's columns without any rows, which fails if one is missing.

@@ -244,6 +244,10 @@ impl Models<'_> {
             ModelInput::resolve(&cx, dataset, &ModelReader::new(&cx, &[&predictor], None).await?).await?;
         check_columns(predictor.model(), &input)?;
         let dataset = input.dataset.clone();
+        if dataset.rows == 0 {
+            let detail = "the table has no rows; an evaluation needs at least one";
+            return Err(Problem::of(ErrorCode::TooFewRows, detail));
+        }
         let target = &predictor.model().target;
         let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
         if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {

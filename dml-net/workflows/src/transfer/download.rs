@@ -57,6 +57,9 @@ pub(super) struct DatasetRows {
 
 impl DatasetRows {
     pub(super) async fn download(dataset: &DatasetView, context: &StepContext) -> Result<Self, StepError> {
+        if dataset.rows == 0 {
+            return Ok(Self { table: None, read: 0, total: 0, context: context.clone() });
+        }
         let file = EncodedTable::download(dataset, OutputFormat::Arrow, false, context).await?.reopen()?;
         let table = blocking(move || {
             ArrowTable::new(BufReader::new(file), Limits::default()).map_err(StepError::new)

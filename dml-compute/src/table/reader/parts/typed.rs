@@ -32,11 +32,20 @@ pub(super) struct TypedParts {
     source_names: Vec<String>,
     /// The type that fits each column's values so far, or `None` while all are missing.
     types: Vec<Option<ColumnType>>,
+    /// The types of the first part, which apply if no part has rows.
+    first_types: Vec<ColumnType>,
 }
 
 impl TypedParts {
     pub(super) fn new(spool: Box<dyn TemporaryFile>) -> Self {
-        Self { spool, sizes: Vec::new(), names: Vec::new(), source_names: Vec::new(), types: Vec::new() }
+        Self {
+            spool,
+            sizes: Vec::new(),
+            names: Vec::new(),
+            source_names: Vec::new(),
+            types: Vec::new(),
+            first_types: Vec::new(),
+        }
     }
 
     pub(super) fn add(
@@ -54,6 +63,8 @@ impl TypedParts {
             self.types = vec![None; names.len()];
             self.source_names = [table.source_names(), &names[declared..]].concat();
             self.names.clone_from(&names);
+            self.first_types.extend(table.types().iter().map(|(_, r#type)| *r#type));
+            self.first_types.extend(constants.iter().map(|(_, value)| partition_type(value)));
         }
         let order = align(&self.names, &names)?;
         for chunk in &mut *table {
@@ -86,7 +97,7 @@ impl TypedParts {
 
     pub(super) fn finish(mut self) -> Result<JoinedTable, TableError> {
         if self.sizes.is_empty() {
-            return Err(TableError::HeaderOnly { columns: self.names.len() });
+            self.types = self.first_types.iter().copied().map(Some).collect();
         }
         self.spool.rewind()?;
         let types = self.types.iter().map(|r#type| r#type.unwrap_or(ColumnType::Text));
