@@ -6,6 +6,7 @@ mod evaluate;
 mod lineage;
 mod once;
 mod predict;
+mod recency;
 mod register;
 mod train;
 mod tune;
