@@ -54,6 +54,7 @@ mod workflow_commands;
 mod workflow_definitions;
 mod workflow_http;
 mod workflow_models;
+mod workflow_reruns;
 mod workflow_sql;
 mod workflow_support;
 mod workflows;
