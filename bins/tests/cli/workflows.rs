@@ -229,6 +229,23 @@ fn a_workflow_is_applied_paused_backfilled_and_removed() {
 }
 
 #[test]
+fn a_backfill_reports_expired_runs_and_repeats_them_only_on_request() {
+    let directory = with_definition(
+        "name = 'w'\nkeep_runs = 1\ntrigger.cron = '0 3 * * *'\nsteps.a.import.dataset = 'penguins'",
+    );
+    let at = directory.path();
+    run(at, "workflow apply flow.toml").done();
+    let backfill = "workflow backfill w --from 2024-02-01 --to 2024-02-03";
+    assert_contains(&run(at, backfill).failed(1), &["3 runs did not succeed"]);
+    run(at, "dataset add --example penguins").done();
+    assert_contains(&run(at, backfill).failed(1), &["warning: left out 2", "3 runs did not succeed"]);
+    for (flag, existed) in [(" --rerun", false), ("", true)] {
+        let oldest = &run(at, &format!("--json {backfill}{flag}")).json()["runs"][0];
+        assert_eq!([&oldest["state"], &oldest["existed"]], [&json!("succeeded"), &json!(existed)]);
+    }
+}
+
+#[test]
 fn the_examples_run_without_a_server() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
