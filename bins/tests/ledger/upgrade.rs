@@ -86,7 +86,7 @@ fn from_0_2_0() {
                 *old_api,
                 "POST",
                 "/v1/workflows",
-                &json!({"source": "name = 'early'\nsteps.one.set.value = 1"}),
+                &json!({"source": "name = 'early'\ntrigger.cron = '0 0 29 2 *'\nsteps.one.set.value = 1"}),
             );
             request(*old_api, "GET", "/v1/deployments/early?wait=80s", b"").unwrap();
         }
@@ -95,6 +95,11 @@ fn from_0_2_0() {
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", strict, TIMEOUT);
         assert_eq!(refused.unwrap().0, 503);
+        let path = "/v1/workflows/early/backfill";
+        let backfill = send(*new_api, "POST", path, &json!({"from": "2024-01-01"}));
+        assert_eq!(backfill["runs"][0]["existed"], upgraded > 0);
+        let rerun = br#"{"from": "2024-01-01", "rerun": true}"#;
+        assert_eq!(http::send(*new_api, "POST", path, "application/json", rerun, TIMEOUT).unwrap().0, 503);
         // The release stored no contract, so it is derived from the model file.
         send(*new_api, "POST", "/v1/registry/copy/versions", &json!({"model": "m0"}));
         let compared = send(*new_api, "PUT", "/v1/deployments/early", &json!({"model": "copy@1"}));
