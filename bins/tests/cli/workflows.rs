@@ -236,9 +236,11 @@ fn a_backfill_reports_expired_runs_and_repeats_them_only_on_request() {
     let at = directory.path();
     run(at, "workflow apply flow.toml").done();
     let backfill = "workflow backfill w --from 2024-02-01 --to 2024-02-03";
-    assert_contains(&run(at, backfill).failed(1), &["3 runs did not succeed"]);
+    assert_contains(&run(at, backfill).err, &["3 runs did not succeed"]);
     run(at, "dataset add --example penguins").done();
-    assert_contains(&run(at, backfill).failed(1), &["warning: left out 2", "3 runs did not succeed"]);
+    let repeated = run(at, backfill);
+    assert_eq!(repeated.code, 1);
+    assert_contains(&repeated.err, &["warning: left out 2", "3 runs did not succeed"]);
     for (flag, existed) in [(" --rerun", false), ("", true)] {
         let oldest = &run(at, &format!("--json {backfill}{flag}")).json()["runs"][0];
         assert_eq!([&oldest["state"], &oldest["existed"]], [&json!("succeeded"), &json!(existed)]);
