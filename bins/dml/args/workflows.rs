@@ -54,10 +54,11 @@ Without --cluster, schedules fire only while `dml up` serves the same data direc
     Pause(WorkflowName),
     /// Let a workflow's triggers start runs again, except for the times and events of the pause
     Resume(WorkflowName),
-    /// Run a workflow for each past scheduled time that has no run, and wait for the runs
+    /// Run a workflow for each past scheduled time that has not had a run, and wait for the runs
     #[command(after_help = "Examples:
   dml workflow backfill weekly-churn --from 2026-01-01 --to 2026-03-31 --dry-run
-  dml workflow backfill weekly-churn --from 2026-01-01")]
+  dml workflow backfill weekly-churn --from 2026-01-01
+  dml workflow backfill weekly-churn --from 2026-02-02 --to 2026-02-02 --rerun")]
     Backfill(BackfillArgs),
     /// Remove a workflow with its versions and runs, keeping its datasets and models
     Rm(WorkflowName),
@@ -150,6 +151,9 @@ pub(crate) struct BackfillArgs {
     pub(crate) to: Option<String>,
     #[command(flatten)]
     pub(crate) params: ParamArgs,
+    /// Run the times that have finished again, with the applied definition; their exports are repeated
+    #[arg(long)]
+    pub(crate) rerun: bool,
     /// List the times without starting runs
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use dml_net::view::{BackfillRun, NewBackfill, RunState};
+use dml_net::view::{BackfillRun, BackfillView, NewBackfill, RunState};
 use serde_json::json;
 
-use super::watch::{self, OnInterrupt};
+use super::{
+    runs::print_notes,
+    watch::{self, OnInterrupt},
+};
 use crate::{
     args::BackfillArgs,
     connect::{Session, quote},
@@ -21,7 +24,8 @@ pub(super) async fn run(session: &Session<'_>, options: BackfillArgs) -> Result<
     new.to = options.to;
     new.params = options.params.values();
     new.dry_run = options.dry_run;
-    let runs = session.client.backfill(&options.name, &new).await?.runs;
+    new.rerun = options.rerun;
+    let BackfillView { runs, notes, .. } = session.client.backfill(&options.name, &new).await?;
     let missing = runs.iter().filter(|run| !run.existed).count() as u64;
     console.eprint(&format!(
         "{}: {} {}",
@@ -29,7 +33,11 @@ pub(super) async fn run(session: &Session<'_>, options: BackfillArgs) -> Result<
         if options.dry_run { "would start" } else { "queued" },
         counted(missing, "new run")
     ));
-    let mut states = vec![None; runs.len()];
+    if runs.iter().any(|run| run.existed) {
+        console.eprint("times that have had a run are left as they are; --rerun runs them again");
+    }
+    console.notes(&notes);
+    let mut states = vec![None::<RunState>; runs.len()];
     if !options.dry_run && !options.wait.detach {
         let bar = progress::runs(console, runs.len());
         for (run, state) in runs.iter().zip(&mut states) {
@@ -40,12 +48,21 @@ pub(super) async fn run(session: &Session<'_>, options: BackfillArgs) -> Result<
                 console.eprint(&format!("{}: {}", run.time, state.name()));
             }
         }
+        if states.contains(&None) {
+            // The outcome of a run outlasts the run, and a dry run reports it.
+            new.rerun = false;
+            new.dry_run = true;
+            let later = session.client.backfill(&options.name, &new).await?.runs;
+            for (run, state) in runs.iter().zip(&mut states).filter(|(_, state)| state.is_none()) {
+                *state = later.iter().find(|other| other.id == run.id).and_then(|other| other.expired_state);
+            }
+        }
     }
     let rows = || runs.iter().zip(&states);
     let items = rows().map(
         |(run, state)| json!({ "id": run.id, "time": run.time, "existed": run.existed, "state": state }),
     );
-    console.show(&json!({ "runs": items.collect::<Vec<_>>() }), || {
+    console.show(&json!({ "runs": items.collect::<Vec<_>>(), "notes": notes }), || {
         let mut table = console.table(&["time", "run", "state"]);
         for (run, state) in rows() {
             let origin = run.existed.then_some("existed").or(state.is_none().then_some("new"));
@@ -58,7 +75,7 @@ pub(super) async fn run(session: &Session<'_>, options: BackfillArgs) -> Result<
     match states.iter().flatten().filter(is_unsuccessful).count() as u64 {
         0 => Ok(()),
         failed => Err(CliError::failed(format!("{} did not succeed", counted(failed, "run"))).hint(format!(
-            "see `{} run ls {}`, and continue each with `dml run retry ID`",
+            "see `{} run ls {}`; continue each with `dml run retry ID`, or apply a corrected definition and add --rerun",
             session.connection.command_prefix(),
             quote(&options.name)
         ))),
@@ -76,10 +93,12 @@ async fn wait(session: &Session<'_>, run: &BackfillRun) -> Result<Option<RunStat
         Err(error) if error.is_not_found() => return Ok(None),
         ended => ended?,
     };
+    if !run.existed {
+        print_notes(session, &ended.run);
+    }
     match ended.stopped_by {
-        Some(error) => {
-            Err(error.add_hint("the remaining runs stay queued; repeat the command to wait for them"))
-        }
+        Some(error) => Err(error
+            .add_hint("the remaining runs stay queued; repeat the command without --rerun to wait for them")),
         None => Ok(Some(ended.run.summary.state)),
     }
 }

@@ -60,6 +60,7 @@ pub(crate) fn check(console: &Console, file: &str) -> Result<(), CliError> {
         }
         return Err(invalid(file, &source, &check.errors));
     };
+    console.notes(&check.notes);
     console.show(&check, || {
         let mut parts = vec![counted(definition.steps.len() as u64, "step")];
         parts.extend(definition.triggers.iter().cloned());

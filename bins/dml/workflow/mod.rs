@@ -77,6 +77,7 @@ fn report_triggers(session: &Session<'_>, workflow: &WorkflowView, outcome: Stri
         }
         None => format!("{outcome}; triggers: {}", workflow.triggers.join("; ")),
     })?;
+    session.console.notes(&workflow.notes);
     if session.connection.is_embedded() && !workflow.triggers.is_empty() {
         session.console.eprint(&format!(
             "note: schedules and other triggers need a running cluster; start one with `{dml} up`"
@@ -127,6 +128,7 @@ async fn show(session: &Session<'_>, reference: &str, only_source: bool) -> Resu
     if only_source {
         return console.show(&version, || version.source.clone());
     }
+    console.notes(&workflow.notes);
     let mut document = json!(workflow);
     document["definition"] = json!(version.definition);
     console.show(&document, || describe::workflow(console, &workflow, &version))

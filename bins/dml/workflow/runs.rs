@@ -72,7 +72,7 @@ pub(crate) async fn run(session: &Session<'_>, command: RunCommand) -> Result<()
 }
 
 /// Prints the notes of each step after its name.
-fn print_notes(session: &Session<'_>, run: &RunView) {
+pub(super) fn print_notes(session: &Session<'_>, run: &RunView) {
     for (name, step) in run.ordered_steps() {
         for note in &step.status.notes {
             session.console.eprint(&format!("{name}: {}", labeled_note(note)));

@@ -41,13 +41,13 @@ pub(super) async fn wait(
     let id = &started.summary.id;
     let mut latest = started.clone();
     let (report_stuck, stuck) = oneshot::channel();
-    // On a remote cluster, a suitable worker may still join.
-    let mut report_stuck = Some(report_stuck).filter(|_| session.connection.is_embedded());
+    let is_embedded = session.connection.is_embedded();
+    let mut report_stuck = Some(report_stuck).filter(|_| is_embedded || on_interrupt == OnInterrupt::Cancel);
     let mut stuck_since = None;
     let watching = client.watch_run(id, |run| {
         on_update(run);
         latest = run.clone();
-        let Some(error) = missing_worker(run) else {
+        let Some(error) = missing_worker(run, is_embedded) else {
             stuck_since = None;
             return;
         };
@@ -76,7 +76,7 @@ pub(super) async fn wait(
 }
 
 /// Returns an error if a step is queued because no worker can run it.
-fn missing_worker(run: &RunView) -> Option<CliError> {
+fn missing_worker(run: &RunView, is_embedded: bool) -> Option<CliError> {
     if run.summary.state != RunState::Running {
         return None;
     }
@@ -84,7 +84,12 @@ fn missing_worker(run: &RunView) -> Option<CliError> {
         let statuses = [&step.status].into_iter().chain(step.items.iter().map(|item| &item.status));
         let queued = statuses.filter(|status| status.state == StepState::Queued);
         let note = queued.filter_map(|status| status.note.as_ref()).find(|note| note.starts_with("no worker"))?;
-        Some(CliError::failed(format!("the step {name} cannot start: {note}")).hint(
+        let error = CliError::failed(format!("the step {name} cannot start: {note}"));
+        if note.starts_with("no worker has DuckDB") {
+            return Some(error);
+        }
+        // On a remote cluster, a suitable worker may still join.
+        is_embedded.then(|| error.hint(
             "the embedded cluster takes connections from --connections FILE and programs from --allow-exec PROGRAM; \
              for labels, use `dml up --label`",
         ))

@@ -8,7 +8,7 @@ use super::{
     Actor, Batch, BatchTask, ContentRef, Deployment, Header, InvalidInput, Key, Ledger, LedgerData,
     MAX_PARTS, Namespace, Outcome, Rejection, Version, Workflow, run::workflow_key,
 };
-use crate::workflow::{AttemptLog, Run};
+use crate::workflow::{AttemptLog, Run, RunState};
 
 /// Everything that the ledger holds under one key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -243,6 +243,10 @@ impl Ledger {
                 let number = if is_taken { self.data.created_runs + 1 } else { run.number };
                 self.data.created_runs = self.data.created_runs.max(number);
                 self.insert_run(Run { number, ..run.clone() });
+                // A paused restore cancels runs that were unfinished when their workflow was saved.
+                if let Some((interval, state @ RunState::Cancelled)) = run.finished_interval() {
+                    self.cover(&workflow, interval, Some(state));
+                }
                 self.unsettled.insert(workflow);
             }
             SavedState::Deployment(_) | SavedState::Task(_) | SavedState::Run(_) => {}

@@ -244,6 +244,9 @@ impl Operation {
         if let Self::Deployment(DeploymentChange::Compared { .. } | DeploymentChange::Review { .. }) = self {
             return Feature::StrictInputs.level();
         }
+        if let Self::Workflow(change) = self {
+            return change.level();
+        }
         if let Self::Import(_) = self { Feature::Restore.level() } else { FeatureLevel::UNSTATED }
     }
 

@@ -9,6 +9,7 @@
 //! [`Workflow`]s and their runs, which [`crate::workflow`] schedules.
 
 mod apply;
+mod backfill;
 mod backup;
 mod command;
 mod content;
@@ -159,7 +160,11 @@ impl Ledger {
 
     /// Applies a batch and returns the outcome of each command.
     pub fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
+        let had_coverage = self.records_coverage();
         self.data.level = self.data.level.max(batch.barrier);
+        if !had_coverage && self.records_coverage() {
+            self.derive_coverage(batch);
+        }
         if batch.ends_epoch {
             self.end_epoch(batch.time_ms);
         }

@@ -17,6 +17,7 @@ use super::{
     name::{InvalidInput, Key, Namespace},
 };
 use crate::{
+    level::Feature,
     note::Note,
     workflow::{
         AttemptEnd, AttemptId, AttemptLog, Cause, Definition, MAX_INLINE_LOG_BYTES, Overlap, Run, RunRequest,
@@ -92,7 +93,7 @@ pub(super) struct RunIndex {
     /// The runs that have ended, each after the time of its end.
     ended: BTreeSet<(u64, u64)>,
     /// The estimated memory of those.
-    ended_bytes: u64,
+    pub(super) ended_bytes: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -245,20 +246,39 @@ impl Ledger {
         mut runs: Vec<NewRun>,
         batch: &Batch,
     ) -> Result<(), Rejection> {
-        let workflow = self.workflow(key).ok_or(Rejection::NoName)?;
         runs.retain(|run| self.run(&run.key).is_none());
+        self.replace_runs(key, runs, batch)
+    }
+
+    /// Creates runs in place of the ended ones with the same keys, or else none of them.
+    pub(super) fn replace_runs(
+        &mut self,
+        key: &Key,
+        runs: Vec<NewRun>,
+        batch: &Batch,
+    ) -> Result<(), Rejection> {
+        let workflow = self.workflow(key).ok_or(Rejection::NoName)?;
         if runs.iter().any(|run| workflow.version(run.request.version).is_none()) {
             return Err(Rejection::NoVersion);
+        }
+        let replaced: Vec<&Run> = runs.iter().filter_map(|run| self.run(&run.key)).collect();
+        if replaced.iter().any(|run| !run.state.is_final()) {
+            return Err(Rejection::Unfinished);
         }
         if self.active_runs(key).1 + runs.len() > MAX_QUEUED_RUNS {
             return Err(Rejection::QueueFull);
         }
-        runs.into_iter().for_each(|run| self.create_run(key, run, batch));
+        // A worker may yet report on an attempt of a replaced run, so the new attempts need other IDs.
+        let generation =
+            replaced.iter().flat_map(|run| &run.steps).map(|step| step.generation + 1).max().unwrap_or(0);
+        let numbers: BTreeSet<u64> = replaced.iter().map(|run| run.number).collect();
+        numbers.into_iter().for_each(|number| self.remove_run(number));
+        runs.into_iter().for_each(|run| self.create_run(key, run, generation, batch));
         Ok(())
     }
 
     /// Queues a run of an existing version, subject to the overlap policy. Does nothing if the run exists.
-    pub(super) fn create_run(&mut self, key: &Key, new: NewRun, batch: &Batch) {
+    pub(super) fn create_run(&mut self, key: &Key, new: NewRun, generation: u32, batch: &Batch) {
         let version = self.workflow(key).and_then(|workflow| workflow.version(new.request.version));
         let Some(version) = version.filter(|_| self.run(&new.key).is_none()) else { return };
         let definition = &version.definition;
@@ -276,8 +296,12 @@ impl Ledger {
             created_ms: batch.time_ms,
             started_ms: None,
             finished_ms: None,
-            steps: vec![StepRun::default(); definition.steps.len()],
+            steps: vec![StepRun { generation, ..StepRun::default() }; definition.steps.len()],
         };
+        if self.level() < Feature::LocalDates.level() {
+            // An earlier replica does not see this field.
+            run.request.interval.start_offset_s = None;
+        }
         if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
             run.finish(RunState::Skipped, batch.time_ms);
         }
@@ -340,6 +364,9 @@ impl Ledger {
         let workflow = workflow_key(&run);
         let chain =
             run.request.event["chain"].as_u64().filter(|_| run.request.cause == Cause::Run).unwrap_or(0) + 1;
+        if let Some((interval, state)) = run.finished_interval().filter(|_| state != before) {
+            self.cover(&workflow, interval, Some(state));
+        }
         self.insert_run(run);
         contents.into_iter().for_each(|content| self.release(content));
         if state != before {

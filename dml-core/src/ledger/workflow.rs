@@ -23,9 +23,10 @@ use super::{
 };
 use crate::{
     id::Digest,
+    level::{Feature, FeatureLevel},
     workflow::{
-        Cause, Definition, Interval, MAX_NESTING, RunRequest, Triggers, nesting, resolve_parameters,
-        value_bytes,
+        Cause, Coverage, Definition, Interval, MAX_NESTING, RunRequest, Triggers, nesting,
+        resolve_parameters, value_bytes,
     },
 };
 
@@ -55,6 +56,9 @@ pub struct Workflow {
     /// The description and tags.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
+    /// The intervals that have finished, whether or not their runs are kept.
+    #[serde(default, skip_serializing_if = "Coverage::is_empty")]
+    pub(super) coverage: Coverage,
 }
 
 /// One version of a workflow.
@@ -102,7 +106,7 @@ impl Workflow {
 
     pub(super) fn bytes(&self) -> u64 {
         let versions: u64 = self.versions.iter().map(|version| version.definition.bytes()).sum();
-        WORKFLOW_BYTES + versions + self.annotations.bytes()
+        WORKFLOW_BYTES + versions + self.annotations.bytes() + self.coverage.bytes()
     }
 }
 
@@ -138,7 +142,7 @@ pub enum WorkflowChange {
         /// The interval that ends at that time.
         interval: Interval,
     },
-    /// Create a run for each of these scheduled times that has none.
+    /// Create a run for each of these scheduled times that has none, unless its interval overlaps a finished one.
     Backfill {
         /// The version to run.
         version: u64,
@@ -154,14 +158,40 @@ pub enum WorkflowChange {
         /// The details.
         event: Value,
     },
+    /// Create a run for each of these scheduled times, in place of any that it has. Those must have ended.
+    #[non_exhaustive]
+    Rerun {
+        /// The version to run.
+        version: u64,
+        /// The value of every parameter.
+        params: BTreeMap<String, Value>,
+        /// The intervals that end at those times.
+        intervals: Vec<Interval>,
+    },
 }
 
 impl WorkflowChange {
+    /// Creates a [`Self::Rerun`].
+    pub fn rerun(version: u64, params: BTreeMap<String, Value>, intervals: Vec<Interval>) -> Self {
+        Self::Rerun { version, params, intervals }
+    }
+
+    /// Returns the level that the ledger needs for the change.
+    pub(super) fn level(&self) -> FeatureLevel {
+        if let Self::Define { definition, .. } = self {
+            let levels = definition.steps.iter().filter_map(|step| step.requires.level);
+            return levels.fold(FeatureLevel::UNSTATED, Ord::max);
+        }
+        if let Self::Rerun { .. } = self { Feature::Reruns.level() } else { FeatureLevel::UNSTATED }
+    }
+
     pub(super) fn check(&self) -> Result<(), InvalidInput> {
         let is_valid = match self {
             Self::Define { definition, .. } => definition.is_well_formed(),
             Self::Start { request, .. } => nesting(&request.event) <= MAX_NESTING,
-            Self::Backfill { intervals, .. } => intervals.len() <= MAX_QUEUED_RUNS,
+            Self::Backfill { intervals, .. } | Self::Rerun { intervals, .. } => {
+                intervals.len() <= MAX_QUEUED_RUNS
+            }
             Self::SetPaused(_) | Self::Remove | Self::Fire { .. } | Self::Drift { .. } => true,
         };
         is_valid.then_some(()).ok_or(InvalidInput::Metadata)
@@ -173,7 +203,7 @@ impl WorkflowChange {
         match self {
             Self::Define { definition, .. } => Some(WORKFLOW_BYTES + definition.bytes()),
             Self::Start { request, .. } => Some(request.bytes()),
-            Self::Backfill { params, intervals, .. } => {
+            Self::Backfill { params, intervals, .. } | Self::Rerun { params, intervals, .. } => {
                 Some(intervals.len() as u64 * (1024 + params.values().map(value_bytes).sum::<u64>()))
             }
             Self::SetPaused(_) | Self::Remove | Self::Fire { .. } | Self::Drift { .. } => None,
@@ -225,24 +255,23 @@ impl Ledger {
                 self.request_runs(key, Vec::from([run]), batch)?;
             }
             WorkflowChange::Backfill { version, params, intervals } => {
-                let runs = intervals.iter().map(|interval| {
-                    let request = RunRequest {
-                        version: *version,
-                        cause: Cause::Backfill,
-                        params: params.clone(),
-                        event: Value::Null,
-                        interval: *interval,
-                    };
-                    NewRun { key: Workflow::run_key(key, &interval.end_ms), request, author }
-                });
-                self.request_runs(key, runs.collect(), batch)?;
+                let mut runs = self.backfill_runs(key, *version, params, intervals, author)?;
+                runs.retain(|run| !run.request.is_rerun);
+                self.request_runs(key, runs, batch)?;
+            }
+            WorkflowChange::Rerun { version, params, intervals } => {
+                let runs = self.backfill_runs(key, *version, params, intervals, author)?;
+                self.replace_runs(key, runs, batch)?;
             }
             WorkflowChange::Fire { version, interval } => {
                 let workflow = self.workflow_mut(key)?;
                 let is_current = workflow.triggered().is_some_and(|(current, _)| current == *version);
                 if is_current && interval.end_ms > workflow.handled_ms {
                     workflow.handled_ms = interval.end_ms;
-                    self.trigger(key, Cause::Schedule, Value::Null, *interval, author, batch);
+                    // A backfill may have been first, with a run that has expired since.
+                    if workflow.coverage.state(*interval).is_none() {
+                        self.trigger(key, Cause::Schedule, Value::Null, *interval, author, batch);
+                    }
                 }
             }
             WorkflowChange::Drift { model, event } => {
@@ -331,8 +360,8 @@ impl Ledger {
         } else {
             Workflow::run_key(key, &(self.data.stamp, self.data.created_runs))
         };
-        let request = RunRequest { version, cause, params, event, interval };
-        self.create_run(key, NewRun { key: run_key, request, author }, batch);
+        let request = RunRequest { version, cause, params, event, interval, is_rerun: false };
+        self.create_run(key, NewRun { key: run_key, request, author }, 0, batch);
     }
 
     /// Creates a run of each workflow of the same owner as `source` whose triggers match an event.

@@ -161,7 +161,7 @@ impl fmt::Display for FanOut {
 pub struct StepDefinition {
     /// The name.
     pub name: String,
-    /// The kind, which only workers interpret.
+    /// The kind, such as `train`.
     pub kind: String,
     /// The arguments, before `${…}` is replaced.
     pub arguments: Value,
@@ -195,4 +195,11 @@ pub struct StepDefinition {
     pub requires: Requirements,
     /// The connections, programs and custom kinds that it needs, such as `connection=warehouse`.
     pub capabilities: BTreeSet<String>,
+}
+
+impl StepDefinition {
+    /// Returns `true` if the step compares its model with the one in use, and then replaces that.
+    pub(super) fn replaces_model(&self) -> bool {
+        matches!(self.kind.as_str(), "alias" | "deploy")
+    }
 }

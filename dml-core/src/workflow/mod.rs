@@ -5,6 +5,7 @@
 //! leader and has only soft state: it grants attempts to workers, detects lost ones, and proposes scheduled runs.
 
 mod advance;
+mod coverage;
 mod definition;
 mod expression;
 mod message;
@@ -14,6 +15,7 @@ mod schedule;
 mod scheduler;
 
 pub use advance::{AttemptEnd, MAX_ERROR_BYTES, MAX_ITEMS, MAX_OUTPUT_BYTES};
+pub use coverage::Coverage;
 pub use definition::{
     Definition, DriftTrigger, FanOut, MAX_SOURCE_BYTES, MAX_STEPS, Overlap, RunTrigger, StepDefinition,
     Triggers,

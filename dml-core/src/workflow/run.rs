@@ -168,6 +168,9 @@ pub struct RunRequest {
     pub event: Value,
     /// The period that the run covers.
     pub interval: Interval,
+    /// Set if an earlier run may have had its effects for that period.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) is_rerun: bool,
 }
 
 impl RunRequest {
@@ -214,7 +217,7 @@ pub struct StepRun {
     /// The items. A step without `for_each` has one once it is ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<ItemRun>,
-    /// The number of times that a retry of the run has discarded the step's items.
+    /// The number of times that a retry or a rerun has discarded the step's items.
     pub generation: u32,
 }
 
@@ -328,6 +331,13 @@ impl StepRun {
 }
 
 impl Run {
+    /// Returns the interval and the final state, if the run is for a scheduled time and has both started and ended.
+    pub(crate) fn finished_interval(&self) -> Option<(Interval, RunState)> {
+        let is_scheduled = matches!(self.request.cause, Cause::Schedule | Cause::Backfill);
+        (is_scheduled && self.started_ms.is_some() && self.state.is_final())
+            .then_some((self.request.interval, self.state))
+    }
+
     /// Returns the first step whose failure fails the run, with its error.
     pub fn error(&self, definition: &Definition) -> Option<String> {
         let mut steps = definition.steps.iter().zip(&self.steps).filter(|(step, _)| !step.allow_failure);
@@ -345,6 +355,9 @@ impl Run {
             "interval_start": interval_start,
             "interval_end": interval_end,
             "date": self.request.interval.date(),
+            "start_date": self.request.interval.start_date(),
+            "end_date": self.request.interval.date(),
+            "rerun": self.request.is_rerun,
             "error": self.error(definition).filter(|_| step.on_outcome.is_some()),
         });
         let params = Map::from_iter(self.request.params.clone());

@@ -64,12 +64,15 @@ pub struct Interval {
     pub end_ms: u64,
     /// The offset of the schedule's zone from UTC at the end, in seconds.
     pub offset_s: i32,
+    /// The offset at the start, if it differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) start_offset_s: Option<i32>,
 }
 
 impl Interval {
     /// Creates an interval of no length.
     pub fn at(time_ms: u64) -> Self {
-        Self { start_ms: time_ms, end_ms: time_ms, offset_s: 0 }
+        Self { start_ms: time_ms, end_ms: time_ms, offset_s: 0, start_offset_s: None }
     }
 
     /// Returns the start and the end as RFC 3339 times in UTC.
@@ -83,9 +86,18 @@ impl Interval {
 
     /// Returns the local date of the end as `YYYY-MM-DD`.
     pub fn date(self) -> String {
-        let local_ms = (self.end_ms as i64).saturating_add(i64::from(self.offset_s) * 1000);
-        DateTime::from_timestamp_millis(local_ms).unwrap_or_default().date_naive().to_string()
+        local_date(self.end_ms, self.offset_s)
     }
+
+    /// Returns the local date of the start as `YYYY-MM-DD`.
+    pub fn start_date(self) -> String {
+        local_date(self.start_ms, self.start_offset_s.unwrap_or(self.offset_s))
+    }
+}
+
+fn local_date(time_ms: u64, offset_s: i32) -> String {
+    let local_ms = (time_ms as i64).saturating_add(i64::from(offset_s) * 1000);
+    DateTime::from_timestamp_millis(local_ms).unwrap_or_default().date_naive().to_string()
 }
 
 impl Schedule {
@@ -120,7 +132,9 @@ impl Schedule {
     /// Returns the interval of the run for a scheduled time.
     pub fn interval(&self, calendar: &dyn Calendar, end_ms: u64) -> Interval {
         let start_ms = self.before(calendar, end_ms).unwrap_or(end_ms);
-        Interval { start_ms, end_ms, offset_s: calendar.offset(self.zone(), end_ms) }
+        let offset_s = calendar.offset(self.zone(), end_ms);
+        let start_offset_s = Some(calendar.offset(self.zone(), start_ms)).filter(|start| *start != offset_s);
+        Interval { start_ms, end_ms, offset_s, start_offset_s }
     }
 
     /// Returns up to `limit` times after `handled_ms` that should get a run at `now_ms`.

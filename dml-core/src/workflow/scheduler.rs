@@ -185,6 +185,9 @@ impl Scheduler {
         steps.sort_by_key(|(_, definition, step)| Reverse(definition.steps[*step].priority));
         for (run, definition, index) in steps {
             let step = &definition.steps[index];
+            if step.replaces_model() && self.has_rival(ledger, run, &grants) {
+                continue;
+            }
             let items = &run.steps[index].items;
             let is_granted = |item| self.leases.contains_key(&run.attempt_id(index, item, 1));
             let is_taken = |item: &usize| {
@@ -210,6 +213,18 @@ impl Scheduler {
             }
         }
         grants
+    }
+
+    /// Returns `true` if another run of the same workflow is replacing a model. Parallel runs do that one at a time, or an
+    /// older model could pass its comparison just before a newer one is deployed.
+    fn has_rival(&self, ledger: &Ledger, run: &Run, grants: &[Grant]) -> bool {
+        let attempts = self.leases.keys().chain(grants.iter().map(|grant| &grant.id));
+        attempts.filter(|id| id.run != run.key && id.run.owner() == run.key.owner()).any(|id| {
+            let other = ledger.run(&id.run).filter(|other| other.workflow == run.workflow);
+            let step = other.and_then(|other| ledger.definition_of(other).steps.get(id.step as usize));
+            step.is_some_and(StepDefinition::replaces_model)
+                && (runner(ledger, id).is_some() || is_awaited(ledger, id))
+        })
     }
 
     /// Returns the changes that end the attempts of lost workers. Call it several times per second.
@@ -333,6 +348,11 @@ impl Scheduler {
                 format!("no worker has the connection '{name}': see --connections")
             }
             (Some(("program", name)), _) => format!("no worker may run '{name}': see --allow-exec"),
+            (Some(("engine", _)), _) => {
+                "no worker has DuckDB: run `pip install duckdb-cli` on a worker, or set DML_DUCKDB to the \
+                 program's path, and restart it"
+                    .into()
+            }
             (Some((_, name)), _) => format!("no worker has the custom step '{name}'"),
             (None, Some(label)) => format!("no worker has the label '{label}'"),
             (None, None) => {
@@ -350,7 +370,7 @@ fn grant(run: &Run, definition: &Definition, index: usize, item: usize) -> Grant
         scope.insert("item".into(), run.steps[index].items[item].value.clone());
         scope.insert("index".into(), item.into());
     }
-    // The time of creation distinguishes a backfill from an expired run with the same ID.
+    // The time of creation distinguishes a rerun from an expired run with the same ID.
     let key = Digest::of_value(&(&run.key, run.created_ms, id.step, id.generation, id.item));
     Grant {
         id,

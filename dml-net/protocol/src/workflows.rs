@@ -3,13 +3,16 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dml_core::{
-    Digest,
+    Digest, Note,
     ledger::Key,
-    workflow::{Definition, Parameter, RunState, Schedule, Triggers},
+    workflow::{Coverage, Definition, Parameter, RunState, Schedule, Triggers},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::view::{AttemptLog, DefinitionView, RunView, StepNode, WorkflowVersionView, WorkflowView};
+use crate::{
+    calendar::cron_warnings,
+    view::{AttemptLog, DefinitionView, RunView, StepNode, WorkflowVersionView, WorkflowView},
+};
 
 /// Takes a [`Claim`](dml_core::workflow::Claim) and returns an [`Assignment`](dml_core::workflow::Assignment).
 pub const CLAIM: &str = "/v1/workflows/claim";
@@ -86,12 +89,26 @@ pub struct RunInputs {
     pub version: u64,
     pub params: BTreeMap<String, Parameter>,
     pub triggers: Triggers,
+    /// The workflow's finished intervals, if the ledger records them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coverage: Option<Coverage>,
 }
 
 impl RunInputs {
     pub fn new(version: u64, definition: &Definition) -> Self {
-        Self { version, params: definition.params.clone(), triggers: definition.triggers.clone() }
+        Self {
+            version,
+            params: definition.params.clone(),
+            triggers: definition.triggers.clone(),
+            coverage: None,
+        }
     }
+}
+
+/// Returns warnings about triggers that may not fire when their author expects.
+pub fn trigger_warnings(triggers: &Triggers) -> Vec<Note> {
+    let Some(Schedule::Cron { expression, .. }) = &triggers.schedule else { return Vec::new() };
+    cron_warnings(expression)
 }
 
 /// Returns a description of each trigger.

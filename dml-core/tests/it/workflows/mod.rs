@@ -3,6 +3,7 @@
 
 mod format;
 mod model;
+mod reruns;
 mod simulation;
 
 use std::collections::BTreeMap;

@@ -78,7 +78,7 @@ impl Client {
         json(self.send_empty(Method::POST, &format!("{}/resume", workflow_path(name))).await?).await
     }
 
-    /// Queues a run for each scheduled time in a past range that has none.
+    /// Queues a run for each scheduled time in a past range that has not had one, or with [`NewBackfill::rerun`], for all.
     pub async fn backfill(&self, name: &str, new: &NewBackfill) -> Result<BackfillView, ClientError> {
         self.post(&format!("{}/backfill", workflow_path(name)), new).await
     }

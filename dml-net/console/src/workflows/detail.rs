@@ -20,6 +20,7 @@ use crate::{
     extract::LenientQuery,
     format,
     layout::{Layout, PageResult, confirm_button},
+    upload,
 };
 
 /// The number of runs on a page.
@@ -55,6 +56,7 @@ pub(super) async fn page(
         h1 { (workflow.name) }
         (annotations::editable(Collection::Workflows, &workflow.name, &workflow.annotations))
         div #status data-live { (status(&workflow, &version)) }
+        (upload::notes("Notes", &workflow.notes))
         @if !definition.description.is_empty() { p.text { (definition.description) } }
         (graph::render(&definition.steps.iter().map(graph_node).collect::<Vec<_>>()))
         div.panels {

@@ -1,6 +1,6 @@
-//! The forms that apply, start, pause and remove workflows and that cancel and retry runs, with their handlers.
+//! The forms that apply, start, pause and remove workflows and that cancel, retry and rerun runs, with their handlers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
     Form,
@@ -12,7 +12,8 @@ use dml_core::workflow::{Parameter, ParameterType};
 use dml_net_client::Client;
 use dml_net_protocol::{
     format::plain_value,
-    view::{DefinitionError, NewRun, NewWorkflow, WorkflowVersionView, WorkflowView},
+    problem::Problem,
+    view::{DefinitionError, NewBackfill, NewRun, NewWorkflow, WorkflowVersionView, WorkflowView},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -198,4 +199,23 @@ pub(super) async fn retry(
 ) -> PageResult {
     let run = client.retry_run(&id).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &run_path(&run.summary.id)))
+}
+
+pub(super) async fn rerun(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let run = client.run(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+    let mut new = NewBackfill::default();
+    new.from.clone_from(&run.interval_end);
+    new.to = Some(run.interval_end);
+    new.rerun = true;
+    let backfill = client.backfill(&run.summary.workflow, &new).await.map_err(layout.error_page())?;
+    let Some(rerun) = backfill.runs.first() else {
+        let detail =
+            "the schedule no longer has this run's time: use `dml workflow backfill --rerun` with a range";
+        return Err(layout.error_page()(Problem::not_found(detail).into()));
+    };
+    Ok(redirect(&layout, &run_path(&rerun.id)))
 }

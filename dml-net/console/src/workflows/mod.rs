@@ -36,6 +36,7 @@ pub(super) fn router() -> Router {
         .route("/runs/{id}", get(run::page))
         .route("/runs/{id}/steps/{step}", get(step::page))
         .route("/runs/{id}/cancel", post(forms::cancel))
+        .route("/runs/{id}/rerun", post(forms::rerun))
         .route("/runs/{id}/retry", post(forms::retry))
 }
 

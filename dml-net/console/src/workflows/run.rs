@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     format,
-    layout::{Layout, PageResult},
+    layout::{Layout, PageResult, confirm_button},
     upload,
 };
 
@@ -42,6 +42,11 @@ pub(super) async fn page(
                     form method="post" action={ (path) "/cancel" } { button.secondary { "Cancel run" } }
                 } @else if [RunState::Failed, RunState::Cancelled].contains(&summary.state) {
                     form method="post" action={ (path) "/retry" } { button { "Retry unfinished steps" } }
+                }
+                @if !is_active && summary.scheduled_ms.is_some() {
+                    (confirm_button(&format!("{path}/rerun"), "Rerun interval",
+                        "Replace this run with one of the applied version and its default parameters? Every step runs again, \
+                         so an export that appends adds its rows again."))
                 }
             }
         }

@@ -17,7 +17,10 @@ use dml_net_protocol::{
     view::{
         AttemptLog, ItemView, RunSummary, RunView, StepStatus, StepView, WorkflowVersionView, WorkflowView,
     },
-    workflows::{RunInputs, WorkflowQuery, WorkflowResponse, definition_view, describe_triggers, needs},
+    workflows::{
+        RunInputs, WorkflowQuery, WorkflowResponse, definition_view, describe_triggers, needs,
+        trigger_warnings,
+    },
 };
 
 const NEXT_TIMES: usize = 5;
@@ -100,7 +103,10 @@ impl Reader<'_> {
                 let Some(workflow) = ledger.workflow(key) else { return response };
                 let version = version.map_or(Some(workflow.current()), |number| workflow.version(number));
                 response.workflows.push(self.workflow(key, workflow, 0));
-                response.inputs = version.map(|version| RunInputs::new(version.number, &version.definition));
+                response.inputs = version.map(|version| RunInputs {
+                    coverage: ledger.coverage(key).cloned(),
+                    ..RunInputs::new(version.number, &version.definition)
+                });
             }
             WorkflowQuery::Run(prefix) => {
                 response.runs.extend(ledger.runs_with_prefix(prefix).take(2).map(|run| self.run(run, true)));
@@ -143,6 +149,7 @@ impl Reader<'_> {
             latest_version: workflow.versions.last().map_or(0, |version| version.number),
             description: definition.description.clone(),
             annotations: workflow.annotations.clone(),
+            notes: trigger_warnings(&definition.triggers),
             paused: workflow.is_paused,
             triggers: workflow.applied.map(|_| describe_triggers(&definition.triggers)).unwrap_or_default(),
             next_times: next_times.collect(),

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{ledger::Annotations, workflow::Parameter};
+use dml_core::{Note, ledger::Annotations, workflow::Parameter};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::run::RunSummary;
+use super::run::{RunState, RunSummary};
 use crate::Literal;
 
 /// A definition to check or to store.
@@ -65,6 +65,9 @@ pub struct WorkflowCheck {
     pub errors: Vec<DefinitionError>,
     /// The structure of a valid definition.
     pub definition: Option<DefinitionView>,
+    /// Warnings about a valid definition. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 /// The structure of a definition.
@@ -146,6 +149,9 @@ pub struct WorkflowView {
     /// The user's description and tags. Absent if there are none.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
+    /// Warnings about the triggers. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 impl WorkflowView {
@@ -175,6 +181,9 @@ pub struct NewBackfill {
     /// Set to list the times without starting runs.
     #[serde(default)]
     pub dry_run: bool,
+    /// Set to run the times that have finished again, with the applied version. Each new run replaces the earlier one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rerun: bool,
 }
 
 /// The outcome of a backfill.
@@ -183,6 +192,9 @@ pub struct NewBackfill {
 pub struct BackfillView {
     /// The run for each scheduled time, oldest first.
     pub runs: Vec<BackfillRun>,
+    /// Notes on the times that were left out or are repeated. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 /// The run for one scheduled time.
@@ -193,6 +205,9 @@ pub struct BackfillRun {
     pub id: String,
     /// The scheduled time, in RFC 3339 with the offset of the schedule's zone.
     pub time: String,
-    /// Set if the time already had a run, which is left as it is.
+    /// Set if the time is left as it is, because it has a run or may have had one.
     pub existed: bool,
+    /// The final state of that run, if the run is no longer kept and its state is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expired_state: Option<RunState>,
 }

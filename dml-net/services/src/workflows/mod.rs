@@ -1,5 +1,6 @@
 //! Workflows and their runs.
 
+mod backfill;
 mod definitions;
 pub(crate) mod query;
 mod runs;

@@ -1,20 +1,19 @@
-//! The requests that create runs: manual runs, webhooks and backfills.
+//! The requests that create runs: manual runs and webhooks.
 
 use std::collections::BTreeMap;
 
 use dml_core::{
     Digest, ErrorCode, Scope,
-    ledger::{Key, MAX_QUEUED_RUNS, Namespace, Operation, Reference, Selector, Workflow, WorkflowChange},
+    ledger::{Key, Namespace, Operation, Reference, Selector, Workflow, WorkflowChange},
     workflow::{
         Cause, Interval, MAX_INPUT_BYTES, MAX_NESTING, Parameter, RunRequest, nesting, resolve_parameters,
     },
 };
 use dml_net_protocol::{
-    calendar::{CronCalendar, format_time, parse_time},
+    calendar::CronCalendar,
     clock::now,
-    literal,
     problem::Problem,
-    view::{BackfillRun, BackfillView, NewBackfill, NewRun, RunView},
+    view::{NewRun, RunView},
     workflows::{RunInputs, WorkflowQuery},
 };
 use serde_json::Value;
@@ -26,11 +25,11 @@ use super::{
 };
 use crate::{Requester, deployments::status::own_key, idempotency::IdempotencyKey, ledger::UserLedger};
 
-fn bad_field(detail: impl Into<String>) -> Problem {
+pub(super) fn bad_field(detail: impl Into<String>) -> Problem {
     Problem::of(ErrorCode::BadField, detail)
 }
 
-fn resolve(
+pub(super) fn resolve(
     declared: &BTreeMap<String, Parameter>,
     given: &BTreeMap<String, Value>,
 ) -> Result<BTreeMap<String, Value>, Problem> {
@@ -39,7 +38,11 @@ fn resolve(
 }
 
 /// Returns the inputs of a version, or else those of the applied one.
-async fn inputs(ledger: &UserLedger, key: &Key, version: Option<u64>) -> Result<RunInputs, Problem> {
+pub(super) async fn inputs(
+    ledger: &UserLedger,
+    key: &Key,
+    version: Option<u64>,
+) -> Result<RunInputs, Problem> {
     let (workflow, response) =
         query::read_workflow(ledger, key, WorkflowQuery::Inputs { workflow: key.clone(), version }, false)
             .await?;
@@ -123,57 +126,6 @@ impl Workflows<'_> {
             inputs.params.keys().filter_map(|name| Some((name.clone(), body.get(name)?.clone()))).collect();
         run.event = body;
         start(&ledger, (idempotency, request), &key, inputs, run).await
-    }
-
-    /// Queues runs for past scheduled times.
-    pub async fn backfill(
-        &self,
-        user: &Requester,
-        name: &str,
-        idempotency: &IdempotencyKey,
-        new: NewBackfill,
-    ) -> Result<BackfillView, Problem> {
-        let ledger = self.0.ledger(user, Scope::Write)?;
-        let key = own_key(&ledger, Namespace::Workflow, name)?;
-        let inputs = inputs(&ledger, &key, None).await?;
-        let schedule = inputs.triggers.schedule.as_ref();
-        let schedule = schedule.ok_or_else(|| {
-            bad_field(format!("'{name}' has no schedule: add cron or every to its [trigger]"))
-        })?;
-        let time = |text: &str, is_end| {
-            parse_time(text, schedule.zone(), is_end).ok_or_else(|| {
-                bad_field(format!("{text:?} is not a date or a time such as 2027-01-31 or 2027-01-31T03:00"))
-            })
-        };
-        let from = time(&new.from, false)?;
-        let to =
-            new.to.as_deref().map_or(Ok(u64::MAX), |text| time(text, true))?.min(now().as_millis() as u64);
-        if from > to {
-            return Err(bad_field("from must be in the past, and not after to"));
-        }
-        let times = schedule.after(&CronCalendar, from.saturating_sub(1)).take_while(|time| *time <= to);
-        let times: Vec<u64> = times.take(MAX_QUEUED_RUNS + 1).collect();
-        if times.len() > MAX_QUEUED_RUNS {
-            let detail =
-                format!("this range has more than {MAX_QUEUED_RUNS} scheduled times: backfill it in parts");
-            return Err(bad_field(detail));
-        }
-        let params = resolve(&inputs.params, &new.params)?;
-        let keys: Vec<Key> = times.iter().map(|time| Workflow::run_key(&key, time)).collect();
-        let existing = query::read(&ledger, WorkflowQuery::Existing(keys.clone()), false).await?.existing;
-        if !new.dry_run {
-            let intervals = times.iter().map(|time| schedule.interval(&CronCalendar, *time)).collect();
-            let change = WorkflowChange::Backfill { version: inputs.version, params, intervals };
-            ledger.write_for(idempotency, Digest::of_value(&new), &key, Operation::Workflow(change)).await?;
-        }
-        let runs = keys.iter().zip(times).map(|(key, time)| {
-            literal!(BackfillRun {
-                id: key.relative_to(ledger.own()),
-                time: format_time(schedule.zone(), time),
-                existed: existing.contains(key),
-            })
-        });
-        Ok(literal!(BackfillView { runs: runs.collect() }))
     }
 }
 

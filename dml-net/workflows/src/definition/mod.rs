@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use dml_core::{
     ledger::{Annotations, DEFAULT_OWNER, Key, Namespace},
-    workflow::{Definition, MAX_INPUT_BYTES, MAX_STEPS, Parameter, RunState},
+    workflow::{Definition, MAX_INPUT_BYTES, MAX_SOURCE_BYTES, MAX_STEPS, Parameter, RunState},
 };
 use dml_net_protocol::literal;
 
@@ -20,7 +20,7 @@ pub use self::syntax::schema;
 use dml_net_protocol::{
     format::parse_duration,
     view::{DefinitionError, WorkflowCheck},
-    workflows::definition_view,
+    workflows::{definition_view, trigger_warnings},
 };
 
 use self::{
@@ -61,17 +61,21 @@ pub fn check_with(source: &str, custom: &StepKinds) -> WorkflowCheck {
         Ok((name, definition)) => {
             literal!(WorkflowCheck {
                 errors: Vec::new(),
+                notes: trigger_warnings(&definition.triggers),
                 definition: Some(definition_view(&name, &definition))
             })
         }
-        Err(errors) => literal!(WorkflowCheck { errors, definition: None }),
+        Err(errors) => literal!(WorkflowCheck { errors, definition: None, notes: Vec::new() }),
     }
 }
 
 /// Returns a workflow's name and definition, or its errors in source order.
 #[doc(hidden)]
 pub fn compile(source: &str, custom: &StepKinds) -> Result<(String, Definition), Vec<DefinitionError>> {
-    let mut document = Document::new(source);
+    // The parser keeps CRLF in multi-line strings, where a shell would take the CR for part of a word.
+    let normalized = source.replace("\r\n", "\n");
+    // The limit is on the text as it is stored.
+    let mut document = Document::new(if source.len() > MAX_SOURCE_BYTES { source } else { &normalized });
     let syntax = document.parse().and_then(|value| document.decode::<WorkflowSyntax>(&[], &value));
     let compiled = syntax.map(|syntax| (syntax.name.clone(), workflow(&mut document, syntax, custom)));
     let mut errors = document.errors;

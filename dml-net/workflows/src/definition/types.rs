@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::workflow::{Expression, FanOut, Parameter, Type};
+use dml_core::{
+    Feature, FeatureLevel,
+    workflow::{Expression, FanOut, Parameter, Type},
+};
 use serde_json::{Value, json};
 
 use super::{
@@ -10,6 +13,7 @@ use super::{
     step::ParsedStep,
 };
 use crate::{
+    context::INTERVAL_BINDINGS,
     registry::StepKind,
     step::{PLACEHOLDER, StepCheck},
     template::{Part, Path, split, templates},
@@ -22,9 +26,9 @@ const MAX_SCHEMA_DEPTH: usize = 8;
 
 /// Checks steps that are in topological order, and records what each needs of a worker.
 pub(super) fn check(document: &mut Document, params: &BTreeMap<String, Parameter>, steps: &mut [ParsedStep]) {
-    let texts = ["id", "workflow", "trigger", "interval_start", "interval_end", "date", "error"];
-    let run =
-        texts.map(|name| (name.to_string(), Type::String)).into_iter().chain([("event".into(), Type::Any)]);
+    let texts = ["id", "workflow", "trigger", "date", "error"].into_iter().chain(INTERVAL_BINDINGS);
+    let others = [("event".to_string(), Type::Any), ("rerun".to_string(), Type::Boolean)];
+    let run = texts.map(|name| (name.to_string(), Type::String)).chain(others);
     let types = params.iter().map(|(name, parameter)| (name.clone(), parameter.r#type.in_expressions()));
     let mut scope = Scope::from([
         ("run".into(), Type::Record(run.collect())),
@@ -45,8 +49,7 @@ pub(super) fn check(document: &mut Document, params: &BTreeMap<String, Parameter
             document.error_in(&step.at("when"), when.source(), error.offset, error);
         }
         let item = item_type(document, step, &scope);
-        let bindings =
-            params.keys().cloned().chain(["interval_start".into(), "interval_end".into()]).collect();
+        let bindings = params.keys().cloned().chain(INTERVAL_BINDINGS.map(String::from)).collect();
         let mut check = StepCheck { bindings, ..StepCheck::default() };
         if let Some(item) = item {
             check.bindings.insert("item".into());
@@ -54,10 +57,28 @@ pub(super) fn check(document: &mut Document, params: &BTreeMap<String, Parameter
         }
         check_arguments(document, step, &scope, &mut check);
         step.definition.capabilities.extend(check.capabilities);
+        step.definition.requires.level = required_level(step, params).max(step.definition.requires.level);
         scope.remove("item");
         scope.remove("index");
         scope.insert(step.definition.name.clone(), step_type(step));
     }
+}
+
+/// Returns the feature level of the run's values that a step reads, if earlier nodes do not provide them.
+fn required_level(step: &ParsedStep, params: &BTreeMap<String, Parameter>) -> Option<FeatureLevel> {
+    let expressions = step.all_expressions();
+    let references: Vec<_> = expressions.iter().flat_map(|(_, expression)| expression.references()).collect();
+    let reads =
+        |wanted: &str| references.iter().any(|(name, field, _)| *name == "run" && *field == Some(wanted));
+    let arguments = &step.definition.arguments;
+    let text = arguments.to_string();
+    let reads_date = ["start_date", "end_date"].into_iter().any(|name| {
+        let is_shadowed = params.contains_key(name) || arguments["bind"].get(name).is_some();
+        let is_mentioned =
+            text.contains(&format!(":{name}")) || text.contains(&format!("DML_{}", name.to_uppercase()));
+        reads(name) || is_mentioned && !is_shadowed
+    });
+    reads_date.then_some(Feature::LocalDates.level()).max(reads("rerun").then_some(Feature::Reruns.level()))
 }
 
 fn type_of(document: &mut Document, path: &[String], expression: &Expression, scope: &Scope) -> Type {

@@ -5,7 +5,7 @@ use dml_core::ledger::{Reference, check_alias};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{once::once, register::VersionOutputs};
+use super::{once::once, recency::NewerVersion, register::VersionOutputs};
 use crate::{Step, StepCheck, StepContext, StepError};
 
 /// Points an alias to a registered version.
@@ -21,6 +21,9 @@ pub(crate) struct AliasArguments {
     alias: String,
     /// Move the alias only if it points to this version. 0 requires a new alias.
     expect: Option<u64>,
+    /// Replace a model from a later interval too. By default, the step keeps that model and warns.
+    #[serde(default)]
+    allow_older: bool,
 }
 
 #[async_trait]
@@ -40,13 +43,17 @@ impl Step for Alias {
         arguments: AliasArguments,
         context: &StepContext,
     ) -> Result<VersionOutputs, StepError> {
-        let AliasArguments { model, alias, expect } = &arguments;
+        let AliasArguments { model, alias, expect, allow_older } = &arguments;
         let Ok(Reference { name, selector: Some(selector), .. }) = Reference::parse(model) else {
             return Err(StepError::permanent(format!(
                 "{model:?} is not a registered version: give NAME@NUMBER, such as the model of a register step"
             )));
         };
         let version = context.client().model_version(name, &selector.to_string()).await?;
+        let target = format!("{name}@{alias}");
+        if !allow_older && let Some(newer) = NewerVersion::find(context, model, &target).await? {
+            return Ok(newer.keep(context, &target).into());
+        }
         let number = version.version;
         let request = (name, alias, number, expect);
         let moved = once(context, &request, |client| async move {
@@ -54,7 +61,7 @@ impl Step for Alias {
         })
         .await?;
         context.add_notes(&moved.notes);
-        context.log(format!("pointed {name}@{alias} to version {number}"));
+        context.log(format!("pointed {target} to version {number}"));
         Ok(version.into())
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     if_found,
     once::{ChangeError, once},
+    recency::NewerVersion,
     register::{VersionOutputs, register_once},
 };
 use crate::{Step, StepCheck, StepContext, StepError};
@@ -40,13 +41,16 @@ pub(crate) struct DeployArguments {
     min_workers: Option<u16>,
     /// Refuse this and later versions if they would alter or break existing requests. Defaults to the current setting, or to false.
     strict_inputs: Option<bool>,
+    /// Replace a model from a later interval too. By default, the step keeps that model and warns.
+    #[serde(default)]
+    allow_older: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct DeployOutputs {
     /// The deployment's name.
     deployment: String,
-    /// The version that was deployed, as `NAME@NUMBER`.
+    /// The version that was deployed, or the newer one that was kept, as `NAME@NUMBER`.
     model: String,
     /// The number of that version.
     version: u64,
@@ -71,10 +75,14 @@ impl Step for Deploy {
         arguments: DeployArguments,
         context: &StepContext,
     ) -> Result<DeployOutputs, StepError> {
-        let DeployArguments { name, model, canary, min_workers, strict_inputs } = arguments;
+        let DeployArguments { name, model, canary, min_workers, strict_inputs, allow_older } = arguments;
         if canary.is_some() {
             // A canary needs an existing deployment, so fail before a version is registered in vain.
             context.client().deployment(&name, Duration::ZERO).await?;
+        }
+        // This precedes the registration, which would make an old model the latest version.
+        if !allow_older && let Some(outputs) = keep_newer(context, &name, &model).await? {
+            return Ok(outputs);
         }
         let (version, reference) = match own_version(context.client(), &model).await? {
             Some(version) => (version, Some(model)),
@@ -99,6 +107,30 @@ impl Step for Deploy {
             previous: deployment.previous,
         })
     }
+}
+
+/// Warns and returns the step's outputs, if the deployment serves or loads a version that is newer than `model`.
+async fn keep_newer(
+    context: &StepContext,
+    name: &str,
+    model: &str,
+) -> Result<Option<DeployOutputs>, StepError> {
+    let Some(deployment) = if_found(context.client().deployment(name, Duration::ZERO).await)? else {
+        return Ok(None);
+    };
+    let canary = deployment.canary.map(|canary| canary.model);
+    for current in [deployment.serving, canary, deployment.loading].into_iter().flatten() {
+        if let Some(newer) = NewerVersion::find(context, model, &current).await? {
+            let kept = newer.keep(context, &format!("the deployment '{name}'"));
+            return Ok(Some(DeployOutputs {
+                deployment: deployment.name,
+                model: current,
+                version: kept.version,
+                previous: deployment.previous,
+            }));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the version in the owner's registry that `text` names, if it names one.

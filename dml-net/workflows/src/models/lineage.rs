@@ -12,7 +12,7 @@ use dml_net_sql::placeholders;
 use serde_json::{Value, json};
 
 use super::{if_found, is_version_conflict};
-use crate::{StepContext, StepError, kinds::built_in, template::render};
+use crate::{StepContext, StepError, context::INTERVAL_BINDINGS, kinds::built_in, template::render};
 
 /// The values that expressions can refer to.
 type Scope = BTreeMap<String, Value>;
@@ -147,8 +147,10 @@ fn describe(node: &StepNode, item: Option<usize>, status: &StepStatus, scope: &S
         let value = match name {
             _ if arguments["bind"].get(name).is_some() => arguments["bind"].get(name),
             "item" => scope.get(name).filter(|_| item.is_some()),
-            "interval_start" | "interval_end" => scope.get("run")?.get(name),
-            _ => scope.get("params")?.get(name),
+            _ => scope
+                .get("params")?
+                .get(name)
+                .or(scope.get("run")?.get(name).filter(|_| INTERVAL_BINDINGS.contains(&name))),
         };
         Some((name.to_string(), value?.clone()))
     };

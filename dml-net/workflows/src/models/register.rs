@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
-use dml_core::ledger::Annotations;
+use dml_core::{Note, ledger::Annotations};
 use dml_net_protocol::{
     literal,
     view::{ModelVersionView, NameQuery, NewModelVersion, RunLineage},
@@ -11,7 +11,7 @@ use dml_net_protocol::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{if_found, is_version_conflict, lineage};
+use super::{if_found, is_version_conflict, lineage, recency::NewerVersion};
 use crate::{Step, StepCheck, StepContext, StepError};
 
 /// The most by which the clocks of two leaders may differ without a version being registered twice.
@@ -95,6 +95,7 @@ pub(super) async fn register_once(
     let run = client.run(context.run_id(), Duration::ZERO).await?;
     let required = new.expect;
     new.tags.extend(lineage::tags(context));
+    let newer = NewerVersion::find(context, &new.model, name).await?;
     let version = loop {
         let newest = match search(context, name, run.summary.created_ms).await? {
             Search::Found(version) => break *version,
@@ -117,6 +118,12 @@ pub(super) async fn register_once(
         }
     };
     context.log(format!("registered {} as {}@{}", new.model, version.name, version.version));
+    if let Some(NewerVersion { comparison, .. }) = newer {
+        let message = format!(
+            "{name}@latest now names an older model: {comparison}; refer to the model in use by an alias"
+        );
+        context.add_notes(&[Note::warning("older-model-registered", message)]);
+    }
     lineage::store(context, &run, &version).await?;
     Ok(version)
 }
