@@ -71,6 +71,8 @@ pub enum Feature {
     TaskInput2,
     /// Datasets and tasks without rows.
     EmptyTables,
+    /// The workflow steps `check` and `compare`.
+    CheckAndCompare,
     /// Reruns, and the record of a workflow's finished intervals.
     Reruns,
     /// The local dates of a run's interval.
@@ -87,6 +89,7 @@ impl Feature {
             | Self::StrictInputs
             | Self::StoredNotes
             | Self::EmptyTables
+            | Self::CheckAndCompare
             | Self::Reruns
             | Self::LocalDates
             | Self::TaskInput2 => FeatureLevel(3),
@@ -106,6 +109,7 @@ impl fmt::Display for Feature {
             Self::Reruns => "reruns",
             Self::LocalDates => "local dates of runs",
             Self::StoredNotes => "notes of tasks and steps",
+            Self::CheckAndCompare => "check and compare steps",
             Self::EmptyTables => "tables without rows",
             Self::TaskInput2 => "limits on the failed rows of a task",
         })

@@ -16,6 +16,7 @@ mod console_workflows;
 mod corpus;
 mod deployments;
 mod docs;
+mod empty_tables;
 mod ensembles;
 mod exhaustive_types;
 mod explanations;
@@ -52,6 +53,7 @@ mod whole;
 #[cfg(unix)]
 mod workflow_commands;
 mod workflow_definitions;
+mod workflow_gates;
 mod workflow_http;
 mod workflow_models;
 mod workflow_reruns;

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use dml_compute::table::{Limits, OutputFormat, read_rows};
 use dml_core::{
     Body, FeatureLevel, JobRequirements,
     node::{Request, Response},
@@ -100,6 +101,11 @@ fn from_0_2_0() {
         assert_eq!(backfill["runs"][0]["existed"], upgraded > 0);
         let rerun = br#"{"from": "2024-01-01", "rerun": true}"#;
         assert_eq!(http::send(*new_api, "POST", path, "application/json", rerun, TIMEOUT).unwrap().0, 503);
+        let no_rows = read_rows(&b"x\n1\n"[..], &Limits::default()).unwrap().slice(0, 0);
+        let no_rows = OutputFormat::Arrow.encode(&no_rows).unwrap();
+        let refused =
+            http::send(*new_api, "POST", "/v1/datasets", OutputFormat::Arrow.media_type(), &no_rows, TIMEOUT);
+        assert_eq!(refused.unwrap().0, 503);
         // The release stored no contract, so it is derived from the model file.
         send(*new_api, "POST", "/v1/registry/copy/versions", &json!({"model": "m0"}));
         let compared = send(*new_api, "PUT", "/v1/deployments/early", &json!({"model": "copy@1"}));

@@ -2,20 +2,31 @@
 
 use std::sync::LazyLock;
 
+use dml_core::{Feature, FeatureLevel};
+
 use crate::{
+    Step,
     command::Command,
-    models::{Alias, Deploy, Evaluate, Predict, Register, Train, Tune},
+    models::{Alias, Compare, Deploy, Evaluate, Predict, Register, Train, Tune},
+    quality::CheckStep,
     registry::{StepKind, StepKinds},
     set::Set,
     sql::SqlStep,
     transfer::{ExportStep, HttpStep, ImportStep, WaitStep},
 };
 
+/// Returns the feature level that a worker needs for a kind, unless every release with workflows has it.
+pub(super) fn level_of(kind: &str) -> Option<FeatureLevel> {
+    [CheckStep::NAME, Compare::NAME].contains(&kind).then_some(Feature::CheckAndCompare.level())
+}
+
 pub(super) fn built_in() -> &'static StepKinds {
     static KINDS: LazyLock<StepKinds> = LazyLock::new(|| {
         StepKinds::from([
             StepKind::entry(Alias),
+            StepKind::entry(CheckStep),
             StepKind::entry(Command),
+            StepKind::entry(Compare),
             StepKind::entry(Deploy),
             StepKind::entry(Evaluate),
             StepKind::entry(ExportStep),

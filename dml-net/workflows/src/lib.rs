@@ -14,6 +14,7 @@ mod kinds;
 mod log;
 pub(crate) mod models;
 mod options;
+mod quality;
 mod registry;
 mod set;
 pub(crate) mod sql;

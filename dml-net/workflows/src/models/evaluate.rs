@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
+use dml_compute::metrics::Report;
+use dml_net_client::Client;
 use dml_net_protocol::format::{evaluated_rows, metric};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -45,17 +47,29 @@ impl Step for Evaluate {
         arguments: EvaluateArguments,
         context: &StepContext,
     ) -> Result<EvaluateOutputs, StepError> {
-        let ResolvedModel::Single(model) = resolve_model(context.client(), &arguments.model).await? else {
-            return Err(StepError::permanent(
-                "an ensemble can be evaluated only as a registered version: add a register step, and use its model",
-            ));
-        };
-        context.progress(format!("evaluating {model}"));
-        let report = context.client().evaluate(&model, &arguments.dataset).await?;
-        context.add_notes(&context.client().check_categories(&model, &arguments.dataset).await?);
-        let scores =
-            Vec::from_iter(report.metric_names().map(|name| format!("{name} {}", metric(&report, name))));
-        context.log(format!("{model} on {}: {}", evaluated_rows(&report), scores.join(", ")));
+        let model = single_model(context.client(), &arguments.model).await?;
+        let report = evaluate(context, &model, &arguments.dataset).await?;
         Ok(EvaluateOutputs { model, rows: report.rows, metrics: report.values })
     }
+}
+
+/// Returns the ID or the version of a model that can be evaluated.
+pub(super) async fn single_model(client: &Client, text: &str) -> Result<String, StepError> {
+    match resolve_model(client, text).await? {
+        ResolvedModel::Single(model) => Ok(model),
+        ResolvedModel::Ensemble(_) => Err(StepError::permanent(
+            "an ensemble can be evaluated only as a registered version: add a register step, and use its model",
+        )),
+    }
+}
+
+/// Evaluates a model, and logs its metrics and the notes on the rows.
+pub(super) async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<Report, StepError> {
+    context.progress(format!("evaluating {model}"));
+    let report = context.client().evaluate(model, dataset).await?;
+    context.add_notes(&context.client().check_categories(model, dataset).await?);
+    let scores =
+        Vec::from_iter(report.metric_names().map(|name| format!("{name} {}", metric(&report, name))));
+    context.log(format!("{model} on {}: {}", evaluated_rows(&report), scores.join(", ")));
+    Ok(report)
 }

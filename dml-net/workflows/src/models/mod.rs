@@ -1,6 +1,7 @@
 //! The steps that train, evaluate, register and deploy models. They call the REST API, as a user would.
 
 mod alias;
+mod compare;
 mod deploy;
 mod evaluate;
 mod lineage;
@@ -17,16 +18,20 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
 
 pub(crate) use self::{
-    alias::Alias, deploy::Deploy, evaluate::Evaluate, predict::Predict, register::Register, train::Train,
-    tune::Tune,
+    alias::Alias, compare::Compare, deploy::Deploy, evaluate::Evaluate, predict::Predict, register::Register,
+    train::Train, tune::Tune,
 };
 use dml_net_client::ClientError;
 
+/// Returns the metrics of all tasks.
+fn metric_names() -> Vec<&'static str> {
+    let tasks = [Task::Classification, Task::Regression].into_iter();
+    tasks.flat_map(|task| ranking_metrics(task, 2, [])).chain(OBJECTIVE_METRICS).collect()
+}
+
 /// Returns a schema that names every metric, so that checking a definition finds a misspelled one.
 fn metrics_schema(_: &mut SchemaGenerator) -> Schema {
-    let names =
-        [Task::Classification, Task::Regression].into_iter().flat_map(|task| ranking_metrics(task, 2, []));
-    let names = names.chain(OBJECTIVE_METRICS);
+    let names = metric_names().into_iter();
     let properties = Map::from_iter(names.map(|name| (name.to_string(), json!({"type": "number"}))));
     json_schema!({"type": "object", "properties": properties})
 }

@@ -1,0 +1,209 @@
+//! The `compare` step.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use dml_compute::metrics::{self, OBJECTIVE_METRICS, ranking_metrics};
+use dml_core::{Note, Task};
+use dml_net_client::Client;
+use dml_net_protocol::{
+    format::counted,
+    view::{DatasetView, ModelView},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    evaluate::{evaluate, single_model},
+    if_found, metric_names,
+};
+use crate::{PLACEHOLDER, Step, StepCheck, StepContext, StepError};
+
+const CHAMPION_ERROR: &str = "give either a champion or a deployment";
+
+/// Chooses between the current model and a new one.
+pub(crate) struct Compare;
+
+/// Evaluates a challenger and the champion on the same rows, and returns the better one. Give either `champion` or
+/// `deployment`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CompareArguments {
+    /// The new model. If it is null, as when its training was skipped, the champion stays.
+    challenger: Option<String>,
+    /// The current model, such as `churn@champion`. A registered name or alias need not exist yet.
+    champion: Option<String>,
+    /// The deployment whose serving version is the champion. It need not exist yet.
+    deployment: Option<String>,
+    /// The ID or name of a dataset that has the target, and on which neither model was trained.
+    dataset: String,
+    /// The metric that decides, such as `roc_auc` or `rmse`.
+    metric: String,
+    /// The challenger must be better by more than this, in the metric's units. Defaults to 0.
+    #[serde(default)]
+    margin: f64,
+    /// With fewer rows than this, the champion stays. Defaults to 1.
+    min_rows: Option<u64>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct CompareOutputs {
+    /// The winner: its ID, or `NAME@NUMBER`.
+    model: String,
+    /// Whether the winner is the challenger.
+    challenger_wins: bool,
+    /// The challenger's value of the metric, or null if the models were not compared.
+    challenger_score: Option<f64>,
+    /// The champion's value of the metric, or null if the models were not compared.
+    champion_score: Option<f64>,
+}
+
+#[async_trait]
+impl Step for Compare {
+    const NAME: &'static str = "compare";
+    type Arguments = CompareArguments;
+    type Outputs = CompareOutputs;
+
+    fn check(&self, arguments: &CompareArguments, check: &mut StepCheck) {
+        if arguments.champion.is_some() == arguments.deployment.is_some() {
+            check.error("", CHAMPION_ERROR);
+        }
+        let known = metric_names();
+        if !arguments.metric.contains(PLACEHOLDER) && !known.contains(&arguments.metric.as_str()) {
+            check.error("metric", format!("the metric must be one of {}", known.join(", ")));
+        }
+    }
+
+    async fn run(
+        &self,
+        arguments: CompareArguments,
+        context: &StepContext,
+    ) -> Result<CompareOutputs, StepError> {
+        let client = context.client();
+        let dataset = client.dataset(&arguments.dataset).await?;
+        let champion = arguments.find_champion(client).await?;
+        let champion = arguments.load(client, champion.as_deref(), &dataset).await?;
+        let challenger = arguments.load(client, arguments.challenger.as_deref(), &dataset).await?;
+        let source = arguments.champion.as_deref().or(arguments.deployment.as_deref()).unwrap_or_default();
+        match (challenger, champion) {
+            (Some(challenger), Some(champion)) => {
+                arguments.decide(context, &challenger, &champion, &dataset).await
+            }
+            (Some(challenger), None) => {
+                Ok(without_comparison(context, &challenger, true, &format!("'{source}' has no model yet")))
+            }
+            (None, Some(champion)) => {
+                Ok(without_comparison(context, &champion, false, "there is no challenger"))
+            }
+            (None, None) => Err(StepError::permanent(format!(
+                "'{source}' has no model yet, and there is no challenger: the first run needs enough rows to train one"
+            ))),
+        }
+    }
+}
+
+impl CompareArguments {
+    async fn find_champion(&self, client: &Client) -> Result<Option<String>, StepError> {
+        match (&self.champion, &self.deployment) {
+            (Some(model), None) => {
+                // Any other unknown name is a mistake, which must not let every challenger win.
+                let is_absent = model.contains('@') && if_found(client.model(model).await)?.is_none();
+                Ok((!is_absent).then(|| model.clone()))
+            }
+            (None, Some(name)) => {
+                let deployment = if_found(client.deployment(name, Duration::ZERO).await)?;
+                Ok(deployment.and_then(|deployment| deployment.serving))
+            }
+            (Some(_), Some(_)) | (None, None) => Err(StepError::permanent(CHAMPION_ERROR)),
+        }
+    }
+
+    /// Resolves a model, and checks that the metric and the dataset suit it.
+    async fn load(
+        &self,
+        client: &Client,
+        model: Option<&str>,
+        dataset: &DatasetView,
+    ) -> Result<Option<ModelView>, StepError> {
+        let Some(text) = model else { return Ok(None) };
+        let reference = single_model(client, text).await?;
+        let model = client.model(&reference).await?;
+        if model.dataset == dataset.id {
+            return Err(StepError::permanent(format!(
+                "{} was trained on this dataset: compare the models on held-out rows, such as later ones",
+                model.name
+            )));
+        }
+        let metric = self.metric.as_str();
+        let known = ranking_metrics(model.task, 2, []);
+        let is_objective = model.task == Task::Regression && OBJECTIVE_METRICS.contains(&metric);
+        if !is_objective && !known.contains(&metric) {
+            let message = format!(
+                "the metric {metric} does not apply to {}: use one of {}",
+                model.name,
+                known.join(", ")
+            );
+            return Err(StepError::permanent(message));
+        }
+        Ok(Some(model))
+    }
+
+    async fn decide(
+        &self,
+        context: &StepContext,
+        challenger: &ModelView,
+        champion: &ModelView,
+        dataset: &DatasetView,
+    ) -> Result<CompareOutputs, StepError> {
+        if challenger.target != champion.target {
+            return Err(StepError::permanent(format!(
+                "the challenger predicts '{}', but the champion '{}': deploy it under another name",
+                challenger.target, champion.target
+            )));
+        }
+        let target = dataset.columns.iter().find(|column| column.name == champion.target);
+        let labeled = dataset.rows.saturating_sub(target.map_or(0, |column| column.nulls));
+        let min_rows = self.min_rows.unwrap_or(1).max(1);
+        if labeled < min_rows {
+            let reason = format!(
+                "the dataset has {} with a target, but min_rows is {min_rows}",
+                counted(labeled, "row")
+            );
+            return Ok(without_comparison(context, champion, false, &reason));
+        }
+        let id = dataset.id.to_string();
+        let challenger_score = evaluate(context, &challenger.reference(), &id).await?.get(&self.metric);
+        let champion_score = evaluate(context, &champion.reference(), &id).await?.get(&self.metric);
+        let Some((new, old)) = challenger_score.zip(champion_score) else {
+            let reason = format!("{} is undefined for these models and rows", self.metric);
+            return Ok(without_comparison(context, champion, false, &reason));
+        };
+        let is_loss = metrics::compare(&self.metric, 0.0, 1.0).is_lt();
+        let gain = if is_loss { old - new } else { new - old };
+        let challenger_wins = gain > self.margin;
+        context.log(verdict(challenger_wins));
+        let winner = if challenger_wins { challenger } else { champion };
+        Ok(CompareOutputs { model: winner.reference(), challenger_wins, challenger_score, champion_score })
+    }
+}
+
+fn verdict(challenger_wins: bool) -> &'static str {
+    if challenger_wins { "the challenger wins" } else { "the champion stays" }
+}
+
+/// Declares a winner, and warns that no scores support it.
+fn without_comparison(
+    context: &StepContext,
+    winner: &ModelView,
+    challenger_wins: bool,
+    reason: &str,
+) -> CompareOutputs {
+    let message = format!("{} without a comparison, because {reason}", verdict(challenger_wins));
+    context.add_notes(&[Note::warning("not-compared", message)]);
+    CompareOutputs {
+        model: winner.reference(),
+        challenger_wins,
+        challenger_score: None,
+        champion_score: None,
+    }
+}

@@ -1,0 +1,135 @@
+//! The steps that keep bad data and worse models out: `check` and `compare`.
+
+use dml::{compute::table::OutputFormat, net::workflows::check};
+use serde_json::json;
+
+use crate::{
+    common::upload,
+    empty_tables::{store, without_rows},
+    workflow_http::{cluster_with, error, one_step, outputs},
+    workflow_support::{run, succeed},
+};
+
+const ORDERS: &str = "id,shop,amount,day,serial\n\
+    7,a,1.5,2026-01-01,9007199254740992\n\
+    8,a,-2.5,2026-01-02,9007199254740993\n\
+    7,b,,2026-02-01,\n\
+    9,b,100.5,2026-01-31,\n";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_reports_every_violation_and_is_not_retried() {
+    let cluster = cluster_with("").await;
+    let client = cluster.client();
+    upload(&client, "orders", ORDERS.into()).await;
+    let step = "retries = 3
+        check.dataset = 'orders'
+        check.min_rows = 5
+        check.max_rows = 3
+        check.columns = { id = 'text', price = 'float' }
+        check.max_missing = { amount = 0.2 }
+        check.range = { amount = [0, 100], day.max = '2026-01-31', serial.max = 9007199254740992, shop.min = 0 }
+        check.unique = ['id']";
+    let status = run(&client, &one_step(step)).await.steps["s"].status.clone();
+    assert_eq!(status.attempts, 1);
+    let expected = [
+        "the dataset failed 10 checks: it has 4 rows, but min_rows is 5",
+        "it has 4 rows, but max_rows is 3",
+        "column 'id' is integer, not text",
+        "column 'shop' is text, so it cannot be checked for values below 0",
+        "there is no column 'price'",
+        "column 'amount' exceeds max_missing = 0.2, with missing values in 1 of 4 rows, such as row 3",
+        "column 'amount' is below 0 or above 100 in 2 of 4 rows, such as -2.5 in row 2, 100.5 in row 4",
+        "column 'day' is above 2026-01-31 in 1 of 4 rows, such as 2026-02-01 in row 3",
+        "column 'serial' is above 9007199254740992 in 1 of 4 rows, such as 9007199254740993 in row 2",
+        "the unique key (id) repeats in 1 row, such as (7) in rows 1 and 3",
+    ];
+    assert_eq!(status.error, Some(expected.join("; ")));
+    let misspelled = error(&client, "check = { dataset = 'orders', unique = ['ids'] }").await;
+    assert!(misspelled.contains("there is no column 'ids'"), "{misspelled}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_at_the_limits_and_tables_without_rows_pass() {
+    let cluster = cluster_with("").await;
+    let client = cluster.client();
+    let full = upload(&client, "orders", ORDERS.into()).await;
+    let empty = store(&client, "none", without_rows(ORDERS, OutputFormat::Arrow)).await.unwrap();
+    let rules = "max_rows = 4, columns = ['day'], max_missing = 0.5, range.amount = [-2.5, 100.5]";
+    for (dataset, key) in [(&full, "['id', 'shop']"), (&full, "['serial']"), (&empty, "['id']")] {
+        let step = format!("check = {{ dataset = '{}', unique = {key}, {rules} }}", dataset.id);
+        assert_eq!(outputs(&client, &step).await, json!({"dataset": dataset.id, "rows": dataset.rows}));
+    }
+}
+
+#[test]
+fn invalid_rules_are_errors_in_the_definition() {
+    for (step, expected) in [
+        ("check = { dataset = 't' }", "checks nothing"),
+        ("check = { dataset = 't', max_missing = 5 }", "from 0 to 1"),
+        ("check = { dataset = 't', columns.a = 'int' }", "integer, float"),
+        ("check = { dataset = 't', range.a = {} }", "no bounds"),
+        ("check = { dataset = 't', range.a = { min = 0, maximum = 1 } }", "min, max or both"),
+        ("check = { dataset = 't', range.a.min = 'today' }", "give a number"),
+        ("compare = { dataset = 't', challenger = 'm', metric = 'rmse' }", "either a champion"),
+        ("compare = { dataset = 't', challenger = 'm', deployment = 'd', metric = 'auc' }", "roc_auc"),
+    ] {
+        let errors = check(&one_step(step)).errors;
+        assert!(errors.iter().any(|error| error.message.contains(expected)), "{step}: {errors:?}");
+    }
+}
+
+/// Returns a table in which `y` is `x + offset`.
+fn line(offset: u32) -> String {
+    let rows: Vec<String> = (0..60).map(|x: u32| format!("{x}.5,{}.5", x + offset)).collect();
+    format!("x,y\n{}\n", rows.join("\n"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_challenger_wins_only_if_it_is_better_or_the_first() {
+    let cluster = cluster_with("").await;
+    let client = cluster.client();
+    upload(&client, "unseen", line(0).into_bytes()).await;
+    store(&client, "none", without_rows(&line(0), OutputFormat::Arrow)).await.unwrap();
+    // On `unseen`, the RMSE of each model is its offset.
+    for (name, offset) in [("near", 1), ("far", 4)] {
+        upload(&client, name, line(offset).into_bytes()).await;
+        let step = format!(
+            "train = {{ dataset = '{name}', name = '{name}', target = 'y', models = [{{ kind = 'linear' }}] }}"
+        );
+        outputs(&client, &step).await;
+    }
+    let compare = |arguments: &str, dataset: &str, metric: &str| {
+        format!("compare = {{ {arguments}, dataset = '{dataset}', metric = '{metric}' }}")
+    };
+    let better = "challenger = 'near', champion = 'far'";
+    let scores = outputs(&client, &compare(better, "unseen", "rmse")).await;
+    for (output, expected) in [("challenger_score", 1.0), ("champion_score", 4.0)] {
+        assert!((scores[output].as_f64().unwrap() - expected).abs() < 1e-4, "{scores}");
+    }
+    for (arguments, dataset, metric, wins, warns) in [
+        (better, "unseen", "rmse", true, false),
+        (better, "unseen", "r2", true, false),
+        (better, "none", "rmse", false, true),
+        ("challenger = 'far', champion = 'near'", "unseen", "rmse", false, false),
+        ("challenger = 'far', champion = 'far'", "unseen", "rmse", false, false),
+        ("challenger = 'near', champion = 'far', margin = 3.5", "unseen", "rmse", false, false),
+        ("challenger = 'near', champion = 'far', min_rows = 61", "unseen", "rmse", false, true),
+        ("challenger = 'far', champion = 'new@champion'", "unseen", "rmse", true, true),
+        ("challenger = 'far', deployment = 'new'", "none", "rmse", true, true),
+        ("champion = 'far'", "unseen", "rmse", false, true),
+    ] {
+        let step = compare(arguments, dataset, metric);
+        let status = succeed(&client, &one_step(&step)).await.steps["s"].status.clone();
+        assert_eq!(status.outputs["challenger_wins"], wins, "{step}");
+        assert_eq!(status.notes.iter().any(|note| note.code == "not-compared"), warns, "{step}");
+    }
+    for (step, expected) in [
+        (compare(better, "near", "rmse"), "was trained on this dataset"),
+        (compare(better, "unseen", "accuracy"), "does not apply"),
+        (compare("challenger = 'near', champion = 'typo'", "unseen", "rmse"), "typo"),
+        (compare("deployment = 'new'", "unseen", "rmse"), "no challenger"),
+    ] {
+        let message = error(&client, &step).await;
+        assert!(message.contains(expected), "{step}: {message}");
+    }
+}
