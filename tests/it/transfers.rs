@@ -3,6 +3,7 @@
 mod databases;
 mod objects;
 mod proxy;
+mod weekly_job;
 
 use std::process::Command;
 
