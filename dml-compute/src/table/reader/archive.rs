@@ -4,6 +4,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeSet,
     fs::{self, File},
     io::{self, BufReader, Read, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
@@ -95,6 +96,13 @@ impl Archive {
                 Note::info("skipped-files", message)
             });
         }
+        if let Some(name) = self.names.iter().find(|name| is_staged(name) && !name.ends_with('/')) {
+            let message = format!(
+                "rows may be missing, because a job has not committed files such as {name:?}: wait for its _SUCCESS \
+                 file, or delete what a failed job has left"
+            );
+            context.note(Note::warning("unfinished-write", message));
+        }
         Ok(chosen)
     }
 
@@ -156,10 +164,7 @@ fn invalid(why: String) -> TableError {
 
 /// Returns the indices of the relative paths that hold the table, in natural order.
 pub fn choose_files(paths: &[String], options: &ReadOptions) -> Result<Vec<usize>, TableError> {
-    // These formats keep the files of deleted rows, and only their log tells which are current.
-    let is_table_log =
-        |part: &str| matches!(part, "_delta_log" | ".hoodie") || part.ends_with(".metadata.json");
-    if options.member.is_none() && paths.iter().any(|path| path.split('/').any(is_table_log)) {
+    if reads_logged_table(paths, options.member.as_deref()) {
         return Err(invalid(
             "Delta Lake, Hudi and Iceberg tables are not supported: export the table as Parquet".into(),
         ));
@@ -167,9 +172,7 @@ pub fn choose_files(paths: &[String], options: &ReadOptions) -> Result<Vec<usize
     let visible: Vec<usize> = (0..paths.len()).filter(|at| is_visible_file(&paths[*at])).collect();
     let mut chosen = visible.clone();
     if let Some(pattern) = &options.member {
-        chosen.retain(|at| {
-            matches_pattern(&paths[*at], pattern) || matches_pattern(file_name(&paths[*at]), pattern)
-        });
+        chosen.retain(|at| is_member(&paths[*at], pattern));
     } else if visible.len() > 1 {
         let best = visible.iter().filter_map(|at| extension_rank(&paths[*at])).min();
         chosen.retain(|at| best.is_some() && extension_rank(&paths[*at]) == best);
@@ -183,6 +186,41 @@ pub fn choose_files(paths: &[String], options: &ReadOptions) -> Result<Vec<usize
     }
     chosen.sort_by_cached_key(|at| natural_key(&paths[*at]));
     Ok(chosen)
+}
+
+fn is_member(path: &str, pattern: &str) -> bool {
+    matches_pattern(path, pattern) || matches_pattern(file_name(path), pattern)
+}
+
+/// Returns true if files of a Delta Lake, Hudi or Iceberg table would be read. These formats keep the files of deleted
+/// rows, and only their log tells which are current.
+fn reads_logged_table(paths: &[String], member: Option<&str>) -> bool {
+    let tables: BTreeSet<&str> = paths.iter().filter_map(|path| table_of_log(path)).collect();
+    let Some(pattern) = member else {
+        return !tables.is_empty() || paths.iter().any(|path| path.ends_with(".metadata.json"));
+    };
+    let mut members = paths.iter().filter(|path| is_visible_file(path) && is_member(path, pattern));
+    members.any(|path| directories(path).any(|directory| tables.contains(directory)))
+}
+
+/// Returns the directory of the table to whose log a path belongs.
+fn table_of_log(path: &str) -> Option<&str> {
+    directories(path).find(|directory| match path[directory.len()..].split('/').next() {
+        Some("_delta_log" | ".hoodie") => true,
+        Some("metadata") => path.ends_with(".metadata.json"),
+        Some(_) | None => false,
+    })
+}
+
+/// Returns the directories above a path: the empty root, and the others with their final slash.
+fn directories(path: &str) -> impl Iterator<Item = &str> {
+    std::iter::once("").chain(path.match_indices('/').map(move |(at, _)| &path[..=at]))
+}
+
+/// Returns true in the directories where Hadoop, Spark and Hive keep a job's files until it commits.
+fn is_staged(path: &str) -> bool {
+    let prefixes = [".spark-staging", ".hive-staging", "__magic"];
+    path.split('/').any(|part| part == "_temporary" || prefixes.iter().any(|prefix| part.starts_with(prefix)))
 }
 
 /// Returns false for directories, and for the bookkeeping files of Spark, Hadoop and macOS.
@@ -281,13 +319,14 @@ impl<W: Write> PartsWriter<W> {
     }
 }
 
-/// Collects the relative name and the path of each file. Hidden directories are listed, but not entered.
+/// Collects the relative name and the path of each file. Hidden directories are listed, but only staging
+/// directories are entered.
 fn list_files(directory: &Path, prefix: &str, files: &mut Vec<(String, PathBuf)>) -> Result<(), TableError> {
     for entry in fs::read_dir(directory).map_err(|error| inaccessible(directory, &error))? {
         let entry = entry.map_err(|error| inaccessible(directory, &error))?;
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         // Links to directories are not followed, because they may form a cycle.
-        if entry.file_type()?.is_dir() && is_visible_file(&name) {
+        if entry.file_type()?.is_dir() && (is_visible_file(&name) || is_staged(&name)) {
             list_files(&entry.path(), &format!("{name}/"), files)?;
         } else if entry.path().is_file() || !is_visible_file(&name) {
             files.push((name, entry.path()));
