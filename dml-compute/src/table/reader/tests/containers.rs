@@ -147,3 +147,33 @@ fn a_directory_is_packed_without_the_files_that_are_not_read() {
     assert!(size == 10 && archive.len() < 1_000, "{size} {}", archive.len());
     assert_same(archive, "x,n,k\n1.5,2,1\n", &["skipped-files", "parts"]);
 }
+
+#[test]
+fn a_member_of_a_table_with_a_log_is_refused() {
+    let choose = |paths: [&str; 3], member: &str| {
+        let options = ReadOptions { member: Some(member.into()), ..ReadOptions::default() };
+        crate::table::choose_files(&paths.map(String::from), &options)
+    };
+    for log in ["t/_delta_log/0.json", "t/_delta_log", "t/.hoodie/0.commit", "t/metadata/v1.metadata.json"] {
+        let paths = [log, "t/day=1/0.parquet", "t2/0.csv"];
+        assert!(choose(paths, "*day=1*").unwrap_err().to_string().contains("Delta Lake"), "{log}");
+        assert_eq!(choose(paths, "t2/*").unwrap(), [2]);
+    }
+    assert!(choose(["_delta_log/0.json", "day=1/0.parquet", "day=1/1.parquet"], "day=1*").is_err());
+    assert_eq!(choose(["a.csv", "a.metadata.json", "b.csv"], "a.csv").unwrap(), [0]);
+}
+
+#[test]
+fn uncommitted_files_get_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let warns = || {
+        let mut archive = Vec::new();
+        pack_directory(directory.path(), &ReadOptions::default(), &mut archive, |_| ()).unwrap();
+        read(archive).summary.notes.iter().any(|note| note.code == "unfinished-write" && note.warning)
+    };
+    fs::write(directory.path().join("part-0.csv"), CLEAN).unwrap();
+    fs::create_dir_all(directory.path().join("_temporary/0")).unwrap();
+    assert!(!warns());
+    fs::write(directory.path().join("_temporary/0/part-1.csv"), CLEAN).unwrap();
+    assert!(warns());
+}
