@@ -153,7 +153,7 @@ fn invalid_connections_are_explained_without_their_secrets() {
         ("url = 'postgres://u:hunter2#@127.0.0.1/d'", "url is not valid"),
         ("url = 'ftp://u:hunter2@127.0.0.1/d'", "unknown scheme"),
         ("url = 'postgres://u:hunter2@127.0.0.1'", "names no database"),
-        ("url = 'postgres://u@127.0.0.1/d?password=hunter2'", "no parameter but sslmode"),
+        ("url = 'postgres://u@127.0.0.1/d?pasword=hunter2'", "the parameter 'pasword'"),
         (
             "url = 'mysql://u@127.0.0.1/d'\npasword = 'hunter2'",
             "unknown field 'pasword': expected url, user, password",
