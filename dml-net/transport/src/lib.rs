@@ -2,6 +2,8 @@
 //! clients for servers outside the cluster.
 
 mod compat;
+#[doc(hidden)]
+pub mod database_tls;
 pub mod discovery;
 #[doc(hidden)]
 pub mod external;

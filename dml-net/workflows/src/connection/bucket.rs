@@ -18,6 +18,8 @@ pub(crate) struct Bucket {
     /// The start of all keys, without a slash at either end.
     pub(super) prefix: String,
     pub(crate) settings: S3Settings,
+    /// Whether exports send `If-Match` and `If-None-Match`, which some stores reject.
+    pub(crate) conditional_writes: bool,
 }
 
 impl Bucket {

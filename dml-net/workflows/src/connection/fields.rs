@@ -31,6 +31,12 @@ impl<'a> Fields<'a> {
         self.take(name).map(|value| self.resolve(name, &value)).transpose()
     }
 
+    /// Returns a field that is `true` or `false`.
+    pub(super) fn flag(&mut self, name: &'static str) -> Result<Option<bool>, String> {
+        let Some(value) = self.take(name) else { return Ok(None) };
+        value.as_bool().map(Some).ok_or_else(|| format!("{name} must be true or false"))
+    }
+
     /// Like [`Self::text`], for a value that is sent in an HTTP header.
     pub(super) fn token(&mut self, name: &'static str) -> Result<Option<String>, String> {
         match self.text(name)? {
@@ -61,11 +67,15 @@ impl<'a> Fields<'a> {
 
     /// Returns the certificates of `ca_file`, if it is set.
     pub(super) fn ca_file(&mut self) -> Result<Option<RootCertificates>, String> {
-        let Some(path) = self.text("ca_file")? else { return Ok(None) };
+        self.text("ca_file")?.map(|path| self.roots("ca_file", &path)).transpose()
+    }
+
+    /// Reads the certificates in the file that the setting `name` gives.
+    pub(super) fn roots(&self, name: &str, path: &str) -> Result<RootCertificates, String> {
         let path = self.directory.join(path);
-        let pem = read_file(&path).map_err(|why| format!("ca_file: {why}"))?;
+        let pem = read_file(&path).map_err(|why| format!("{name}: {why}"))?;
         let roots = RootCertificates::from_pem(&pem);
-        roots.map(Some).ok_or_else(|| format!("ca_file: {} holds no valid PEM certificates", path.display()))
+        roots.ok_or_else(|| format!("{name}: {} holds no valid PEM certificates", path.display()))
     }
 
     /// Fails if a field has not been read.

@@ -3,6 +3,9 @@
 //! A definition holds only a connection's name. Addresses and secrets stay on the worker.
 
 mod bucket;
+mod database;
+mod database_url;
+mod encryption;
 mod fields;
 mod parse;
 mod redact;
@@ -12,8 +15,12 @@ mod service;
 use std::{collections::BTreeMap, fmt, path::Path, sync::Arc};
 
 use self::redact::Redactor;
-pub(super) use self::{bucket::Bucket, relative_path::check_path, service::Service};
-use dml_net_transport::external::RootCertificates;
+pub(super) use self::{
+    bucket::Bucket,
+    database::{Database, Dialect},
+    relative_path::check_path,
+    service::Service,
+};
 
 /// Maximum size of a connections file, and of a file that it refers to.
 const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -61,25 +68,6 @@ pub(super) enum Target {
     Database(Database),
     Bucket(Bucket),
     Service(Service),
-}
-
-/// The kind of a database server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Dialect {
-    Postgres,
-    Mysql,
-}
-
-/// The address and the credentials of a database.
-pub(super) struct Database {
-    pub(super) dialect: Dialect,
-    pub(super) host: String,
-    pub(super) port: u16,
-    pub(super) database: String,
-    pub(super) user: String,
-    pub(super) password: Option<String>,
-    /// The authorities that may sign the server's certificate, or `None` for an unencrypted connection.
-    pub(super) tls: Option<RootCertificates>,
 }
 
 impl Connections {

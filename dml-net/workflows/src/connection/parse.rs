@@ -1,6 +1,6 @@
 //! Parses the connections file, and collects its secrets. The scheme of a connection's `url` decides its kind.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dml_net_transport::s3::{S3Settings, is_bucket_name};
@@ -10,6 +10,7 @@ use url::Url;
 
 use super::{
     Bucket, Connection, Connections, Database, Dialect, Service, Target,
+    database_url::Parameters,
     fields::Fields,
     redact::Redactor,
     relative_path::{check_path, decode},
@@ -66,73 +67,29 @@ fn connection(
     let Value::Table(table) = table else { return Err(format!("expected a table: [{name}]")) };
     let mut fields = Fields::new(table, directory);
     let text = fields.text("url")?.ok_or_else(|| format!("url is missing: set it to {URL_FORMS}"))?;
-    let url = Url::parse(&text).ok().filter(|url| url.has_host() && url.fragment().is_none());
-    let url = url.ok_or_else(|| {
-        format!("url is not valid: expected {URL_FORMS}, with special characters percent-encoded")
-    })?;
-    let target = match url.scheme() {
-        "postgres" | "postgresql" => {
-            Target::Database(database(Dialect::Postgres, &url, &mut fields, secrets)?)
-        }
-        "mysql" | "mariadb" => Target::Database(database(Dialect::Mysql, &url, &mut fields, secrets)?),
-        "s3" => Target::Bucket(bucket(&url, &mut fields, secrets)?),
-        "http" | "https" => Target::Service(service(url, &mut fields, secrets)?),
-        _ => return Err(format!("url has an unknown scheme: expected {URL_FORMS}")),
-    };
+    let target = target(text.trim(), &mut fields, secrets)?;
     let owners = fields.take("owners").map(Value::try_into::<Vec<String>>).transpose();
     let owners = owners.map_err(|_| "owners must be a list of strings")?;
     fields.finish()?;
     Ok(Connection { name: name.into(), target, owners })
 }
 
-/// Returns the user and the password, from their fields or else from the URL.
-fn credentials(
-    url: &Url,
-    fields: &mut Fields<'_>,
-    secrets: &mut Vec<String>,
-) -> Result<(Option<String>, Option<String>), String> {
-    let user = fields.text("user")?.or_else(|| Some(decode(url.username())).filter(|user| !user.is_empty()));
-    let password = fields.text("password")?.or_else(|| url.password().map(decode));
-    secrets.extend(password.clone());
-    Ok((user, password))
-}
-
-fn database(
-    dialect: Dialect,
-    url: &Url,
-    fields: &mut Fields<'_>,
-    secrets: &mut Vec<String>,
-) -> Result<Database, String> {
-    let (user, password) = credentials(url, fields, secrets)?;
-    let user = user.ok_or("the user is missing: set user, or put USER@ before the host")?;
-    let database = decode(url.path().trim_start_matches('/'));
-    if database.is_empty() {
-        return Err("url names no database: append /DATABASE".into());
+fn target(text: &str, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Result<Target, String> {
+    let invalid =
+        || format!("url is not valid: expected {URL_FORMS}, with special characters percent-encoded");
+    if let Some((scheme, rest)) = text.split_once("://")
+        && let Some(dialect) = Dialect::of_scheme(scheme)
+    {
+        let parameters = Parameters::parse(rest).ok_or_else(invalid)?;
+        return Database::parse(dialect, parameters, fields, secrets).map(Target::Database);
     }
-    let mut tls =
-        fields.take("tls").map(|tls| tls.as_bool().ok_or("tls must be true or false")).transpose()?;
-    for (name, value) in url.query_pairs() {
-        let wanted = match (&*name, &*value) {
-            ("sslmode", "disable") => false,
-            ("sslmode", "require" | "verify-ca" | "verify-full") => true,
-            _ => return Err("url may have no parameter but sslmode=disable or sslmode=verify-full".into()),
-        };
-        if *tls.get_or_insert(wanted) != wanted {
-            return Err("tls contradicts the sslmode in url: remove one of them".into());
-        }
+    let url =
+        Url::parse(text).ok().filter(|url| url.has_host() && url.fragment().is_none()).ok_or_else(invalid)?;
+    match url.scheme() {
+        "s3" => bucket(&url, fields, secrets).map(Target::Bucket),
+        "http" | "https" => service(url, fields, secrets).map(Target::Service),
+        _ => Err(format!("url has an unknown scheme: expected {URL_FORMS}")),
     }
-    let roots = fields.ca_file()?;
-    if tls == Some(false) && roots.is_some() {
-        return Err("ca_file has no effect without TLS: remove it, or turn TLS on".into());
-    }
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_string();
-    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    let tls = tls.unwrap_or(!is_local || roots.is_some()).then(|| roots.unwrap_or_default());
-    let port = url.port().unwrap_or(match dialect {
-        Dialect::Postgres => 5432,
-        Dialect::Mysql => 3306,
-    });
-    Ok(Database { dialect, host, port, database, user, password, tls })
 }
 
 fn bucket(url: &Url, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Result<Bucket, String> {
@@ -193,11 +150,14 @@ fn bucket(url: &Url, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Resu
     if let Some(roots) = fields.ca_file()? {
         settings = settings.with_roots(roots);
     }
-    Ok(Bucket { name: name.into(), prefix: decode(prefix), settings })
+    let conditional_writes = fields.flag("conditional_writes")?.unwrap_or(true);
+    Ok(Bucket { name: name.into(), prefix: decode(prefix), settings, conditional_writes })
 }
 
 fn service(mut url: Url, fields: &mut Fields<'_>, secrets: &mut Vec<String>) -> Result<Service, String> {
-    let (user, password) = credentials(&url, fields, secrets)?;
+    let user = fields.text("user")?.or_else(|| Some(decode(url.username())).filter(|user| !user.is_empty()));
+    let password = fields.text("password")?.or_else(|| url.password().map(decode));
+    secrets.extend(password.clone());
     // Both succeed, because the URL has a host.
     let _ = url.set_password(None);
     let _ = url.set_username("");

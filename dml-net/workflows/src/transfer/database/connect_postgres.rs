@@ -1,7 +1,10 @@
 //! Connects to PostgreSQL.
 
-use dml_net_transport::external::tls_config;
-use tokio_postgres::{Client, Config, config::SslMode};
+use dml_net_transport::{database_tls::DatabaseTls, external::tls_config};
+use tokio_postgres::{
+    Client,
+    config::{SslMode, SslNegotiation},
+};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{CleanupGuard, KEEPALIVE, Source, postgres::failed};
@@ -17,14 +20,18 @@ pub(super) struct Session {
 impl Session {
     pub(super) async fn open(source: Source<'_>) -> Result<Self, StepError> {
         let database = source.database;
-        let mut config = Config::new();
-        config.host(&database.host).port(database.port).dbname(&database.database).user(&database.user);
-        config.application_name("dml").keepalives_idle(KEEPALIVE);
-        config.ssl_mode(if database.tls.is_some() { SslMode::Require } else { SslMode::Disable });
-        if let Some(password) = &database.password {
-            config.password(password);
+        let mut config = database.postgres_options(KEEPALIVE).map_err(|error| failed(source, &error))?;
+        config.connect_timeout(source.connect_timeout());
+        config.ssl_mode(match &database.tls {
+            None => SslMode::Disable,
+            Some(tls) if tls.is_optional => SslMode::Prefer,
+            Some(_) => SslMode::Require,
+        });
+        let tls = database.tls.as_ref().map_or_else(|| tls_config(None), DatabaseTls::config);
+        let mut tls = tls.map_err(|error| source.transport_error(error))?;
+        if config.get_ssl_negotiation() == SslNegotiation::Direct {
+            tls.alpn_protocols = vec![b"postgresql".to_vec()];
         }
-        let tls = tls_config(database.tls.as_ref()).map_err(|error| source.transport_error(error))?;
         let tls = MakeRustlsConnect::new(tls);
         let connected = source.connecting(config.connect(tls.clone())).await?;
         let (client, connection) = connected.map_err(|error| failed(source, &error))?;

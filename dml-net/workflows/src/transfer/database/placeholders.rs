@@ -1,5 +1,7 @@
 //! Finds the `:name` placeholders of a query, outside its strings, quoted names and comments.
 
+use sqlparser::tokenizer::{Token as SqlToken, Tokenizer};
+
 use crate::connection::Dialect;
 
 /// A part of a query.
@@ -12,29 +14,18 @@ pub(super) enum Token<'a> {
 
 /// Splits a query into tokens. Comments and semicolons at its end are left out, so that it can be a subquery.
 pub(super) fn tokenize(query: &str, dialect: Dialect) -> Vec<Token<'_>> {
+    let mut lexemes = lexemes(query, dialect).into_iter().peekable();
     let mut tokens = Vec::new();
     let mut significant = 0;
-    let mut rest = query;
     let mut follows_operand = false;
-    while let Some(first) = rest.chars().next() {
-        let comment = comment_length(rest, dialect);
-        let length = comment.unwrap_or_else(|| lexeme_length(rest, first, dialect));
-        let (text, after) = rest.split_at(length.min(rest.len()));
+    while let Some((kind, text)) = lexemes.next() {
         // Directly after a word, a colon belongs to an array slice such as `[1:n]`.
-        let name = after.starts_with(is_name_start).then(|| &after[..word_length(after, false)]);
-        match name.filter(|_| text == ":" && !follows_operand) {
-            Some(name) => {
-                tokens.push(Token::Placeholder(name));
-                rest = &after[name.len()..];
-                follows_operand = true;
-            }
-            None => {
-                tokens.push(Token::Text(text));
-                rest = after;
-                follows_operand = is_word_char(first);
-            }
-        }
-        if comment.is_none() && !first.is_whitespace() && first != ';' {
+        let may_bind = kind == SqlToken::Colon && !follows_operand;
+        let name =
+            lexemes.next_if(|(next, name)| may_bind && matches!(next, SqlToken::Word(_)) && is_name(name));
+        follows_operand = name.is_some() || text.starts_with(|c: char| c.is_alphanumeric() || c == '_');
+        tokens.push(name.map_or(Token::Text(text), |(_, name)| Token::Placeholder(name)));
+        if !matches!(kind, SqlToken::Whitespace(_) | SqlToken::SemiColon) {
             significant = tokens.len();
         }
     }
@@ -42,83 +33,111 @@ pub(super) fn tokenize(query: &str, dialect: Dialect) -> Vec<Token<'_>> {
     tokens
 }
 
-fn is_name_start(c: char) -> bool {
-    c.is_ascii_alphabetic() || c == '_'
+fn is_name(word: &str) -> bool {
+    word.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
 }
 
-fn is_word_char(c: char) -> bool {
-    c.is_alphanumeric() || c == '_'
-}
-
-fn word_length(text: &str, allows_dollar: bool) -> usize {
-    text.find(|c| !(is_word_char(c) || allows_dollar && c == '$')).unwrap_or(text.len())
-}
-
-/// Returns the length of the comment at the start of `text`, if there is one.
-fn comment_length(text: &str, dialect: Dialect) -> Option<usize> {
-    let is_line_comment = match dialect {
-        Dialect::Postgres => text.starts_with("--"),
-        Dialect::Mysql => {
-            text.starts_with('#')
-                || text.strip_prefix("--").is_some_and(|rest| rest.starts_with(char::is_whitespace))
+/// Returns sqlparser's tokens, each with its text in the query.
+fn lexemes(query: &str, dialect: Dialect) -> Vec<(SqlToken, &str)> {
+    let mut tokens = Vec::new();
+    // What follows an error, such as an unclosed string, is passed on for the server to report.
+    let _ = Tokenizer::new(&dialect, &simplified(query)).tokenize_with_location_into_buf(&mut tokens);
+    let mut lexemes = Vec::new();
+    let mut characters = query.chars();
+    let mut position: (u64, u64) = (1, 1);
+    for token in tokens {
+        let rest = characters.as_str();
+        while position < (token.span.end.line, token.span.end.column)
+            && let Some(c) = characters.next()
+        {
+            position = if c == '\n' { (position.0 + 1, 1) } else { (position.0, position.1 + 1) };
         }
-    };
-    if is_line_comment {
-        return Some(text.find('\n').unwrap_or(text.len()));
+        lexemes.push((token.token, &rest[..rest.len() - characters.as_str().len()]));
     }
-    if !text.starts_with("/*") {
-        return None;
+    if !characters.as_str().is_empty() {
+        lexemes.push((SqlToken::EOF, characters.as_str()));
     }
-    let mut depth = 1;
-    let mut position = 2;
-    while depth > 0 && position < text.len() {
-        let pair = text.as_bytes().get(position..position + 2);
-        let closes = pair == Some(b"*/");
-        // Only PostgreSQL nests comments.
-        let opens = pair == Some(b"/*") && dialect == Dialect::Postgres;
-        depth += i32::from(opens) - i32::from(closes);
-        position += if opens || closes { 2 } else { 1 };
-    }
-    Some(position)
+    lexemes
 }
 
-/// Returns the length of the string, quoted name, word or symbol at the start of `text`.
-fn lexeme_length(text: &str, first: char, dialect: Dialect) -> usize {
-    let is_mysql = dialect == Dialect::Mysql;
-    match first {
-        '\'' | '"' => quoted_length(text, is_mysql),
-        '`' if is_mysql => quoted_length(text, false),
-        'e' | 'E' if !is_mysql && text[1..].starts_with('\'') => 1 + quoted_length(&text[1..], true),
-        '$' if !is_mysql => dollar_quoted_length(text).unwrap_or(1),
-        ':' if text.starts_with("::") => 2,
-        _ if is_word_char(first) => word_length(text, true),
-        _ => first.len_utf8(),
+/// Replaces, one for one, the characters by which sqlparser would misread `(a)._b`, `||/* … */` and `E'\xC3\xA9'`.
+fn simplified(query: &str) -> String {
+    let previous = std::iter::once(' ').chain(query.chars());
+    let characters = query.chars().zip(previous).map(|(c, previous)| match c {
+        '.' | '|' => ',',
+        _ if previous == '\\' && c.is_ascii_alphanumeric() => 'n',
+        _ => c,
+    });
+    characters.collect()
+}
+
+/// The rules for words, quotes and comments. sqlparser's own dialects misplace the tokens of `/*! … */`, and take a
+/// comment that touches an operator for a part of it.
+impl sqlparser::dialect::Dialect for Dialect {
+    fn is_identifier_start(&self, c: char) -> bool {
+        c.is_alphabetic() || c == '_' || (c == '$' && *self == Self::Mysql)
+    }
+
+    fn is_identifier_part(&self, c: char) -> bool {
+        c.is_alphanumeric() || c == '_' || c == '$'
+    }
+
+    fn is_delimited_identifier_start(&self, c: char) -> bool {
+        matches!((*self, c), (Self::Postgres, '"') | (Self::Mysql, '`'))
+    }
+
+    fn supports_string_literal_backslash_escape(&self) -> bool {
+        *self == Self::Mysql
+    }
+
+    fn supports_string_escape_constant(&self) -> bool {
+        *self == Self::Postgres
+    }
+
+    fn supports_nested_comments(&self) -> bool {
+        *self == Self::Postgres
+    }
+
+    fn supports_hash_comment(&self) -> bool {
+        *self == Self::Mysql
+    }
+
+    fn requires_single_line_comment_whitespace(&self) -> bool {
+        *self == Self::Mysql
     }
 }
 
-/// Returns the length up to and including the closing quote. A doubled quote does not close it.
-fn quoted_length(text: &str, has_escapes: bool) -> usize {
-    let bytes = text.as_bytes();
-    let mut position = 1;
-    while let Some(&byte) = bytes.get(position) {
-        let is_quote = byte == bytes[0];
-        if has_escapes && byte == b'\\' || is_quote && bytes.get(position + 1) == Some(&byte) {
-            position += 2;
-        } else if is_quote {
-            return position + 1;
-        } else {
-            position += 1;
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn marked(query: &str, dialect: Dialect) -> String {
+        let parts = tokenize(query, dialect).into_iter().map(|token| match token {
+            Token::Text(text) => text.to_string(),
+            Token::Placeholder(name) => format!("<{name}>"),
+        });
+        parts.collect()
+    }
+
+    #[test]
+    fn only_placeholders_change() {
+        for (dialect, query) in [
+            (Dialect::Postgres, "select 'é'':no', \":no\",\r\n:yes::date, a[1:no], a[b:no], x>=:yes"),
+            (Dialect::Postgres, r"select '\', :yes, E'\xC3\xA9\':no', (a)._b, 1.5, :yes"),
+            (Dialect::Postgres, "select $$:no$$, $t$ ' :no $t$, a$b$, j #> :yes"),
+            (Dialect::Postgres, "select a ||/* /* ' */ :no */ :yes >--:no\n:yes"),
+            (Dialect::Postgres, "select :yes, 'unclosed :no;"),
+            (Dialect::Mysql, r#"select '\':no', "\":no", `:no`, @a:=:yes, $a$, 1--:yes"#),
+            (Dialect::Mysql, "select /*!50000 :no */ /* /* */ :yes #:no '\n, :yes -- :no\n, 1"),
+        ] {
+            assert_eq!(marked(query, dialect), query.replace(":yes", "<yes>"));
         }
     }
-    text.len()
-}
 
-/// Returns the length of a string such as `$tag$…$tag$`.
-fn dollar_quoted_length(text: &str) -> Option<usize> {
-    let tag_end = 1 + word_length(&text[1..], false);
-    if !text[tag_end..].starts_with('$') || text[1..].starts_with(|c: char| c.is_ascii_digit()) {
-        return None;
+    #[test]
+    fn the_end_of_a_statement_is_left_out() {
+        for dialect in [Dialect::Postgres, Dialect::Mysql] {
+            assert_eq!(marked("select :end ; /* a */ ; -- b\n", dialect), "select <end>");
+        }
     }
-    let (delimiter, rest) = text.split_at(tag_end + 1);
-    Some(rest.find(delimiter).map_or(text.len(), |end| end + 2 * delimiter.len()))
 }
