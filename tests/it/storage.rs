@@ -1,6 +1,7 @@
 //! Tables in an object store, against a mock. `tests/s3/storage.sh` runs the programs against a real one.
 
 mod collection;
+mod compatibility;
 mod faults;
 mod forks;
 pub(crate) mod store;

@@ -13,7 +13,11 @@ pub(super) fn describe(failure: &S3Failure, url: &S3Url, settings: &S3Settings) 
     let error = store_error(failure, &url.to_string(), &settings.endpoint);
     let is_rejection = matches!(
         failure,
-        S3Failure::UnknownKey | S3Failure::WrongSecret | S3Failure::InvalidToken | S3Failure::Denied
+        S3Failure::UnknownKey
+            | S3Failure::WrongSecret
+            | S3Failure::InvalidToken
+            | S3Failure::Denied
+            | S3Failure::Refused(_)
     );
     match settings.credential_source().filter(|_| is_rejection) {
         Some(source) => error.add_hint(&format!("the credentials came from {source}")),

@@ -10,7 +10,14 @@
 //!
 //! Both names are random. A cluster uses only the directories of its own db nodes, so clusters can share a URL.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use dml_core::{Digest, id::Digester};
@@ -57,6 +64,7 @@ const READ_ATTEMPTS: usize = 3;
 pub struct Storage {
     url: S3Url,
     store: AmazonS3,
+    single_deletes: Arc<SingleDeletes>,
     /// The time for which a request is retried during an outage. The default is 30 s.
     pub retry_timeout: Duration,
     /// The interval at which db nodes remove the objects of deleted resources. The default is a minute.
@@ -67,6 +75,13 @@ pub struct Storage {
     /// The local disk space for each temporary file of an upload, of which the rest is kept in the bucket. The default
     /// is 256 MiB.
     pub local_spool_bytes: u64,
+}
+
+/// The fallback for a store that lacks `DeleteObjects`.
+struct SingleDeletes {
+    store: AmazonS3,
+    /// Set once the fallback has worked where a bulk delete failed.
+    is_needed: AtomicBool,
 }
 
 /// An error in the settings of a [`Storage`].
@@ -100,9 +115,11 @@ impl Storage {
     /// Like [`Self::from_env`], with explicit settings.
     pub fn new(url: &str, settings: &S3Settings) -> Result<Self, StorageError> {
         let parsed = S3Url::parse(url)?;
-        let store = settings.open(&parsed.bucket);
+        let invalid = |failure: S3Failure| StorageError(with_hint(&failure, failure.hint().as_deref()));
+        let fallback = settings.open_without_bulk_delete(&parsed.bucket).map_err(invalid)?;
         Ok(Self {
-            store: store.map_err(|failure| StorageError(with_hint(&failure, failure.hint().as_deref())))?,
+            store: settings.open(&parsed.bucket).map_err(invalid)?,
+            single_deletes: Arc::new(SingleDeletes { store: fallback, is_needed: AtomicBool::new(false) }),
             url: parsed,
             retry_timeout: Duration::from_secs(30),
             collect_interval: Duration::from_secs(60),
@@ -205,11 +222,31 @@ impl Storage {
     /// Removes the objects with these names from a prefix.
     #[doc(hidden)]
     pub async fn delete(&self, prefix: &str, names: &[String]) -> Result<(), Problem> {
-        let delete = || {
-            let paths: Vec<_> = names.iter().map(|name| Ok(self.path(&format!("{prefix}/{name}")))).collect();
-            self.store.delete_stream(stream::iter(paths).boxed()).try_collect::<Vec<_>>()
-        };
-        self.retry(delete).await.map(drop)
+        let paths: Vec<_> = names.iter().map(|name| self.path(&format!("{prefix}/{name}"))).collect();
+        self.retry(|| self.delete_paths(paths.clone())).await.map(drop)
+    }
+
+    async fn delete_paths(&self, paths: Vec<Path>) -> Result<(), StoreError> {
+        let fallback = &self.single_deletes;
+        if !fallback.is_needed.load(Ordering::Relaxed) {
+            let deleted = self.store.delete_stream(stream::iter(paths.clone()).map(Ok).boxed());
+            let Err(error) = deleted.try_collect::<Vec<_>>().await else { return Ok(()) };
+            // Stores refuse an unknown operation with various statuses.
+            let failure = S3Failure::of(&error);
+            if failure.is_transient() && !failure.is_not_implemented() {
+                return Err(error);
+            }
+        }
+        let mut deleted = fallback.store.delete_stream(stream::iter(paths).map(Ok).boxed());
+        while let Some(result) = deleted.next().await {
+            if let Err(error) = result
+                && S3Failure::of(&error) != S3Failure::NotFound
+            {
+                return Err(error);
+            }
+        }
+        fallback.is_needed.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Reads a chunk and verifies its digest.

@@ -26,12 +26,17 @@ pub(crate) struct StoreState {
     pub(crate) fault: Option<(usize, u16, &'static str)>,
     /// The number of downloads still to corrupt in transit.
     pub(crate) garbled_reads: usize,
+    /// The status and the error code for every `DeleteObjects`.
+    pub(crate) bulk_delete_fault: Option<(u16, &'static str)>,
+    pub(crate) lacks_conditional_writes: bool,
+    /// Whether equal content is listed with different ETags, as with SSE-KMS.
+    pub(crate) lists_opaque_etags: bool,
 }
 
 #[derive(Clone)]
 pub(crate) struct MockStore {
     state: Arc<Mutex<StoreState>>,
-    endpoint: String,
+    pub(crate) endpoint: String,
 }
 
 impl MockStore {
@@ -96,9 +101,18 @@ async fn handle(
         *count -= 1;
         return error(*status, code);
     }
+    let is_conditional = head.headers.contains_key("if-match") || head.headers.contains_key("if-none-match");
     match head.method {
         Method::GET if key.is_empty() => list(&state, &query).into_response(),
-        Method::POST => delete(&mut state, std::str::from_utf8(&body).unwrap()).into_response(),
+        Method::POST => match state.bulk_delete_fault {
+            Some((status, code)) => error(status, code),
+            None => delete(&mut state, std::str::from_utf8(&body).unwrap()).into_response(),
+        },
+        Method::DELETE => match state.objects.remove(key) {
+            Some(_) => StatusCode::NO_CONTENT.into_response(),
+            None => error(404, "NoSuchKey"),
+        },
+        Method::PUT if is_conditional && state.lacks_conditional_writes => error(501, "NotImplemented"),
         Method::PUT => {
             if let Some(source) = head.headers.get("x-amz-copy-source") {
                 body = state.objects[source.to_str().unwrap().split_once("tables/").unwrap().1].0.clone();
@@ -134,7 +148,7 @@ fn list(state: &StoreState, query: &BTreeMap<String, String>) -> String {
                 "<Contents><Key>{key}</Key><Size>{}</Size><ETag>{}</ETag>\
                  <LastModified>2026-01-{:02}T00:00:00Z</LastModified></Contents>",
                 bytes.len(),
-                etag(bytes),
+                if state.lists_opaque_etags { etag(key.as_bytes()) } else { etag(bytes) },
                 day + 1
             ),
         });

@@ -142,8 +142,17 @@ impl Upload {
         for other in listed.iter().filter(|other| **other != prefix.name) {
             let existing = fingerprints(storage.list(other).await?);
             for (name, fingerprint) in fingerprints(storage.list(&prefix.name).await?) {
-                if existing.get(&name) != Some(&fingerprint) {
-                    storage.copy(&prefix.key(&name), &format!("{other}/{name}")).await?;
+                let key = format!("{other}/{name}");
+                let is_intact = match existing.get(&name) {
+                    Some(found) if *found == fingerprint => true,
+                    // With SSE-KMS, equal content has different ETags. A chunk's name is its digest.
+                    Some(_) => {
+                        matches!(storage.digest(&key).await, Ok(Some(digest)) if digest.to_string() == name)
+                    }
+                    None => false,
+                };
+                if !is_intact {
+                    storage.copy(&prefix.key(&name), &key).await?;
                 }
             }
         }

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use dml_compute::table::ReadOptions;
 use dml_net_transport::s3::{S3Failure, S3Settings, S3Url};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{Error, GetOptions, GetRange, ObjectStore, aws::AmazonS3};
 
 use super::{
@@ -34,32 +34,46 @@ pub(super) async fn open(
             Err(error) => return Err(error),
         }
     }
-    let parts = list(&store, &place).await?;
+    let parts = list(settings, &store, &place).await?;
     if parts.is_empty() {
         return empty.ok_or_else(|| place.error(S3Failure::NotFound));
     }
     pack(&url.to_string(), parts, options)
 }
 
-async fn list(store: &AmazonS3, prefix: &Place) -> Result<Vec<Part>, SourceError> {
+async fn list(settings: &S3Settings, store: &AmazonS3, prefix: &Place) -> Result<Vec<Part>, SourceError> {
     let url = &prefix.url;
-    let mut objects = store.list(Some(&url.path));
+    let mut objects = settings.list(url).map_err(|failure| prefix.error(failure))?;
     let mut parts = Vec::new();
-    while let Some(meta) = objects.try_next().await.map_err(|error| prefix.failed(&error))? {
-        // An empty object has no rows. Most are markers of directories, which look like files in a listing.
-        if meta.size == 0 {
+    while let Some(listed) = objects.try_next().await.map_err(|error| prefix.failed(&error))? {
+        // An empty object has no rows.
+        if listed.bytes == 0 || listed.is_folder_marker() {
             continue;
         }
-        let path = meta.location.as_ref().strip_prefix(url.path.as_ref()).unwrap_or_default();
-        let path = path.trim_start_matches('/').to_string();
-        let mut place = prefix.clone();
-        place.url.path = meta.location;
-        let object = Object { store: store.clone(), place, e_tag: meta.e_tag, bytes: meta.size };
-        parts
-            .push(Part { path, content: Content { bytes: Some(meta.size), chunks: download(object, None) } });
+        let chunks = match listed.location {
+            Some(location) => {
+                let mut place = prefix.clone();
+                place.url.path = location;
+                download(
+                    Object { store: store.clone(), place, e_tag: listed.e_tag, bytes: listed.bytes },
+                    None,
+                )
+            }
+            None => unreadable(url, &listed.name),
+        };
+        parts.push(Part { path: listed.name, content: Content { bytes: Some(listed.bytes), chunks } });
         check_count(&url.to_string(), parts.len())?;
     }
     Ok(parts)
+}
+
+/// Returns the content of a key that no request can name. It fails only if the key is a part of the table.
+fn unreadable(prefix: &S3Url, name: &str) -> Chunks {
+    let why = format!(
+        "the key {name:?} cannot be read, because a segment is empty or '.': rename it, or choose other files with \
+         --member"
+    );
+    stream::iter([Err(SourceError::Unusable { url: prefix.to_string(), why })]).boxed()
 }
 
 /// A key in a store.

@@ -92,6 +92,9 @@ pub enum S3Failure {
     /// Any other error, with the store's message.
     #[error("{0}")]
     Other(String),
+    /// The store denied access, and gave a reason other than a missing S3 permission, with its code.
+    #[error("access denied: {0}")]
+    Refused(String),
 }
 
 impl S3Failure {
@@ -125,7 +128,7 @@ impl S3Failure {
                 StoreError::PermissionDenied { .. } | StoreError::Unauthenticated { .. }
             ) =>
             {
-                Self::Denied
+                Self::denial(&text)
             }
             _ if text.contains("Received redirect") || text.contains("status code: 3") => Self::WrongEndpoint,
             code if code == "InternalError" || text.contains("status code: 5") => {
@@ -133,6 +136,27 @@ impl S3Failure {
             }
             _ => Self::Other(summarize(&text)),
         }
+    }
+
+    /// Classifies a 401 or 403, which also stands for archived objects, encryption keys and quotas.
+    fn denial(text: &str) -> Self {
+        let adds_nothing = |message: &str| {
+            message.trim_end_matches('.').eq_ignore_ascii_case("access denied")
+                || message.contains("no identity-based policy allows the s3:")
+        };
+        match (xml_element(text, "Code"), xml_element(text, "Message")) {
+            (None, _) => Self::Denied,
+            (Some("AccessDenied"), message) if message.is_none_or(adds_nothing) => Self::Denied,
+            (Some(code), None) => Self::Refused(summarize(code)),
+            (Some(_), Some(_)) => Self::Refused(summarize(text)),
+        }
+    }
+
+    /// Returns `true` if the store lacks the operation, or one of its headers.
+    #[doc(hidden)]
+    pub fn is_not_implemented(&self) -> bool {
+        let (Self::ServerError(why) | Self::Other(why)) = self else { return false };
+        why.contains("NotImplemented") || why.contains("status code: 501")
     }
 
     /// Returns `true` if the same operation may succeed later without a change to the configuration.
@@ -150,6 +174,8 @@ impl S3Failure {
     /// Returns a remedy for settings that came from the environment.
     pub fn hint(&self) -> Option<String> {
         const TRUST: &str = "set AWS_CA_BUNDLE to a file of trusted CA certificates";
+        const GRANT: &str =
+            "reading needs s3:GetObject and s3:ListBucket on this bucket, and writing s3:PutObject";
         let hint = match self {
             Self::Tls(_) => TRUST,
             Self::Unreachable(why) if why.contains("certificate") => TRUST,
@@ -166,13 +192,22 @@ impl S3Failure {
             Self::ClockSkew => "set this machine's clock",
             Self::WrongRegion(region) => return Some(format!("set AWS_REGION={region}")),
             Self::WrongEndpoint => "set AWS_REGION or AWS_ENDPOINT_URL to match the bucket",
-            Self::Denied => {
-                "reading needs s3:GetObject and s3:ListBucket on this bucket, and writing s3:PutObject"
+            Self::Denied => GRANT,
+            Self::Refused(why) if why.starts_with("InvalidObjectState") => {
+                "restore the archived object first"
             }
+            Self::Refused(why) if why.contains("kms:") || why.contains("KMS") => {
+                "reading needs kms:Decrypt on the encryption key, and writing also kms:GenerateDataKey"
+            }
+            Self::Refused(why) if why.starts_with("AccessDenied") => GRANT,
             Self::Other(why) if why.to_ascii_lowercase().contains("checksum") => {
                 "if the store does not support checksums, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
             }
-            Self::ServerError(_) | Self::Credentials(_) | Self::NotFound | Self::Other(_) => return None,
+            Self::ServerError(_)
+            | Self::Credentials(_)
+            | Self::NotFound
+            | Self::Other(_)
+            | Self::Refused(_) => return None,
         };
         Some(hint.into())
     }

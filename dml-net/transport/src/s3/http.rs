@@ -15,7 +15,7 @@ use object_store::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::error::{S3Failure, TransportError, is_region};
+use super::error::{S3Failure, TransportError, is_region, xml_element};
 use crate::{
     external::{ExternalClient, Network, READ_TIMEOUT, backoff, response_timeout, retry_after, root_cause},
     proxy::Proxies,
@@ -119,7 +119,7 @@ impl HttpService for BucketService {
             }
             // The status decides, because the response to a HEAD request has no error code.
             if !matches!(response.status().as_u16(), 429 | 503) {
-                return Ok(response);
+                return check_request_timeout(response).await;
             }
             if self.max_attempts.map_or(Instant::now() >= deadline, |limit| attempt >= limit) {
                 return Err(give_up(S3Failure::Throttled));
@@ -133,6 +133,22 @@ impl HttpService for BucketService {
             attempt += 1;
         }
     }
+}
+
+/// Turns `RequestTimeout`, which S3 sends with the status 400, into an error that `object_store` retries.
+async fn check_request_timeout(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let status = response.status().as_u16();
+    if !matches!(status, 400 | 408) {
+        return Ok(response);
+    }
+    let (head, body) = response.into_parts();
+    let body = body.bytes().await?;
+    if status == 408 || xml_element(&String::from_utf8_lossy(&body), "Code") == Some("RequestTimeout") {
+        let failure = S3Failure::ServerError("RequestTimeout: the request did not arrive in time".into());
+        // The store has not acted on the request, so even a conditional write can be repeated.
+        return Err(HttpError::new(HttpErrorKind::Request, failure));
+    }
+    Ok(HttpResponse::from_parts(head, body.into()))
 }
 
 /// Wraps a response body so that it fails after [`READ_TIMEOUT`] without data.

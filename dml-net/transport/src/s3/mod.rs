@@ -9,15 +9,19 @@ mod credentials;
 mod environment;
 mod error;
 mod http;
+mod listing;
 mod profiles;
 mod settings;
 mod upload;
 mod url;
 
-#[doc(hidden)]
-pub use self::upload::{PART_BYTES, put_parts};
 pub use self::{
     error::{S3ConfigError, S3Failure},
     settings::S3Settings,
     url::{S3Url, is_bucket_name},
+};
+#[doc(hidden)]
+pub use self::{
+    listing::ListedObject,
+    upload::{PART_BYTES, put_parts},
 };

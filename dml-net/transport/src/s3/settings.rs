@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use hyper::HeaderMap;
-use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
+use object_store::{
+    aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum},
+    client::HttpConnector,
+};
 
 use super::{
     chain::Chain,
@@ -113,12 +116,25 @@ impl S3Settings {
     /// them conditional, for which `object_store` has no option.
     #[doc(hidden)]
     pub fn open_with(&self, bucket: &str, completion_headers: HeaderMap) -> Result<AmazonS3, S3Failure> {
-        let service = BucketService {
+        self.builder(bucket, self.service(completion_headers)?).build().map_err(|error| S3Failure::of(&error))
+    }
+
+    /// Creates a client that deletes each object with a request of its own.
+    pub(crate) fn open_without_bulk_delete(&self, bucket: &str) -> Result<AmazonS3, S3Failure> {
+        let builder = self.builder(bucket, self.service(HeaderMap::new())?);
+        builder.with_disable_bulk_delete(true).build().map_err(|error| S3Failure::of(&error))
+    }
+
+    pub(super) fn service(&self, completion_headers: HeaderMap) -> Result<BucketService, S3Failure> {
+        Ok(BucketService {
             service: HyperService::new(&self.endpoint, &self.network)?,
             region: self.region.clone(),
             max_attempts: self.max_attempts,
             completion_headers,
-        };
+        })
+    }
+
+    pub(super) fn builder(&self, bucket: &str, service: impl HttpConnector) -> AmazonS3Builder {
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&self.region)
@@ -134,6 +150,6 @@ impl S3Settings {
             // The signature needs this digest anyway.
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
-        builder.build().map_err(|error| S3Failure::of(&error))
+        builder
     }
 }

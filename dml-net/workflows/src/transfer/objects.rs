@@ -4,9 +4,10 @@ use std::{borrow::Cow, io};
 
 use axum::body::Bytes;
 use dml_compute::table::ReadOptions;
+use dml_core::Note;
 use dml_net_client::source::{SourceError, TableSource};
 use dml_net_protocol::{format::size, literal};
-use dml_net_transport::s3::{self, PART_BYTES, S3Failure, S3Url};
+use dml_net_transport::s3::{self, ListedObject, PART_BYTES, S3Failure, S3Url};
 use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
 use hyper::{
     HeaderMap,
@@ -26,6 +27,11 @@ const EXPORT_METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("dml-export
 
 /// Maximum number of keys that a sensor looks at in one poll.
 const MAX_LISTED_KEYS: usize = 100_000;
+
+/// Returns `true` below a directory such as `_temporary`, which a table's reader skips too.
+fn is_in_hidden_directory(name: &str) -> bool {
+    name.rsplit('/').skip(1).any(|directory| directory.starts_with(['.', '_']) && !directory.contains('='))
+}
 
 impl Location<'_, Bucket> {
     pub(super) fn key(&self) -> Result<Path, StepError> {
@@ -64,13 +70,16 @@ impl Location<'_, Bucket> {
         }
     }
 
-    /// Returns the object's metadata if it exists. For a prefix, returns that of the newest object below it.
-    pub(super) async fn newest(&self) -> Result<Option<ObjectMeta>, StepError> {
+    /// Returns the object's metadata if it exists. For a prefix, returns that of the newest object below it,
+    /// other than folder markers and files in hidden directories.
+    pub(super) async fn newest(&self, context: &StepContext) -> Result<Option<ObjectMeta>, StepError> {
         if !self.is_prefix() {
             return Ok(self.head().await?.map(|object| object.meta));
         }
-        let prefix = self.key()?;
-        let mut objects = self.open(HeaderMap::new())?.list(Some(&prefix)).enumerate();
+        let url = literal!(S3Url { bucket: self.target.name.clone(), path: self.key()? });
+        let mut objects =
+            self.target.settings.list(&url).map_err(|failure| self.explain(&failure))?.enumerate();
+        let mut skipped = None;
         let mut newest: Option<ObjectMeta> = None;
         while let Some((position, object)) = objects.next().await {
             if position == MAX_LISTED_KEYS {
@@ -79,13 +88,26 @@ impl Location<'_, Bucket> {
                 return Err(StepError::permanent(why));
             }
             let object = object.map_err(|error| self.failed(&error))?;
-            // Consoles create an empty object for a directory.
-            let is_directory = object.location == prefix;
-            if !is_directory
-                && newest.as_ref().is_none_or(|newest| newest.last_modified <= object.last_modified)
-            {
-                newest = Some(object);
+            if object.is_folder_marker() || is_in_hidden_directory(&object.name) {
+                continue;
             }
+            let ListedObject { name, location, bytes, last_modified, e_tag, .. } = object;
+            let Some(location) = location else {
+                skipped = skipped.or(Some(name));
+                continue;
+            };
+            if newest.as_ref().is_none_or(|newest| newest.last_modified <= last_modified) {
+                newest = Some(ObjectMeta { location, last_modified, size: bytes, e_tag, version: None });
+            }
+        }
+        if let Some(name) = skipped {
+            let message = format!(
+                "{url} has keys with an empty segment, such as {name:?}, which cannot be read: rename them"
+            );
+            if newest.is_none() {
+                return Err(StepError::permanent(message));
+            }
+            context.add_notes(&[Note::warning("skipped-files", message)]);
         }
         Ok(newest)
     }
@@ -93,6 +115,7 @@ impl Location<'_, Bucket> {
     /// Writes the object, unless an earlier attempt has. Returns `true` if this attempt wrote it.
     ///
     /// The write is conditional on the state that was just read, so of two overlapping attempts only one succeeds.
+    /// Without `conditional_writes`, both may.
     pub(super) async fn put(
         &self,
         table: &EncodedTable,
@@ -110,6 +133,7 @@ impl Location<'_, Bucket> {
                     self.url()?
                 )));
             }
+            Some(_) if !self.target.conditional_writes => None,
             Some(object) => {
                 Some(object.meta.e_tag.ok_or_else(|| StepError::permanent("the store sent no ETag"))?)
             }
@@ -139,13 +163,13 @@ impl Location<'_, Bucket> {
         let mut content = Vec::new();
         File::from_std(table.reopen()?).read_to_end(&mut content).await?;
         let update = |e_tag| PutMode::Update(UpdateVersion { e_tag: Some(e_tag), version: None });
-        let options = PutOptions {
-            mode: previous.map_or(PutMode::Create, update),
-            attributes,
-            ..PutOptions::default()
+        let mode = match self.target.conditional_writes {
+            true => previous.map_or(PutMode::Create, update),
+            false => PutMode::Overwrite,
         };
+        let options = PutOptions { mode, attributes, ..PutOptions::default() };
         let put = self.open(HeaderMap::new())?.put_opts(&self.key()?, content.into(), options).await;
-        put.map(drop).map_err(|error| self.failed(&error))
+        put.map(drop).map_err(|error| self.write_failed(&error))
     }
 
     async fn put_parts(
@@ -159,14 +183,30 @@ impl Location<'_, Bucket> {
             Some(e_tag) => (header::IF_MATCH, HeaderValue::try_from(e_tag).map_err(StepError::new)?),
             None => (header::IF_NONE_MATCH, HeaderValue::from_static("*")),
         };
-        let store = self.open(HeaderMap::from_iter([condition]))?;
+        let store = self.open(HeaderMap::from_iter(self.target.conditional_writes.then_some(condition)))?;
         let file = File::from_std(table.reopen()?);
         let report = |sent| context.progress(format!("{} of {} sent", size(sent), size(table.bytes)));
         let put = s3::put_parts(&store, &self.key()?, attributes, file, table.bytes, report).await;
-        put.map_err(|error| self.failed(&error))
+        put.map_err(|error| self.write_failed(&error))
+    }
+
+    fn write_failed(&self, error: &Error) -> StepError {
+        let failed = self.failed(error);
+        if self.target.conditional_writes && S3Failure::of(error).is_not_implemented() {
+            let remedy =
+                "if the store lacks conditional writes, set conditional_writes = false in the connection";
+            return StepError::permanent(format!("{failed}: {remedy}"));
+        }
+        failed
     }
 
     fn failed(&self, error: &Error) -> StepError {
+        if matches!(error, Error::InvalidPath { .. }) {
+            return StepError::permanent(format!(
+                "{}: rename the object",
+                self.explain(&S3Failure::of(error))
+            ));
+        }
         match matches!(error, Error::AlreadyExists { .. } | Error::Precondition { .. }) {
             true => {
                 self.explain(&S3Failure::Other("another writer changed the object during the export".into()))
@@ -176,6 +216,7 @@ impl Location<'_, Bucket> {
     }
 
     fn explain(&self, failure: &S3Failure) -> StepError {
+        let general_hint = failure.hint().map(|hint| format!(": {hint}")).unwrap_or_default();
         let (hint, is_permanent) = match failure {
             S3Failure::Tls(_) => (": set ca_file", true),
             S3Failure::Unreachable(why) if why.contains("certificate") => (": set ca_file", false),
@@ -189,6 +230,7 @@ impl Location<'_, Bucket> {
             S3Failure::Denied => {
                 (": check the keys, which need s3:GetObject, s3:PutObject and s3:ListBucket", true)
             }
+            S3Failure::Refused(_) => (general_hint.as_str(), true),
             S3Failure::NoCredentials(_) => (": set access_key_id and secret_access_key, or profile", false),
             S3Failure::Throttled
             | S3Failure::ServerError(_)

@@ -3,13 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
-use dml_compute::table::to_json_rows;
 use dml_net_protocol::format::parse_duration;
 use hyper::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use tokio::sync::mpsc;
 
 use super::{
     database::{Query, Source, check_query},
@@ -138,10 +136,11 @@ impl WaitArguments {
             Remote::Object(object) => {
                 require_unset("with a bucket", &self.http_arguments())?;
                 // A store reports whole seconds.
-                Ok(match object.newest().await? {
+                Ok(match object.newest(context).await? {
                     None => Err(format!("there is no object at {}", object.url()?)),
                     Some(found) if found.last_modified.timestamp() < since_ms.div_euclid(1000) => {
-                        Err(format!("{} is too old", object.target.url(&found.location)))
+                        let url = object.target.url(&found.location);
+                        Err(format!("{url} is too old: its upload began at {}", found.last_modified))
                     }
                     Some(found) => Ok(WaitOutputs {
                         path: Some(object.target.path_of(&found.location).into()),
@@ -155,19 +154,16 @@ impl WaitArguments {
 
     /// Runs the query on a connection of its own, which is closed before the next pause.
     async fn poll_database(&self, query: &str, context: &StepContext) -> Result<Poll, StepError> {
-        let (sender, mut batches) = mpsc::channel(2);
         let query = Query::new(query, &self.bind, context);
-        Source::of(self.connection.as_deref(), context)?.read(&query, 1, sender).await?;
-        let Some(batch) = batches.recv().await else {
+        let (row, notes) = Source::of(self.connection.as_deref(), context)?.first_row(&query).await?;
+        let Some((_, first_value)) = row.first() else {
             return Ok(Err("the query returned no rows".into()));
         };
-        let first_value = batch.project(&[0]).map_err(StepError::new)?;
-        let first_value = to_json_rows(&first_value).into_iter().flatten().next().unwrap_or_default().1;
-        if first_value.is_null() || first_value == false || first_value.as_f64() == Some(0.0) {
+        if first_value.is_null() || *first_value == false || first_value.as_f64() == Some(0.0) {
             return Ok(Err(format!("the query returned {first_value}")));
         }
-        let row = to_json_rows(&batch).into_iter().next();
-        Ok(Ok(WaitOutputs { row, ..WaitOutputs::default() }))
+        context.add_notes(&notes);
+        Ok(Ok(WaitOutputs { row: Some(row.into_iter().collect()), ..WaitOutputs::default() }))
     }
 
     async fn poll_service(
