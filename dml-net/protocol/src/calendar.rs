@@ -5,7 +5,7 @@ use croner::{
     errors::CronError,
     parser::{CronParser, FixedTimeRule, Year},
 };
-use dml_core::workflow::Calendar;
+use dml_core::{Note, workflow::Calendar};
 use jiff::{Timestamp, ZonedDateTime, civil, tz::TimeZone};
 
 /// The calendar of the time zone database that is built into the program.
@@ -16,6 +16,41 @@ pub fn parse_cron(expression: &str) -> Result<Cron, CronError> {
     // A fixed local time that daylight saving skips fires after the gap, and one that it repeats fires once.
     let parser = CronParser::builder().year(Year::Disallowed).fixed_time_rule(FixedTimeRule::NoWildcard);
     parser.build().parse(expression)
+}
+
+/// Returns warnings if a valid expression fires on other days than its author may expect.
+pub fn cron_warnings(expression: &str) -> Vec<Note> {
+    let fields: Vec<&str> = expression.split_whitespace().collect();
+    let &[.., day, month, weekday] = fields.as_slice() else { return Vec::new() };
+    let is_any = |field: &str| matches!(field, "*" | "?");
+    let mut reasons = Vec::new();
+    if !is_any(day) && !is_any(weekday) && !weekday.starts_with('+') {
+        reasons.push(format!(
+            "fires when either the day of the month ({day}) or the weekday ({weekday}) matches: to require both, \
+             write +{weekday}"
+        ));
+    }
+    // The numbers after `#` and `/` are counts. Quartz has no weekday 0.
+    let weekdays: String = weekday.split(',').filter_map(|item| item.split(['#', '/']).next()).collect();
+    let resembles_quartz = (fields.len() == 6 || day == "?") && !weekdays.contains('0');
+    if resembles_quartz && weekdays.contains(|c: char| c.is_ascii_digit()) {
+        reasons.push(
+            "counts Monday as 1, whereas Quartz counts Sunday as 1: write weekdays as names, such as MON"
+                .into(),
+        );
+    }
+    if let Some(step) = day.strip_prefix("*/").filter(|step| *step != "1") {
+        reasons.push(format!(
+            "starts again on the 1st of each month: for equal intervals, use every = \"{step}d\", or else write 1-31/{step}"
+        ));
+    }
+    if matches!(day, "29" | "30" | "31") && is_any(month) && is_any(weekday) {
+        reasons.push(format!("skips months that have no day {day}: for the last day of each month, write L"));
+    }
+    reasons
+        .iter()
+        .map(|reason| Note::warning("cron-days", format!("the schedule {expression:?} {reason}")))
+        .collect()
 }
 
 pub fn is_zone(name: &str) -> bool {
@@ -100,6 +135,33 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn surprising_days_get_a_warning_and_its_remedy_gets_none() {
+        // 2027-02-01 is a Monday.
+        let start = parse_time("2027-01-31", "UTC", true).unwrap();
+        for (expression, days, warning) in [
+            ("0 0 */2 * MON", "02-01 02-03 02-05", Some("write +MON")),
+            ("0 0 1-7 * MON", "02-01 02-02 02-03", Some("write +MON")),
+            ("0 0 1-7 * +MON", "02-01 03-01 04-05", None),
+            ("0 0 12 ? * 2", "02-02 02-09 02-16", Some("Quartz")),
+            ("0 0 12 ? * MON#2", "02-08 03-08 04-12", None),
+            ("0 12 * * 2", "02-02 02-09 02-16", None),
+            ("0 0 */20 * *", "02-01 02-21 03-01", Some("1-31/20")),
+            ("0 0 1-31/20 * *", "02-01 02-21 03-01", None),
+            ("0 0 31 * *", "03-31 05-31 07-31", Some("write L")),
+            ("0 0 L * *", "02-28 03-31 04-30", None),
+            ("@daily", "02-01 02-02 02-03", None),
+        ] {
+            let schedule = Schedule::Cron { expression: expression.into(), zone: "UTC".into() };
+            let times = schedule.after(&CronCalendar, start).take(3);
+            let found: Vec<_> = times.map(|time| format_time("UTC", time)[5..10].to_string()).collect();
+            assert_eq!(found.join(" "), days, "{expression}");
+            let notes = cron_warnings(expression);
+            assert_eq!(notes.is_empty(), warning.is_none(), "{expression}");
+            assert!(warning.is_none_or(|text| notes[0].message.contains(text)), "{notes:?}");
         }
     }
 
