@@ -84,6 +84,40 @@ json.dump({"rows": len(rows), "islands": sorted({row["island"] for row in rows})
 }
 
 #[tokio::test]
+async fn empty_and_absent_tables_pass_through_commands() {
+    let (_cluster, client) = allowing(&["sh"]).await;
+    let mut steps = json!({
+        "head": {"command": {
+            "shell": "head -n 1 $DML_INPUT_ALL > $DML_OUTPUT_EMPTY; echo year,other > $DML_OUTPUT_NEW",
+            "inputs": {"all": "penguins"}, "outputs": ["empty", "new", "absent"], "optional_outputs": ["absent"],
+        }},
+        "optional": {"command": {
+            "shell": "test -z \"$DML_INPUT_A\"", "inputs": {"a": "${head.datasets.absent}"}, "optional_inputs": ["a"],
+        }},
+    });
+    let formats = ["csv", "tsv", "parquet", "feather"];
+    for format in formats {
+        steps[format] = json!({"command": {
+            "shell": "cp $DML_INPUT_A $DML_OUTPUT_B",
+            "inputs": {"a": "${head.datasets.empty}"}, "outputs": ["b"], "format": format,
+        }});
+    }
+    let finished = succeed(&client, &definition(steps.clone())).await;
+    let full = client.dataset("penguins").await.unwrap();
+    let expected = Vec::from_iter(full.columns.iter().map(|column| (&column.name, column.r#type)));
+    for format in formats {
+        let empty = client.dataset(&format!("w.{format}.b")).await.unwrap();
+        let columns = Vec::from_iter(empty.columns.iter().map(|column| (&column.name, column.r#type)));
+        assert_eq!((empty.rows, &columns), (0, &expected), "{format}");
+    }
+    assert_eq!(log(&client, &finished, "head").await.matches("stored as text, because").count(), 1);
+
+    steps["optional"]["command"]["optional_inputs"] = json!([]);
+    let failed = run(&client, &definition(steps)).await;
+    assert!(error(&failed, "optional").contains("the input 'a' is null"));
+}
+
+#[tokio::test]
 async fn values_stay_data_and_the_workers_environment_stays_out() {
     let (_cluster, client) = allowing(&["/bin/sh", "printenv", "echo"]).await;
     let steps = json!({

@@ -49,10 +49,16 @@ pub(crate) struct CommandArguments {
     pub(super) env: BTreeMap<String, Value>,
     /// Datasets that the command reads from the files `$DML_INPUT_NAME`.
     #[serde(default)]
-    pub(super) inputs: BTreeMap<String, String>,
+    pub(super) inputs: BTreeMap<String, Option<String>>,
+    /// The inputs that may be null. The variable of a null input is not set.
+    #[serde(default)]
+    pub(super) optional_inputs: Vec<String>,
     /// The names of the tables that the command writes to the files `$DML_OUTPUT_NAME`. Each becomes a dataset.
     #[serde(default)]
     pub(super) outputs: Vec<String>,
+    /// The outputs that the command need not write. Their datasets are then null.
+    #[serde(default)]
+    pub(super) optional_outputs: Vec<String>,
     /// The format of those files: `csv` (the default), `tsv`, `json`, `ndjson`, `parquet` or `feather`.
     format: Option<String>,
 }
@@ -93,7 +99,25 @@ impl CommandArguments {
         ] {
             errors.extend(name_error(&names, limit).map(|error| (path.into(), error)));
         }
+        if let Some(name) = self.optional_inputs.iter().find(|name| !self.inputs.contains_key(*name)) {
+            errors.push(("optional_inputs".into(), format!("{name:?} is not one of the inputs")));
+        }
+        if let Some(name) = self.optional_outputs.iter().find(|name| !self.outputs.contains(name)) {
+            errors.push(("optional_outputs".into(), format!("{name:?} is not one of the outputs")));
+        }
+        for (name, dataset) in &self.inputs {
+            if dataset.is_none() && !self.optional_inputs.contains(name) {
+                let error = format!("the input '{name}' is null: give a default with ??, or list it in optional_inputs");
+                errors.push(("inputs".into(), error));
+            }
+        }
         errors
+    }
+
+    /// Returns the name and the dataset of each input that is not null.
+    #[cfg(unix)]
+    pub(super) fn datasets(&self) -> Vec<(&String, &String)> {
+        self.inputs.iter().filter_map(|(name, dataset)| Some((name, dataset.as_ref()?))).collect()
     }
 
     /// Checks the choice of what to run.

@@ -41,7 +41,7 @@ pub(super) fn variables(
     for (name, value) in &arguments.vars {
         values.insert(prefixed("VAR_", name), value.clone());
     }
-    for name in arguments.inputs.keys() {
+    for (name, _) in arguments.datasets() {
         values.insert(prefixed("INPUT_", name), file(&scratch.input_file(name)));
     }
     for name in &arguments.outputs {

@@ -21,8 +21,8 @@ pub(super) async fn run(
     context: &StepContext,
 ) -> Result<CommandOutputs, StepError> {
     let program = context.options().programs.locate(arguments.program().expect("the program was checked"))?;
-    let scratch = Scratch::new(arguments.format().expect("the format was checked"))?;
-    for (name, dataset) in &arguments.inputs {
+    let mut scratch = Scratch::new(arguments.format().expect("the format was checked"))?;
+    for (name, dataset) in arguments.datasets() {
         scratch.download(context, name, dataset).await?;
     }
     let args = environment::command_line(arguments)?;
@@ -37,7 +37,14 @@ pub(super) async fn run(
     let result = scratch.result().await?;
     let mut datasets = BTreeMap::new();
     for name in &arguments.outputs {
-        datasets.insert(name.clone(), scratch.upload(context, name).await?);
+        let dataset = scratch.upload(context, name).await?;
+        if dataset.is_none() && !arguments.optional_outputs.contains(name) {
+            return Err(StepError::new(format!(
+                "the command did not write the output '{name}': write it to the file $DML_OUTPUT_{}",
+                name.to_ascii_uppercase()
+            )));
+        }
+        datasets.insert(name.clone(), dataset);
     }
     Ok(CommandOutputs { datasets, result })
 }

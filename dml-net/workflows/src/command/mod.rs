@@ -10,12 +10,14 @@ mod environment;
 #[cfg(unix)]
 mod execution;
 #[cfg(unix)]
-mod process;
+mod header;
+#[cfg(unix)]
+pub(crate) mod process;
 mod programs;
 #[cfg(unix)]
 mod scratch;
 #[cfg(unix)]
-mod watchdog;
+pub(crate) mod watchdog;
 
 use std::collections::BTreeMap;
 
@@ -33,8 +35,9 @@ pub(crate) struct Command;
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct CommandOutputs {
-    /// The ID of the dataset for each name in `outputs`.
-    datasets: BTreeMap<String, String>,
+    /// The ID of the dataset for each name in `outputs`. It is null for an optional one that was not written.
+    #[schemars(with = "BTreeMap<String, String>")]
+    datasets: BTreeMap<String, Option<String>>,
     /// The JSON value that the command wrote to the file `$DML_RESULT`, or null.
     result: Value,
 }

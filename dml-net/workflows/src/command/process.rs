@@ -20,7 +20,7 @@ const MAX_LINE_BYTES: usize = 2048;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Kills a process group on drop.
-struct ProcessGroup(Pid);
+pub(crate) struct ProcessGroup(pub(crate) Pid);
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {

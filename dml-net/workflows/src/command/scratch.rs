@@ -1,9 +1,11 @@
 //! A command's working directory, through which datasets and its result pass as files.
 
-use std::{fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
+use std::{collections::BTreeMap, fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
 
 use axum::body::Bytes;
-use dml_compute::table::OutputFormat;
+use dml_compute::table::{Limits, OutputFormat, condense};
+use dml_core::{ColumnType, ErrorCode};
+use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::{counted, size},
     literal,
@@ -22,6 +24,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
 };
 
+use super::header;
 use crate::{StepContext, StepError};
 
 /// The file in which a command leaves its result.
@@ -38,6 +41,8 @@ const READ_BYTES: usize = 256 << 10;
 pub(super) struct Scratch {
     directory: TempDir,
     format: OutputFormat,
+    /// The types of the inputs' columns, by name.
+    input_types: BTreeMap<String, ColumnType>,
 }
 
 impl Scratch {
@@ -48,7 +53,7 @@ impl Scratch {
         let directory = directory.map_err(|error| {
             StepError::new(format!("cannot create a working directory: {error}; check the worker's TMPDIR"))
         })?;
-        Ok(Self { directory, format })
+        Ok(Self { directory, format, input_types: BTreeMap::new() })
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -65,7 +70,7 @@ impl Scratch {
 
     /// Writes a dataset to the file of the input `name`.
     pub(super) async fn download(
-        &self,
+        &mut self,
         context: &StepContext,
         name: &str,
         dataset: &str,
@@ -75,6 +80,9 @@ impl Scratch {
             Some(file) => client.import_file(file, &UploadOptions::default()).await?.view,
             None => client.dataset(dataset).await?,
         };
+        for column in &dataset.columns {
+            self.input_types.insert(column.name.clone(), column.r#type);
+        }
         let body = client.content_in(&dataset.id.to_string(), self.format.media_type()).await?;
         let mut chunks = body.into_data_stream();
         let mut file = File::create(self.path().join(self.input_file(name))).await?;
@@ -91,14 +99,9 @@ impl Scratch {
         Ok(())
     }
 
-    /// Stores the file of the output `name` as a dataset, and returns its ID.
-    pub(super) async fn upload(&self, context: &StepContext, name: &str) -> Result<String, StepError> {
-        let Some(file) = self.open(&self.output_file(name))? else {
-            return Err(StepError::new(format!(
-                "the command did not write the output '{name}': write it to the file $DML_OUTPUT_{}",
-                name.to_ascii_uppercase()
-            )));
-        };
+    /// Stores the file of the output `name` as a dataset, and returns its ID, or `None` if there is no file.
+    pub(super) async fn upload(&self, context: &StepContext, name: &str) -> Result<Option<String>, StepError> {
+        let Some(file) = self.open(&self.output_file(name))? else { return Ok(None) };
         context.progress(format!("storing the output {name}"));
         let chunks = stream::try_unfold(file, async |mut file| {
             let mut chunk = Vec::with_capacity(READ_BYTES);
@@ -107,13 +110,37 @@ impl Scratch {
         });
         let dataset_name = format!("{}.{name}", context.default_name());
         let options = literal!(UploadOptions { name: Some(dataset_name), ..UploadOptions::default() });
-        let uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
+        let mut uploaded = context.client().create_dataset(&options, self.format.media_type(), chunks).await;
+        if matches!(&uploaded, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::HeaderOnly))
+            && let Some(table) = self.header_as_arrow(context, name).await?
+        {
+            let chunks = stream::iter([io::Result::Ok(table)]);
+            uploaded = context.client().create_dataset(&options, OutputFormat::Arrow.media_type(), chunks).await;
+        }
         let dataset = uploaded.map_err(|error| {
             StepError::new(context.interface().error(&format!("the output '{name}': {error}")))
         })?;
         context.add_notes(&dataset.notes);
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
-        Ok(dataset.id.to_string())
+        Ok(Some(dataset.id.to_string()))
+    }
+
+    /// Encodes an output that is only a CSV or TSV header as an Arrow stream without rows.
+    async fn header_as_arrow(&self, context: &StepContext, name: &str) -> Result<Option<Bytes>, StepError> {
+        if ![OutputFormat::Csv, OutputFormat::Tsv].contains(&self.format) {
+            return Ok(None);
+        }
+        let delimiter = if self.format == OutputFormat::Tsv { '\t' } else { ',' };
+        let Some(file) = self.open(&self.output_file(name))? else { return Ok(None) };
+        let mut bytes = Vec::new();
+        file.take(Limits::default().max_record_bytes as u64).read_to_end(&mut bytes).await?;
+        let Ok(text) = String::from_utf8(bytes) else { return Ok(None) };
+        let Some((rows, notes)) = header::empty_table(&text, delimiter, &self.input_types) else {
+            return Ok(None);
+        };
+        context.add_notes(&condense(notes));
+        let encoded = OutputFormat::Arrow.encode(&rows).map_err(StepError::new)?;
+        Ok(Some(encoded.into()))
     }
 
     /// Returns the JSON value that the command has written, or null.

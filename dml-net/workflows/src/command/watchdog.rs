@@ -10,7 +10,7 @@ const SCRIPT: &str =
     r#"read -r _; kill -s KILL -- "-$1"; directory=$2; shift 2; "$@"; rm -rf -- "$directory""#;
 
 /// A shell that reads a pipe which only this process holds open. The kernel closes the pipe however this process ends.
-pub(super) struct Watchdog {
+pub(crate) struct Watchdog {
     /// Fields are dropped in order, so the shell is killed before it can see the pipe close.
     _shell: Child,
     _pipe: Option<ChildStdin>,
@@ -19,7 +19,7 @@ pub(super) struct Watchdog {
 impl Watchdog {
     /// Watches over a process group, which works in `directory`. `cleanup` is a further command to run, or empty.
     /// Returns `None` on a system without a shell.
-    pub(super) fn start(group: Pid, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
+    pub(crate) fn start(group: Pid, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", SCRIPT, "dml-watchdog"])
