@@ -119,4 +119,7 @@ def _plain(value: Json) -> Json:
     """Converts dates, and NumPy's arrays and scalars."""
     if isinstance(value, datetime.date):
         return value.isoformat()
-    return value.tolist() if type(value).__module__ == "numpy" else value
+    if type(value).__module__ != "numpy":
+        return value
+    # NumPy converts times in nanoseconds to integers.
+    return _plain((value.astype("M8[us]") if value.dtype == "M8[ns]" else value).tolist())

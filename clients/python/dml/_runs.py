@@ -11,7 +11,7 @@ from . import _display
 from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
 from ._http import Problem, segment, with_query
-from ._notes import warn_once
+from ._notes import warn_once, warned
 from .workflow import Workflow
 
 Definition: TypeAlias = Workflow | os.PathLike[str] | str
@@ -117,11 +117,20 @@ class AppliedWorkflow(Resource, Annotated):
         *,
         params: View | None = None,
         dry_run: bool = False,
+        rerun: bool = False,
     ) -> Listing[View]:
-        """Queues a run for each past scheduled time without one. Returns each ``id`` and ``time``."""
+        """Queues a run for each past scheduled time without one. Returns each ``id`` and ``time``.
+
+        With ``rerun``, times whose runs have ended run again too, with the current definition.
+        """
         times = [time.isoformat() if isinstance(time, datetime.date) else time for time in (start, end)]
-        body = {"from": times[0], **given(to=times[1], params=params), "dry_run": dry_run}
-        return Listing(write(self._cluster._workers, "POST", f"{_path(self.name)}/backfill", body)["runs"])
+        body = {
+            "from": times[0],
+            **given(to=times[1], params=params, rerun=rerun or None),
+            "dry_run": dry_run,
+        }
+        response = write(self._cluster._workers, "POST", f"{_path(self.name)}/backfill", body)
+        return Listing(warned(response)["runs"])
 
     def versions(self) -> Listing[View]:
         """Returns the ``source`` and the graph of each version."""
