@@ -4,6 +4,11 @@ use std::{borrow::Cow, cell::OnceCell, cmp::Ordering, ops::Range};
 
 use dml_compute::table::format_date;
 use dml_core::ColumnType;
+use jiff::{
+    SignedDuration,
+    civil::{DateTime, Time},
+    fmt::temporal::Pieces,
+};
 use rusqlite::{
     Connection,
     functions::Context,
@@ -11,7 +16,7 @@ use rusqlite::{
     types::{Value, ValueRef},
 };
 
-use crate::functions::PURE;
+use crate::functions::{Dialect, PURE};
 
 /// The collation of date and date-time columns.
 pub(super) const COLLATION: &str = "chronological";
@@ -39,8 +44,11 @@ pub(super) const CLOCK_ERROR: &str = "a query cannot use the clock or the local 
 /// Registers the collation, and replaces the date functions with ones that check their arguments.
 ///
 /// The authorizer sees only a function's name, and `'now'` may also come from a table or a parameter.
-pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    connection.create_collation(COLLATION, compare)?;
+pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::Result<()> {
+    match dialect {
+        Dialect::Original => connection.create_collation(COLLATION, compare_spelling)?,
+        Dialect::Current => connection.create_collation(COLLATION, compare)?,
+    }
     for (name, times) in FUNCTIONS {
         // The original function is reachable only through another connection.
         let original = OnceCell::new();
@@ -57,8 +65,38 @@ pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
             };
             let select = format!("select {name}({})", vec!["?"; call.len()].join(","));
             let arguments = params_from_iter((0..call.len()).map(|index| call.get_raw(index)));
-            original.query_row(&select, arguments, |row| row.get::<_, Value>(0))
+            let result: Value = original.query_row(&select, arguments, |row| row.get(0))?;
+            if result == Value::Null && dialect == Dialect::Current {
+                check_arguments(original, name, call, &times)?;
+            }
+            Ok(result)
         })?;
+    }
+    Ok(())
+}
+
+/// Fails for a format or a modifier that SQLite does not know, and would answer with null.
+fn check_arguments(
+    original: &Connection,
+    name: &str,
+    call: &Context<'_>,
+    times: &Range<usize>,
+) -> rusqlite::Result<()> {
+    for index in (0..call.len()).filter(|index| !times.contains(index)) {
+        let (probe, expected) = if index < times.start {
+            ("select substr(?1, 1, 40), strftime(?1 || ' ', 2451545) is null", "a format such as '%Y-%m-%d'")
+        } else {
+            (
+                "select substr(?1, 1, 40), julianday(2451545, ?1) is null",
+                "a modifier such as '-7 days' or 'start of month'",
+            )
+        };
+        let (argument, is_unknown): (Option<String>, bool) =
+            original.query_row(probe, (call.get_raw(index),), |row| Ok((row.get(0)?, row.get(1)?)))?;
+        if let Some(argument) = argument.filter(|_| is_unknown) {
+            let message = format!("{name}() does not understand '{argument}': write {expected}");
+            return Err(rusqlite::Error::UserFunctionError(message.into()));
+        }
     }
     Ok(())
 }
@@ -75,8 +113,36 @@ fn uses_clock(call: &Context<'_>, times: &Range<usize>) -> bool {
         || (times.end..call.len()).any(|index| is_any(index, &["localtime", "utc"]))
 }
 
-/// Compares ISO 8601 times in UTC, so that `2026-01-31` equals `2026-01-31 00:00:00` and `2026-01-31T00:00:00Z`.
+/// Parses an ISO 8601 date or date-time, and converts it to UTC if it has an offset.
+pub(super) fn parse_instant(text: &str) -> Option<DateTime> {
+    let pieces = Pieces::parse(text).ok()?;
+    let offset = match pieces.to_numeric_offset() {
+        Some(offset) => offset.seconds(),
+        // The name of a time zone is not resolved.
+        None if text.ends_with(']') => return None,
+        None => 0,
+    };
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::MIN));
+    local.checked_sub(SignedDuration::from_secs(offset.into())).ok()
+}
+
+/// Compares ISO 8601 times as instants, so that `2026-01-31` equals `2026-01-31T02:00:00.000000+02:00`.
+///
+/// Each side is converted on its own, which keeps the order total when some strings are not times.
 fn compare(left: &str, right: &str) -> Ordering {
+    compare_spelling(&in_utc(left), &in_utc(right))
+}
+
+fn in_utc(text: &str) -> Cow<'_, str> {
+    if has_stored_form(text.as_bytes()) {
+        return text.into();
+    }
+    // A `DateTime` is displayed without trailing zeros in its fraction.
+    parse_instant(text).map_or(Cow::Borrowed(text), |instant| Cow::Owned(instant.to_string()))
+}
+
+/// Compares times that have no offset, and no trailing zeros beyond the milliseconds.
+fn compare_spelling(left: &str, right: &str) -> Ordering {
     normalized(left).cmp(normalized(right))
 }
 
@@ -119,12 +185,15 @@ pub fn to_sql_instant(text: &str) -> Option<String> {
 
 /// Returns `Date` or `DateTime` if `text` is a valid one in the form that SQLite's date functions return.
 pub(super) fn temporal_type(text: &[u8]) -> Option<ColumnType> {
-    let fits = |(byte, model): (&u8, &u8)| if *model == b'0' { byte.is_ascii_digit() } else { byte == model };
-    if ![DATE_LENGTH, TEMPLATE.len() - 4, TEMPLATE.len()].contains(&text.len())
-        || !text.iter().zip(TEMPLATE).all(fits)
-    {
+    if !has_stored_form(text) {
         return None;
     }
-    std::str::from_utf8(text).ok()?.parse::<jiff::civil::DateTime>().ok()?;
+    std::str::from_utf8(text).ok()?.parse::<DateTime>().ok()?;
     Some(if text.len() == DATE_LENGTH { ColumnType::Date } else { ColumnType::DateTime })
+}
+
+fn has_stored_form(text: &[u8]) -> bool {
+    let fits = |(byte, model): (&u8, &u8)| if *model == b'0' { byte.is_ascii_digit() } else { byte == model };
+    [DATE_LENGTH, TEMPLATE.len() - 4, TEMPLATE.len()].contains(&text.len())
+        && text.iter().zip(TEMPLATE).all(fits)
 }

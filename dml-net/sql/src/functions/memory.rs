@@ -1,0 +1,57 @@
+//! Accounting for the rows that aggregates keep, which SQLite's heap limit does not cover.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use rusqlite::functions::Context;
+
+/// The free bytes that the aggregates of one query share.
+#[derive(Clone)]
+pub(super) struct Budget(Arc<AtomicUsize>);
+
+impl Budget {
+    pub(super) fn new(bytes: usize) -> Self {
+        Self(Arc::new(AtomicUsize::new(bytes)))
+    }
+
+    pub(super) fn reservation(&self) -> Reservation {
+        Reservation { free: self.0.clone(), bytes: 0 }
+    }
+}
+
+/// A part of a budget, which is returned when this is dropped.
+pub(super) struct Reservation {
+    free: Arc<AtomicUsize>,
+    bytes: usize,
+}
+
+impl Reservation {
+    /// Returns `false` if the budget is exhausted.
+    pub(super) fn grow(&mut self, bytes: usize) -> bool {
+        // A query runs on one thread, so nothing can intervene between the load and the store.
+        let Some(rest) = self.free.load(Relaxed).checked_sub(bytes) else { return false };
+        self.free.store(rest, Relaxed);
+        self.bytes += bytes;
+        true
+    }
+
+    pub(super) fn shrink(&mut self, bytes: usize) {
+        let bytes = bytes.min(self.bytes);
+        self.free.fetch_add(bytes, Relaxed);
+        self.bytes -= bytes;
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.shrink(self.bytes);
+    }
+}
+
+/// Returns the approximate memory for keeping the arguments of a call.
+pub(super) fn row_bytes(call: &Context<'_>, fixed: usize) -> usize {
+    let strings = (0..call.len()).filter_map(|index| call.get_raw(index).as_bytes().ok());
+    fixed + strings.map(<[u8]>::len).sum::<usize>()
+}
