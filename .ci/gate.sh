@@ -96,6 +96,7 @@ gate_examples() {
 
 # The ignored tests that need an extra tool, but not root.
 gate_external-tools() {
+    (python_tools && run_tests --test sql -- --ignored)
     run_tests --test it workflow_commands::datasets_and_results -- --ignored
     run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade:: \
         --skip deployments::query_rates
