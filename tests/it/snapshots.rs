@@ -63,7 +63,13 @@ async fn a_random_state_is_restored_whole_without_computing() {
         let mut outcomes = Vec::new();
         for api in [&original, &copy] {
             api.call("POST", "/v1/deployments/live/rollback", Value::Null).await;
+            let mut backfills = Vec::new();
+            for name in api.keys("/v1/workflows").await {
+                let request = json!({"from": "2016-01-01", "dry_run": true});
+                backfills.push(api.ok("POST", &format!("/v1/workflows/{name}/backfill"), request).await);
+            }
             outcomes.push((
+                backfills,
                 api.get("/v1/deployments/live?wait=60s").await["serving"].take(),
                 api.call("POST", "/v1/deployments/live/predict", json!({"rows": [{"x": 2}]})).await,
                 api.call("POST", "/v1/registry/live/aliases/champion/rollback", Value::Null).await,

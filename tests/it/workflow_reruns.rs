@@ -159,6 +159,27 @@ async fn the_model_of_an_earlier_interval_does_not_replace_a_newer_one() {
     }
 }
 
+#[tokio::test]
+async fn a_workflow_that_follows_a_backfill_does_not_replace_a_newer_model() {
+    let cluster = cluster(WorkflowOptions::default()).await;
+    let client = cluster.client();
+    upload(&client, "houses", houses()).await;
+    train(&client, "ridge").await;
+    let release = "
+        name = 'release'
+        trigger.run = { workflow = 'w' }
+        steps.keep.register = { name = 'm', model = 'ridge' }
+        steps.promote.alias = { model = '${keep.model}', alias = 'champion' }
+    ";
+    succeed(&client, release).await;
+    client.apply_workflow(&NewWorkflow::new(release)).await.unwrap();
+    apply(&client, "steps.s.set.value = 1").await;
+    run_day(&client, "2024-03-01").await;
+    let runs = client.workflow("release").await.unwrap().recent_runs;
+    assert!(has_warning(&wait(&client, &runs[0].id).await, "promote", "newer-model-kept"));
+    assert_eq!(client.alias("m", "champion").await.unwrap().version, Some(1));
+}
+
 #[test]
 fn line_ends_do_not_change_a_definition() {
     let source = "name = 'w'\n[steps.s.set]\nliteral = '''\na\n'''\nbasic = \"\"\"\nb\n\"\"\"\nescaped = \"c\\r\\n\"\n";

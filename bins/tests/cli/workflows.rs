@@ -229,6 +229,14 @@ fn a_workflow_is_applied_paused_backfilled_and_removed() {
 }
 
 #[test]
+fn a_schedule_with_surprising_days_gets_a_warning() {
+    let directory = with_definition("name = 'w'\ntrigger.cron = '0 0 1 * MON'\nsteps.a.set.value = 1");
+    for command in ["workflow check flow.toml", "workflow apply flow.toml", "workflow show w"] {
+        assert_contains(&run(directory.path(), command).err, &["warning: ", "+MON"]);
+    }
+}
+
+#[test]
 fn a_backfill_reports_expired_runs_and_repeats_them_only_on_request() {
     let directory = with_definition(
         "name = 'w'\nkeep_runs = 1\ntrigger.cron = '0 3 * * *'\nsteps.a.import.dataset = 'penguins'",

@@ -243,8 +243,11 @@ impl Ledger {
                 let number = if is_taken { self.data.created_runs + 1 } else { run.number };
                 self.data.created_runs = self.data.created_runs.max(number);
                 self.insert_run(Run { number, ..run.clone() });
-                // A paused restore cancels runs that were unfinished when their workflow was saved.
-                if let Some((interval, state @ RunState::Cancelled)) = run.finished_interval() {
+                // The saved coverage lacks the runs that a paused restore cancels, and is empty before its barrier.
+                if let Some((interval, state)) = run.finished_interval()
+                    && (state == RunState::Cancelled
+                        || self.coverage(&workflow).is_some_and(|coverage| !coverage.overlaps(interval)))
+                {
                     self.cover(&workflow, interval, Some(state));
                 }
                 self.unsettled.insert(workflow);

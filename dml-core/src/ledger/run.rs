@@ -269,8 +269,11 @@ impl Ledger {
             return Err(Rejection::QueueFull);
         }
         // A worker may yet report on an attempt of a replaced run, so the new attempts need other IDs.
+        // The generations of an expired run are unknown, so those of a rerun start at the count of all runs.
+        let has_rerun = runs.iter().any(|run| run.request.is_rerun);
+        let lowest = if has_rerun { (self.data.created_runs % (1 << 31)) as u32 } else { 0 };
         let generation =
-            replaced.iter().flat_map(|run| &run.steps).map(|step| step.generation + 1).max().unwrap_or(0);
+            replaced.iter().flat_map(|run| &run.steps).map(|step| step.generation + 1).fold(lowest, Ord::max);
         let numbers: BTreeSet<u64> = replaced.iter().map(|run| run.number).collect();
         numbers.into_iter().for_each(|number| self.remove_run(number));
         runs.into_iter().for_each(|run| self.create_run(key, run, generation, batch));

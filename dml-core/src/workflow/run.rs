@@ -217,7 +217,7 @@ pub struct StepRun {
     /// The items. A step without `for_each` has one once it is ready.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<ItemRun>,
-    /// The number of times that a retry or a rerun has discarded the step's items.
+    /// A counter that rises whenever a retry or a rerun discards the step's items.
     pub generation: u32,
 }
 

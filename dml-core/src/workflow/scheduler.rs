@@ -218,12 +218,19 @@ impl Scheduler {
     /// Returns `true` if another run of the same workflow is replacing a model. Parallel runs do that one at a time, or an
     /// older model could pass its comparison just before a newer one is deployed.
     fn has_rival(&self, ledger: &Ledger, run: &Run, grants: &[Grant]) -> bool {
-        let attempts = self.leases.keys().chain(grants.iter().map(|grant| &grant.id));
-        attempts.filter(|id| id.run != run.key && id.run.owner() == run.key.owner()).any(|id| {
-            let other = ledger.run(&id.run).filter(|other| other.workflow == run.workflow);
-            let step = other.and_then(|other| ledger.definition_of(other).steps.get(id.step as usize));
-            step.is_some_and(StepDefinition::replaces_model)
-                && (runner(ledger, id).is_some() || is_awaited(ledger, id))
+        let is_taken = |other: &Run, step: usize| {
+            other.steps[step].items.iter().enumerate().any(|(item, stored)| {
+                let next = other.attempt_id(step, item, 1);
+                let is_granted = self.leases.contains_key(&next) || grants.iter().any(|grant| grant.id == next);
+                // An attempt that an earlier leader granted may have no lease yet.
+                stored.state == StepState::Running || stored.needs_attempt() && is_granted
+            })
+        };
+        ledger.running_runs().any(|(other, definition)| {
+            other.number != run.number
+                && other.workflow == run.workflow
+                && other.key.owner() == run.key.owner()
+                && other.running_steps().any(|step| definition.steps[step].replaces_model() && is_taken(other, step))
         })
     }
 

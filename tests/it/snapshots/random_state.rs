@@ -72,7 +72,7 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
             11 => {
                 let action = [format!("set.n = {number}"), "import.file = 'absent.csv'".into()];
                 let source = format!(
-                    "name = '{name}'\ntrigger.cron = '0 0 29 2 *'\nsteps.a.{}",
+                    "name = '{name}'\nkeep_runs = 2\ntrigger.cron = '0 0 29 2 *'\nsteps.a.{}",
                     action[number as usize % 2]
                 );
                 api.ok(
@@ -82,6 +82,10 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
                 )
                 .await;
                 api.ok("POST", "/v1/workflows", json!({"source": source})).await;
+                // The first of these two runs expires, so only the record of its interval remains.
+                let rerun = json!({"from": "2020-01-01", "to": "2024-12-31", "rerun": true});
+                let backfill = api.ok("POST", &format!("/v1/workflows/{name}/backfill"), rerun).await;
+                api.get(&format!("/v1/runs/{}?wait=120s", backfill["runs"][1]["id"].as_str().unwrap())).await;
                 api.finish("/v1/runs", json!({"workflow": name})).await;
             }
             12 => {

@@ -186,6 +186,9 @@ fn steps_are_granted_by_priority_resources_and_parallelism() {
     let obstacle =
         model.scheduler.obstacle(model.now, &model.ledger.definition_of(model.runs("w")[0]).steps[2]);
     assert_eq!(obstacle.unwrap(), "no worker has the label 'gpu'");
+    let mut query = step("query", &[]);
+    query.capabilities.insert("engine=duckdb".into());
+    assert!(model.scheduler.obstacle(model.now, &query).unwrap().starts_with("no worker has DuckDB"));
     busy.resources.labels.insert("gpu".into());
     assert_eq!(names(&model.begin(&busy)), ["labeled"]);
 }

@@ -25,6 +25,17 @@ fn upgraded(mut model: Model) -> Model {
     model
 }
 
+fn restore(model: &Model) -> Model {
+    let mut restored = upgraded(Model::new());
+    let admin = Actor::new("team", "ada", true);
+    for item in model.ledger.export(&admin) {
+        let id = Digest::of_value(&item.key);
+        let import = Command::new(id, admin.clone(), item.key, Operation::Import(item.state.into())).unwrap();
+        assert_eq!(restored.ledger.apply(&Batch::new(START_MS, u64::MAX, vec![import])), [Ok(0)]);
+    }
+    restored
+}
+
 fn interval(hour: i64) -> Interval {
     Schedule::Every(HOUR * 1000).interval(&NoCalendar, START_MS.strict_add_signed(hour * 3_600_000))
 }
@@ -48,13 +59,7 @@ fn expired_runs_are_not_repeated_after_a_restart_or_a_restore() {
     model.restart();
     assert_eq!(fill(&mut model, -10), 1);
 
-    let mut restored = upgraded(Model::new());
-    let admin = Actor::new("team", "ada", true);
-    for item in model.ledger.export(&admin) {
-        let id = Digest::of_value(&item.key);
-        let import = Command::new(id, admin.clone(), item.key, Operation::Import(item.state.into())).unwrap();
-        assert_eq!(restored.ledger.apply(&Batch::new(START_MS, u64::MAX, vec![import])), [Ok(0)]);
-    }
+    let mut restored = restore(&model);
     assert_eq!(fill(&mut restored, -11), 1);
     assert_eq!(restored.ledger.coverage(&key("w")).unwrap().state(interval(-5)), Some(RunState::Failed));
     restored.change("w", WorkflowChange::Remove).unwrap();
@@ -142,6 +147,31 @@ fn parallel_runs_replace_models_one_at_a_time() {
     backfill(&mut model, -1..=0).unwrap();
     let first = model.begin(&claim("a", 2));
     assert_eq!((first.len(), model.begin(&claim("b", 2)).len()), (1, 0));
+    model.restart();
+    assert!(model.begin(&claim("b", 2)).is_empty());
     model.end(&first[0], success());
     assert_eq!(model.begin(&claim("b", 2)).len(), 1);
+}
+
+#[test]
+fn runs_that_were_saved_before_the_barrier_are_recorded_by_a_restore() {
+    let mut model = hourly(|definition| definition.keep_runs = 2);
+    assert_eq!(fill(&mut model, -1), 2);
+    let mut restored = restore(&model);
+    assert_eq!(fill(&mut restored, -3), 2);
+    assert_eq!(fill(&mut restored, -3), 0);
+}
+
+#[test]
+fn a_rerun_ignores_attempts_of_an_expired_run() {
+    let mut model = upgraded(hourly(|definition| definition.keep_runs = 1));
+    backfill(&mut model, -1..=0).unwrap();
+    let old = model.begin(&claim("slow", 1)).remove(0);
+    model.commit(&old.id.run, Operation::Run(RunChange::Cancel)).unwrap();
+    model.work(|_| success());
+    assert!(model.ledger.run(&old.id.run).is_none());
+    rerun(&mut model, 1, -1).unwrap();
+    assert_eq!(model.begin(&claim("w", 1)).len(), 1);
+    model.end(&old, success());
+    assert_eq!(model.ledger.run(&old.id.run).unwrap().state, RunState::Running);
 }

@@ -122,6 +122,10 @@ fn intervals(schedule: &Schedule, new: &NewBackfill) -> Result<Vec<Interval>, Pr
 /// Returns a workflow's finished intervals, unless an incomplete upgrade keeps the ledger from recording them.
 async fn coverage(ledger: &UserLedger, key: &Key) -> Result<Option<Coverage>, Problem> {
     let read = || inputs(ledger, key, None);
+    let first = read().await?.coverage;
+    if first.is_some() || ledger.cx.worker.link.node_without(Feature::Reruns).await.is_some() {
+        return Ok(first);
+    }
     let latest =
         poll(&ledger.cx, read, |latest, waited| latest.coverage.is_some() || waited >= LEVEL_TIMEOUT).await?;
     Ok(latest.coverage)

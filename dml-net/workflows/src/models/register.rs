@@ -118,7 +118,9 @@ pub(super) async fn register_once(
         }
     };
     context.log(format!("registered {} as {}@{}", new.model, version.name, version.version));
-    if let Some(NewerVersion { comparison, .. }) = newer {
+    // A repeated attempt finds its own version, or a later one, as the latest.
+    let superseded = newer.filter(|newer| newer.version.version < version.version);
+    if let Some(NewerVersion { comparison, .. }) = superseded {
         let message = format!(
             "{name}@latest now names an older model: {comparison}; refer to the model in use by an alias"
         );
