@@ -33,9 +33,9 @@ conda_tools() {
     PATH=$PATH:$prefix/bin
 }
 
-# Installs PostgreSQL and MariaDB.
+# Installs PostgreSQL, PgBouncer and MariaDB.
 database_servers() {
-    packages openssl mariadb-server-core mariadb-client-core
+    packages openssl mariadb-server-core mariadb-client-core pgbouncer
     compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || packages postgresql
 }
 

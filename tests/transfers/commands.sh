@@ -1,11 +1,9 @@
 #!/usr/bin/env bash
-# Run by run.sh, with `dml` on the PATH: `dml dataset import`, `dml dataset export` and the example for PostgreSQL.
+# Run by run.sh, with `dml` on the PATH: `dml dataset import` and `dml dataset export`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export DML_DATA=$TRANSFERS_DIRECTORY/dml DML_CONNECTIONS=examples/workflows/connections.toml
 export WAREHOUSE_URL=postgres://dml@127.0.0.1:$TRANSFERS_POSTGRES_PORT/dml WAREHOUSE_PASSWORD=$TRANSFERS_PASSWORD
-# The S3 server stands in for the chat service, which gets no request while the database is up.
-export CHAT_URL=http://127.0.0.1:$TRANSFERS_S3_PORT/chat
 
 # expect EXPRESSION COMMAND...: the Python expression must hold for the command's JSON output, `out`.
 expect() {
@@ -22,6 +20,23 @@ expect '(out["name"], out["rows"]) == ("small", 2)' dml dataset import --connect
     --query 'select * from houses where bedrooms <= :most' --param most=1
 expect 'out["version"] == 1' dml dataset export small --file out/small.csv
 
-expect 'sorted(out["steps"][step]["state"] for step in ("alert", "deploy_a", "deploy_b")) == ["skipped", "skipped", "succeeded"]' \
-    dml workflow run examples/workflows/churn-postgres.toml
+# Each process names its statements alike, including those that look up an enum. The pooler has only two sessions.
+WAREHOUSE_URL=postgres://dml@127.0.0.1:$TRANSFERS_POOLER_PORT/dml
+postgres() { PGPASSWORD=$WAREHOUSE_PASSWORD psql -XAtqc "$1" "$WAREHOUSE_URL"; }
+postgres "create type mood as enum ('ok'); create table moods as select 1 as id, 'ok'::mood, '' as note"
+for _ in 1 2 3; do
+    expect '"empty-strings" in [note["code"] for note in out["notes"]]' dml dataset import --connection warehouse --table moods
+done
+postgres 'create table latest (id int primary key); insert into latest values (1), (2)'
+expect 'out["rows"] == 1' dml dataset export moods --connection warehouse --table latest --upsert id --add-columns
+expect 'out["rows"] == 1' dml dataset export moods --connection warehouse --table latest --partition mood=ok
+test "$(postgres 'select id, mood from latest order by id' | xargs)" = '1|ok 2|'
+
+# These settings affect the whole server, so no other test may run meanwhile.
+WAREHOUSE_URL=mysql://dml@127.0.0.1:$TRANSFERS_MYSQL_PORT/dml
+mysql_admin() { mariadb --no-defaults --socket="$TRANSFERS_DIRECTORY/mariadb/socket" --user=root -e "$1"; }
+mysql_admin 'set global sql_select_limit = 1, global innodb_force_primary_key = on'
+expect 'out["rows"] == 2' dml dataset export small --connection warehouse --table small
+expect 'out["rows"] == 2 and "dml_row_id" not in str(out)' dml dataset import --connection warehouse --table small
+mysql_admin 'set global sql_select_limit = default, global innodb_force_primary_key = off'
 echo "commands: ok"

@@ -48,6 +48,28 @@ start_postgres() {
     "${admin[@]}" -c "create user dml password '$password'" -c 'create database dml owner dml'
 }
 
+# Sets `pooler_port`: PgBouncer in transaction mode, which alternates between two sessions of PostgreSQL.
+start_pooler() {
+    local home=$work/pooler as=() program
+    program=$(PATH=$PATH:/usr/sbin command -v pgbouncer)
+    pooler_port=$(free_port)
+    mkdir "$home"
+    echo "\"dml\" \"$password\"" >"$home/users"
+    printf '%s\n' '[databases]' "dml = host=127.0.0.1 port=$postgres_port" '[pgbouncer]' 'listen_addr = 127.0.0.1' \
+        "listen_port = $pooler_port" 'unix_socket_dir =' 'auth_type = scram-sha-256' "auth_file = $home/users" \
+        'pool_mode = transaction' 'default_pool_size = 2' 'server_round_robin = 1' >"$home/ini"
+    # Later versions can track prepared statements, which would hide their misuse.
+    if dpkg --compare-versions "$("$program" -V | awk 'NR == 1 { print $2 }')" ge 1.21; then
+        echo 'max_prepared_statements = 0' >>"$home/ini"
+    fi
+    if ((EUID == 0)); then
+        as=(setpriv --reuid nobody --regid nogroup --clear-groups)
+        chown -R nobody "$home"
+    fi
+    "${as[@]}" "$program" "$home/ini" >"$work/pooler.log" 2>&1 &
+    await "$work/pooler.log" env PGPASSWORD="$password" psql -X -h 127.0.0.1 -p "$pooler_port" -U dml -c 'select 1'
+}
+
 # Sets `mysql_port`.
 start_mariadb() {
     local home=$work/mariadb

@@ -1,10 +1,13 @@
 //! Imports, exports and sensors against PostgreSQL and MariaDB. Most tests run against both.
 
+mod modes;
+mod round_trip;
+
 use std::{process::Command, time::Duration};
 
 use dml::{
     Client, Cluster,
-    view::{NewRun, RunState},
+    view::{NewRun, Note, RunState},
 };
 use serde_json::{Value, json};
 
@@ -50,15 +53,34 @@ impl Server {
             .await
     }
 
-    /// Runs SQL with the server's own client. Values are separated by tabs.
-    fn sql(self, sql: &str) -> String {
+    /// Returns the server's own client, which separates values by tabs.
+    fn client(self, port: &str) -> Command {
         let mut command = Command::new(self.pick("psql", "mariadb"));
         match self {
-            Self::Postgres => command.args(["-XAtq", "-F\t", "-Udml", "-p", &self.port(), "-c", sql]),
-            Self::Mysql => command.args(["--no-defaults", "-NB", "-udml", "-P", &self.port(), "-e", sql]),
+            Self::Postgres => command.args(["-XAtq", "-F\t", "-Udml", "-p", port]),
+            Self::Mysql => {
+                command.args(["--no-defaults", "--default-character-set=utf8mb4", "-NB", "-udml", "-P", port])
+            }
         };
-        let password = self.pick("PGPASSWORD", "MYSQL_PWD");
-        output_of(command.args(["-h127.0.0.1", "dml"]).env(password, setting("PASSWORD")))
+        command.args(["-h127.0.0.1", "dml"]).env(self.pick("PGPASSWORD", "MYSQL_PWD"), setting("PASSWORD"));
+        command
+    }
+
+    fn sql(self, sql: &str) -> String {
+        output_of(self.client(&self.port()).args([self.pick("-c", "-e"), sql]))
+    }
+
+    /// Runs SQL as the server's administrator.
+    fn admin(self, sql: &str) -> String {
+        let mut command = Command::new(self.pick("psql", "mariadb"));
+        let socket = file(self.pick("postgres", "mariadb/socket"));
+        match self {
+            Self::Postgres => {
+                command.args(["-XAtq", "-F\t", "-Uadmin", "-h", &socket, "-p", &self.port(), "-c", sql])
+            }
+            Self::Mysql => command.args(["--no-defaults", "-NB", "-uroot", "-S", &socket, "-e", sql]),
+        };
+        output_of(command.arg("dml"))
     }
 
     /// Returns a table expression with the numbers from 1 in its column `seq`.
@@ -81,10 +103,17 @@ fn import(query: &str) -> String {
 }
 
 fn export(dataset: &str, table: &str, mode: &str) -> String {
-    format!(
-        "export = {{ dataset = '{dataset}', connection = 'db', table = {}, mode = '{mode}' }}",
-        json!(table)
-    )
+    export_with(dataset, table, &format!("mode = '{mode}'"))
+}
+
+fn export_with(dataset: &str, table: &str, options: &str) -> String {
+    format!("export = {{ dataset = '{dataset}', connection = 'db', table = {}, {options} }}", json!(table))
+}
+
+/// Runs one step, and returns its warnings.
+async fn warnings(client: &Client, step: &str) -> Vec<Note> {
+    let run = succeed(client, &one_step(step)).await;
+    run.steps["s"].status.notes.iter().filter(|note| note.warning).cloned().collect()
 }
 
 /// Returns the rows of the latest import.
@@ -130,7 +159,9 @@ async fn types_survive_both_directions() {
         let nothing = "connection = 'db', query = 'select * from typed where id < 0'";
         assert!(error(&client, &format!("import = {{ {nothing} }}")).await.contains("returned no rows"));
         let empty = outputs(&client, &format!("import = {{ {nothing}, allow_empty = true }}")).await;
-        assert_eq!((&empty["rows"], &empty["dataset"]), (&json!(0), &Value::Null));
+        assert_eq!((&empty["rows"], &empty["columns"]), (&json!(0), &json!(13)));
+        let empty = client.dataset(empty["dataset"].as_str().unwrap()).await.unwrap();
+        assert!(empty.columns.iter().map(|column| column.r#type.name()).eq(types));
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use axum::body::Body;
 use dml_compute::table::OutputFormat;
+use dml_core::Note;
 use dml_net_protocol::{
     format::{counted, size},
     view::DatasetView,
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{
-    database::{Source, check_table},
+    database::{Source, TableOptions, check_table, write_table},
     download::{EncodedTable, read_chunks},
     files,
     http::{Call, HttpMethod, Payload, parse_headers},
@@ -49,6 +50,20 @@ pub(crate) struct ExportArguments {
     file: Option<String>,
     /// The treatment of a table's existing rows, or of an existing object. Defaults to `append`.
     mode: Option<ExportMode>,
+    /// The columns that identify a row, for `upsert`. The table needs a primary key or a unique index on them.
+    #[serde(default)]
+    key: Vec<String>,
+    /// Makes `replace` delete only the table's rows with these values. All exported rows must have them.
+    partition: Option<BTreeMap<String, Value>>,
+    /// Add the dataset's columns that the table lacks, instead of failing.
+    #[serde(default)]
+    add_columns: bool,
+    /// Let `replace` delete or change other rows through foreign keys, instead of failing.
+    #[serde(default)]
+    cascade: bool,
+    /// Let the database round numbers and times to the precision of the table's columns, instead of failing.
+    #[serde(default)]
+    allow_rounding: bool,
     /// `csv`, `tsv`, `json`, `ndjson`, `parquet`, `arrow` or `arrows`, optionally followed by `.gz`. Defaults to the
     /// extension of the path, or else to `csv`.
     format: Option<String>,
@@ -67,6 +82,8 @@ enum ExportMode {
     Append,
     /// Replace a table's rows or an object atomically.
     Replace,
+    /// Update the rows of a table that have the same `key`, and insert the others.
+    Upsert,
 }
 
 /// The result of an export.
@@ -110,6 +127,24 @@ impl ExportArguments {
 
     fn http_arguments(&self) -> [(&str, bool); 2] {
         [("method", self.method.is_some()), ("headers", !self.headers.is_empty())]
+    }
+
+    /// Returns an argument for tables that conflicts with the others, and the reason.
+    fn conflict(&self) -> Option<(&'static str, String)> {
+        let is_upsert = self.mode == Some(ExportMode::Upsert);
+        let replaces_table = self.mode == Some(ExportMode::Replace) && self.table.is_some();
+        let replace = "a table and mode = \"replace\"";
+        let rules = [
+            ("mode", is_upsert && self.table.is_none(), "a table to upsert into"),
+            ("mode", is_upsert && self.key.is_empty(), "a key to upsert by, such as key = [\"id\"]"),
+            ("key", !self.key.is_empty() && !is_upsert, "mode = \"upsert\""),
+            ("partition", self.partition.is_some() && !replaces_table, replace),
+            ("cascade", self.cascade && !replaces_table, replace),
+            ("add_columns", self.add_columns && self.table.is_none(), "a table"),
+            ("allow_rounding", self.allow_rounding && self.table.is_none(), "a table"),
+        ];
+        let (name, _, needed) = rules.into_iter().find(|(_, is_broken, _)| *is_broken)?;
+        Some((name, format!("{name} needs {needed}")))
     }
 
     async fn encode(
@@ -170,6 +205,9 @@ impl Step for ExportStep {
             return check.error("", format!("an export needs exactly one destination: {forms}"));
         }
         address.check(check);
+        if let Some((name, why)) = arguments.conflict() {
+            check.error(name, why);
+        }
         if let Some(table) = &arguments.table {
             check_table(table, check);
             reject_unused(check, "with a table", &[("format", arguments.format.is_some())]);
@@ -204,13 +242,31 @@ impl Step for ExportStep {
         arguments: ExportArguments,
         context: &StepContext,
     ) -> Result<ExportOutputs, StepError> {
+        // The values of expressions were unknown when the definition was checked.
+        if let Some((_, why)) = arguments.conflict() {
+            return Err(StepError::permanent(why));
+        }
+        if arguments.partition.as_ref().is_some_and(BTreeMap::is_empty) {
+            return Err(StepError::permanent("partition names no column: remove it to replace all rows"));
+        }
         let dataset = context.client().dataset(&arguments.dataset).await?;
         let mut outputs =
             ExportOutputs { dataset: dataset.id.to_string(), rows: dataset.rows, ..Default::default() };
         let replace = arguments.mode == Some(ExportMode::Replace);
+        let mut appends = arguments.table.is_some() && !replace && arguments.key.is_empty();
         let (destination, is_new) = if let Some(table) = &arguments.table {
             let source = Source::of(arguments.connection.as_deref(), context)?;
-            (format!("the table '{table}'"), source.write(table, &dataset, replace, context).await?)
+            let partition = arguments.partition.clone().unwrap_or_default();
+            let options = TableOptions {
+                replace,
+                key: &arguments.key,
+                partition: &partition,
+                add_columns: arguments.add_columns,
+                cascade: arguments.cascade,
+                allow_rounding: arguments.allow_rounding,
+            };
+            let is_new = write_table(source, table, &dataset, options, context).await?;
+            (format!("the table '{table}'"), is_new)
         } else if let Some(name) = &arguments.file {
             let table = arguments.encode(&dataset, name, context).await?;
             let (version, is_new) = files::write(name, &table, context).await?;
@@ -222,6 +278,7 @@ impl Step for ExportStep {
                 Remote::Object(mut object) => {
                     require_unset("with a bucket", &arguments.http_arguments())?;
                     if object.is_prefix() {
+                        appends = true;
                         let extension = arguments.format.as_deref().unwrap_or("csv");
                         let name =
                             format!("{}-{}.{extension}", context.default_name(), context.idempotency_key());
@@ -238,10 +295,18 @@ impl Step for ExportStep {
                     let table = arguments.encode(&dataset, resource.file_name(), context).await?;
                     outputs.bytes = Some(table.bytes);
                     outputs.status = Some(arguments.send(&resource, &table, context).await?);
+                    appends = arguments.method.is_none_or(|method| Method::from(method) == Method::POST);
                     (resource.describe(), true)
                 }
             }
         };
+        if appends && dataset.rows > 0 && context.is_rerun() {
+            let message = format!(
+                "this interval has run before, so {destination} may now have its rows twice: use mode = \"upsert\", \
+                 or mode = \"replace\" with a partition or a fixed path"
+            );
+            context.add_notes(&[Note::warning("rerun-appends", message)]);
+        }
         let rows = counted(dataset.rows, "row");
         context.log(match is_new {
             true => format!("wrote {rows} to {destination}"),

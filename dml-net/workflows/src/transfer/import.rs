@@ -40,14 +40,14 @@ pub(crate) struct ImportArguments {
     /// The name of a connection.
     connection: Option<String>,
     /// A query for the connection's database. `:NAME` is a bound value: a parameter, `interval_start`, `interval_end`,
-    /// `item` or an entry of `bind`.
+    /// `start_date`, `end_date`, `item` or an entry of `bind`.
     query: Option<String>,
     /// Further values for the query's placeholders.
     #[serde(default)]
     bind: BTreeMap<String, Value>,
     /// A table of the connection's database, as `TABLE` or `SCHEMA.TABLE`.
     table: Option<String>,
-    /// Succeed without a dataset if the query or the table has no rows, instead of failing.
+    /// Create a dataset without rows if the source has none, instead of failing.
     #[serde(default)]
     allow_empty: bool,
     /// A path below the connection's bucket or URL. In a bucket, it may be a prefix of parts.
@@ -74,11 +74,10 @@ pub(crate) struct ImportArguments {
 }
 
 /// The dataset that an import produced.
-#[derive(Debug, Default, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct ImportOutputs {
-    /// The dataset's ID. Null if there are no rows.
-    #[schemars(with = "String")]
-    dataset: Option<String>,
+    /// The dataset's ID.
+    dataset: String,
     /// The number of rows.
     rows: u64,
     /// The number of columns.
@@ -133,9 +132,6 @@ impl Step for ImportStep {
         if let Some(table) = &arguments.table {
             check_table(table, check);
         }
-        if !arguments.is_from_database() {
-            reject_unused(check, "without a query or a table", &[("allow_empty", arguments.allow_empty)]);
-        }
         if !is_remote {
             reject_unused(check, "without an HTTP connection", &arguments.http_arguments());
         }
@@ -143,6 +139,7 @@ impl Step for ImportStep {
             let unused = [
                 ("name", arguments.name.is_some()),
                 ("read", !arguments.read.is_empty()),
+                ("allow_empty", arguments.allow_empty),
                 ("model", arguments.model.is_some()),
             ];
             reject_unused(check, "with an existing dataset", &unused);
@@ -183,16 +180,7 @@ impl Step for ImportStep {
                 (None, table) => source.select_all(table.as_deref().unwrap_or_default())?,
             };
             context.log(format!("querying the connection '{}'", source.name));
-            match upload::from_query(source, &query, &options, context).await? {
-                Some(dataset) => dataset,
-                None if arguments.allow_empty => return Ok(ImportOutputs::default()),
-                None => {
-                    return Err(StepError::new(
-                        "the query returned no rows, but a dataset needs at least one: check its conditions, or \
-                         set allow_empty = true in the step",
-                    ));
-                }
-            }
+            upload::from_query(source, &query, arguments.allow_empty, &options, context).await?
         } else {
             match arguments.address().resolve(context)? {
                 Remote::Object(object) => {
@@ -207,8 +195,11 @@ impl Step for ImportStep {
         };
         context.add_notes(&dataset.notes);
         let DatasetView { id, rows, columns, .. } = dataset.view;
+        if rows == 0 && !arguments.allow_empty && arguments.dataset.is_none() {
+            return Err(upload::no_rows("the source"));
+        }
         context.log(format!("dataset {} has {}", id.short(), counted(rows, "row")));
-        Ok(ImportOutputs { dataset: Some(id.to_string()), rows, columns: columns.len(), version })
+        Ok(ImportOutputs { dataset: id.to_string(), rows, columns: columns.len(), version })
     }
 }
 

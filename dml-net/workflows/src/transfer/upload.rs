@@ -49,30 +49,37 @@ pub(super) async fn from_chunks(
     }
 }
 
-/// Uploads the result of a query. Returns `None` if it has no rows, because a dataset needs at least one.
+/// Uploads the result of a query. Fails if it has no rows, unless `allow_empty` is set.
 ///
 /// The rows go to a temporary file first. A query may be silent for longer than an upload may, and the database can
 /// release its snapshot sooner.
 pub(super) async fn from_query(
     source: Source<'_>,
     query: &Query,
+    allow_empty: bool,
     options: &UploadOptions,
     context: &StepContext,
-) -> Result<Option<DatasetDetails>, StepError> {
+) -> Result<DatasetDetails, StepError> {
     context.progress("running the query");
     let (sender, batches) = mpsc::channel(2);
     let reporter = context.clone();
     let spooling = blocking(move || spool(batches, &reporter));
-    let (read, file) = tokio::join!(source.read(query, u64::MAX, sender), spooling);
+    let (read, file) = tokio::join!(source.read(query, sender), spooling);
     // If the file cannot be written, the reader only learns that nobody listens.
-    let file = file?;
-    read?;
-    let Some(file) = file else { return Ok(None) };
-    from_chunks(read_chunks(file), OutputFormat::Arrow.media_type(), options, context).await.map(Some)
+    let (file, rows) = file?;
+    context.add_notes(&read?);
+    if rows == 0 && !allow_empty {
+        return Err(no_rows("the query"));
+    }
+    from_chunks(read_chunks(file), OutputFormat::Arrow.media_type(), options, context).await
 }
 
-/// Writes the batches as an Arrow stream. Returns `None` if there are none.
-fn spool(mut batches: mpsc::Receiver<RecordBatch>, context: &StepContext) -> Result<Option<File>, StepError> {
+pub(super) fn no_rows(source: &str) -> StepError {
+    StepError::new(format!("{source} returned no rows: check it, or set allow_empty = true (--allow-empty)"))
+}
+
+/// Writes the batches as an Arrow stream. Returns the file and the number of rows.
+fn spool(mut batches: mpsc::Receiver<RecordBatch>, context: &StepContext) -> Result<(File, u64), StepError> {
     let mut file = tempfile::tempfile().map_err(spool_error)?;
     let mut writer = TableWriter::new(OutputFormat::Arrow);
     let mut rows = 0;
@@ -83,5 +90,5 @@ fn spool(mut batches: mpsc::Receiver<RecordBatch>, context: &StepContext) -> Res
     }
     file.write_all(&writer.finish().map_err(StepError::permanent)?).map_err(spool_error)?;
     file.rewind()?;
-    Ok((rows > 0).then_some(file))
+    Ok((file, rows))
 }

@@ -1,45 +1,44 @@
 //! Transfers with PostgreSQL and MySQL: the parts that do not depend on the server.
-//!
-//! An export inserts a marker row into [`MARKER_TABLE`] in the transaction that writes its rows. The marker's primary
-//! key is the step's idempotency key, so a later attempt finds it, and an overlapping one waits for the outcome.
 
+mod column;
 mod connect;
 mod connect_mysql;
 mod connect_postgres;
+mod decimal;
+mod export;
+mod export_rows;
 mod mysql;
 mod mysql_export;
 mod placeholders;
 mod postgres;
 mod postgres_export;
 mod rows;
+mod source_value;
+mod value;
 
 use std::{collections::BTreeMap, fmt::Display, time::Duration};
 
 use arrow_array::RecordBatch;
-use dml_core::{Column, ColumnType};
-use dml_net_protocol::view::DatasetView;
+use dml_core::Note;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use self::placeholders::{Token, tokenize};
-use super::download::DatasetRows;
+pub(super) use self::export::{TableOptions, write_table};
+use self::{
+    placeholders::{Token, tokenize},
+    rows::{JsonRow, RowSink},
+};
 use crate::{
     connection::{Database, Dialect, Target},
     context::StepContext,
     step::{StepCheck, StepError},
 };
 
-/// The table of marker rows, in the schema of the exported table.
-const MARKER_TABLE: &str = "dml_exports";
-
 /// Maximum time to connect and to authenticate.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Idle time after which the client checks that the server is still there.
 const KEEPALIVE: Duration = Duration::from_secs(30);
-
-/// Time after which the server rolls back the transaction of a worker that has gone silent, to release its locks.
-const IDLE_TRANSACTION_SECONDS: u32 = 300;
 
 /// The longest identifier in PostgreSQL, which silently truncates longer ones.
 const MAX_POSTGRES_NAME_BYTES: usize = 63;
@@ -48,13 +47,22 @@ const MAX_POSTGRES_NAME_BYTES: usize = 63;
 pub(super) struct Query {
     text: String,
     values: BTreeMap<String, Value>,
+    /// The placeholders of the interval's dates, unless the workflow gives them values of its own.
+    dates: Vec<&'static str>,
 }
 
 impl Query {
     pub(super) fn new(text: &str, bind: &BTreeMap<String, Value>, context: &StepContext) -> Self {
         let mut values = context.bindings();
         values.extend(bind.clone());
-        Self { text: text.into(), values }
+        let params = context.params();
+        let mut dates = vec!["start_date", "end_date"];
+        dates.retain(|name| !bind.contains_key(*name) && !params.contains_key(*name));
+        Self { text: text.into(), values, dates }
+    }
+
+    fn is_date(&self, name: &str) -> bool {
+        self.dates.contains(&name)
     }
 
     /// Returns the SQL with each placeholder replaced by the result of `bind`, which gets its name and its value.
@@ -119,44 +127,15 @@ pub(super) struct Source<'a> {
     database: &'a Database,
 }
 
-/// An export to a table. Its SQL names are quoted.
-struct TableExport<'a> {
-    /// The schema, if the step names one, and the table, as they are written in the step.
-    schema: Option<&'a str>,
-    name: &'a str,
-    table: String,
-    marker_table: String,
-    columns: Vec<(String, ColumnType)>,
-    replace: bool,
-    rows: DatasetRows,
-    context: &'a StepContext,
-}
-
-impl TableExport<'_> {
-    /// Returns the columns for `INSERT` or `COPY`.
-    fn column_list(&self) -> String {
-        self.columns.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
-    }
-
-    /// Returns the columns for `CREATE TABLE`.
-    fn column_definitions(&self, sql_type: fn(ColumnType) -> &'static str) -> String {
-        let definitions = self.columns.iter().map(|(name, r#type)| format!("{name} {}", sql_type(*r#type)));
-        definitions.collect::<Vec<_>>().join(", ")
-    }
-
-    /// Returns the values of a marker's columns `export_key`, `workflow`, `run`, `step` and `table_name`.
-    fn marker(&self) -> [&str; 5] {
-        let context = self.context;
-        [context.idempotency_key(), context.workflow(), context.run_id(), context.step(), self.name]
-    }
-}
-
 impl<'a> Source<'a> {
     pub(super) fn of(connection: Option<&str>, context: &'a StepContext) -> Result<Self, StepError> {
         let connection =
             context.options().connections.get(connection.unwrap_or_default(), context.owner())?;
         match &connection.target {
-            Target::Database(database) => Ok(Self { name: &connection.name, database }),
+            Target::Database(database) => {
+                context.add_notes(database.warning.as_slice());
+                Ok(Self { name: &connection.name, database })
+            }
             Target::Bucket(_) | Target::Service(_) => {
                 Err(connection.wrong_kind("a query or a table", "a database").into())
             }
@@ -166,51 +145,35 @@ impl<'a> Source<'a> {
     /// Returns the query for all rows of a table.
     pub(super) fn select_all(&self, table: &str) -> Result<Query, StepError> {
         let (schema, name) = split_table(table);
-        Ok(Query { text: format!("SELECT * FROM {}", self.qualify(schema, name)?), values: BTreeMap::new() })
+        Ok(Query {
+            text: format!("SELECT * FROM {}", self.qualify(schema, name)?),
+            values: BTreeMap::new(),
+            dates: Vec::new(),
+        })
     }
 
-    /// Runs a query in a read-only transaction, and sends up to `limit` rows in batches.
+    /// Sends the result of a query in at least one batch. Returns the warnings about changed values.
     pub(super) async fn read(
         self,
         query: &Query,
-        limit: u64,
         batches: mpsc::Sender<RecordBatch>,
-    ) -> Result<(), StepError> {
-        match self.database.dialect {
-            Dialect::Postgres => postgres::read(self, query, limit, batches).await,
-            Dialect::Mysql => mysql::read(self, query, limit, batches).await,
-        }
+    ) -> Result<Vec<Note>, StepError> {
+        let (_, notes) = self.run(query, RowSink::new(Some(batches))).await?;
+        Ok(notes)
     }
 
-    /// Writes a dataset to a table, unless an earlier attempt has. Returns `true` if this attempt wrote it.
-    pub(super) async fn write(
-        self,
-        table: &str,
-        dataset: &DatasetView,
-        replace: bool,
-        context: &StepContext,
-    ) -> Result<bool, StepError> {
-        let (schema, name) = split_table(table);
-        if name.eq_ignore_ascii_case(MARKER_TABLE) {
-            return Err(StepError::permanent(format!(
-                "{MARKER_TABLE} records the exports: choose another table"
-            )));
-        }
-        let quoted = |column: &Column| Ok((self.quote(&column.name)?, column.r#type));
-        let export = TableExport {
-            schema,
-            name,
-            table: self.qualify(schema, name)?,
-            marker_table: self.qualify(schema, MARKER_TABLE)?,
-            columns: dataset.columns.iter().map(quoted).collect::<Result<_, StepError>>()?,
-            replace,
-            rows: DatasetRows::download(dataset, context).await?,
-            context,
-        };
+    /// Returns the first row of a query, which is empty if there is none, and the warnings about changed values.
+    pub(super) async fn first_row(self, query: &Query) -> Result<(JsonRow, Vec<Note>), StepError> {
+        self.run(query, RowSink::new(None)).await
+    }
+
+    /// Runs a query in a read-only transaction.
+    async fn run(self, query: &Query, mut sink: RowSink) -> Result<(JsonRow, Vec<Note>), StepError> {
         match self.database.dialect {
-            Dialect::Postgres => postgres_export::write(self, export).await,
-            Dialect::Mysql => mysql_export::write(self, export).await,
+            Dialect::Postgres => postgres::read(self, query, &mut sink).await?,
+            Dialect::Mysql => mysql::read(self, query, &mut sink).await?,
         }
+        sink.finish().await
     }
 
     fn qualify(&self, schema: Option<&str>, table: &str) -> Result<String, StepError> {
@@ -234,9 +197,11 @@ impl<'a> Source<'a> {
     /// Returns the error for a failure that the server reported, with its SQLSTATE.
     fn server_error(&self, state: &str, message: impl Display) -> StepError {
         let message = format!("the database of the connection '{}' reports: {message}", self.name);
-        // The classes are: not supported, cardinality, data, constraint, authorization, catalog, schema and syntax.
-        let is_invalid =
-            ["0A", "21", "22", "23", "28", "3D", "3F", "42"].iter().any(|class| state.starts_with(class));
+        // The classes are: not supported, cardinality, data, constraint, authorization, catalog, schema, syntax
+        // and a view's check option.
+        let is_invalid = ["0A", "21", "22", "23", "28", "3D", "3F", "42", "44"]
+            .iter()
+            .any(|class| state.starts_with(class));
         match state {
             // A missing table may yet be created.
             "42P01" | "42S02" => StepError::new(message),

@@ -1,27 +1,33 @@
 //! Reads the result of a query from MySQL or MariaDB.
 
-use arrow_array::RecordBatch;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime, Timelike};
-use dml_core::ColumnType;
+use dml_core::{ColumnType, Note};
 use dml_net_transport::external::root_cause;
-use mysql_async::{
-    Column, Conn, Error, Value, consts::ColumnType as WireType,
-    prelude::Queryable,
-};
+use mysql_async::{Column, Conn, Error, Value, consts::ColumnType as WireType, prelude::Queryable};
 use serde_json::Value as Json;
-use tokio::sync::mpsc;
 
 use super::{
-    CleanupGuard, Query, Source, connect_mysql::connect, is_instant, no_columns, positional_parameters,
-    rows::{DAY_MS, RowSink, SqlValue},
+    CleanupGuard, Query, Source,
+    connect_mysql::{connect, open},
+    is_instant, no_columns, positional_parameters,
+    rows::RowSink,
+    source_value::SourceValue,
+    value::{DAY_MS, SqlValue},
 };
-use crate::{connection::Dialect, step::StepError, transfer::http::plain_text};
+use crate::{
+    connection::{Database, Dialect},
+    step::StepError,
+    transfer::http::plain_text,
+};
 
 /// The error for too many connections of a user, which has the SQLSTATE of a syntax error.
 const USER_LIMIT_ERRORS: [u16; 2] = [1203, 1226];
 
 /// Errors about values that have a general SQLSTATE: truncated data, a missing default and an incorrect value.
 const VALUE_ERRORS: [u16; 3] = [1265, 1364, 1366];
+
+/// The number of connections that are opened to find a session's server behind a load balancer.
+const KILL_ATTEMPTS: usize = 8;
 
 /// A connection to the server.
 pub(super) struct Session {
@@ -33,13 +39,16 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) async fn open(source: Source<'_>) -> Result<Self, StepError> {
-        let connection = connect(source).await?;
-        let options = connection.opts().clone();
+        let failed = |error| failed(source, &error);
+        let mut connection = connect(source).await?;
+        // A server's default limit would cut results without an error.
+        let unlimited = format!("SET sql_select_limit = {}", u64::MAX);
+        connection.query_drop(unlimited).await.map_err(failed)?;
+        let server = server_identity(&mut connection).await.map_err(failed)?;
+        let database = source.database.clone();
         let id = connection.id();
         let guard = CleanupGuard::new(async move {
-            if let Ok(mut other) = Conn::new(options).await {
-                let _ = other.query_drop(format!("KILL QUERY {id}")).await;
-            }
+            let _ = kill_query(database, server, id).await;
         });
         Ok(Self { connection, guard })
     }
@@ -49,6 +58,34 @@ impl Session {
         // The work is done, so a failure to say goodbye changes nothing.
         let _ = self.connection.disconnect().await;
     }
+}
+
+async fn server_identity(connection: &mut Conn) -> Result<Option<Vec<u8>>, Error> {
+    connection.query_first("SELECT CONCAT_WS(':', @@hostname, @@port, @@server_id) LIMIT 1").await
+}
+
+/// Stops the statement of a session. On another server, the same ID would belong to an unrelated session.
+async fn kill_query(database: Database, server: Option<Vec<u8>>, id: u32) -> Result<(), Error> {
+    for _ in 0..KILL_ATTEMPTS {
+        let mut other = open(database.clone()).await?;
+        if server_identity(&mut other).await? == server {
+            return other.query_drop(format!("KILL QUERY {id}")).await;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the level, the code and the message of each warning of the last statement.
+pub(super) async fn warnings(connection: &mut Conn) -> Result<Vec<(String, u16, String)>, Error> {
+    if connection.get_warnings() == 0 {
+        return Ok(Vec::new());
+    }
+    // A message may quote a value that is not UTF-8.
+    let rows: Vec<(String, u16, Vec<u8>)> = connection.query("SHOW WARNINGS").await?;
+    Ok(rows
+        .into_iter()
+        .map(|(level, code, text)| (level, code, String::from_utf8_lossy(&text).into_owned()))
+        .collect())
 }
 
 pub(super) fn failed(source: Source<'_>, error: &Error) -> StepError {
@@ -61,7 +98,7 @@ pub(super) fn failed(source: Source<'_>, error: &Error) -> StepError {
     source.server_error(state, &report.message)
 }
 
-pub(super) fn time_value(time: NaiveDateTime) -> Value {
+fn time_value(time: NaiveDateTime) -> Value {
     let [month, day, hour, minute, second] =
         [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(|field| field as u8);
     Value::Date(time.year() as u16, month, day, hour, minute, second, time.nanosecond() / 1000)
@@ -71,7 +108,10 @@ fn parameter(name: &str, value: &Json) -> Value {
     match value {
         Json::Null => Value::NULL,
         Json::Bool(value) => Value::Int((*value).into()),
-        Json::Number(number) => number.as_i64().map_or_else(|| number.as_f64().into(), Value::Int),
+        Json::Number(number) => {
+            let integer = number.as_i64().map(Value::Int).or(number.as_u64().map(Value::UInt));
+            integer.unwrap_or_else(|| number.as_f64().into())
+        }
         Json::String(text) if is_instant(name) => DateTime::parse_from_rfc3339(text)
             .map_or_else(|_| text.into(), |time| time_value(time.naive_utc())),
         Json::String(_) | Json::Array(_) | Json::Object(_) => plain_text(value).into(),
@@ -102,7 +142,7 @@ fn decode<'a>(
     column: &Column,
     r#type: ColumnType,
     scratch: &'a mut String,
-) -> Result<SqlValue<'a>, String> {
+) -> Result<SourceValue<'a>, String> {
     let integer = |value: i128| match (r#type, value) {
         (ColumnType::Boolean, 0 | 1) => Ok(SqlValue::Boolean(value == 1)),
         (ColumnType::Boolean, _) => {
@@ -110,7 +150,7 @@ fn decode<'a>(
         }
         _ => i64::try_from(value).map(SqlValue::Integer).map_err(|_| too_large()),
     };
-    match value {
+    let plain = match value {
         Value::NULL => Ok(SqlValue::Null),
         Value::Int(value) => integer((*value).into()),
         Value::UInt(value) => integer((*value).into()),
@@ -124,7 +164,7 @@ fn decode<'a>(
                 str::from_utf8(bytes).map_err(|_| "the value is binary: select HEX() of it, or omit it")?;
             match r#type {
                 ColumnType::Integer => text.parse().map(SqlValue::Integer).map_err(|_| too_large()),
-                ColumnType::Float => text.parse().map(SqlValue::Float).map_err(|_| "invalid number".into()),
+                ColumnType::Float => return Ok(SourceValue::Decimal(text)),
                 ColumnType::Text | ColumnType::Boolean | ColumnType::Date | ColumnType::DateTime => {
                     Ok(SqlValue::Text(text))
                 }
@@ -134,12 +174,11 @@ fn decode<'a>(
             let date = NaiveDate::from_ymd_opt(year.into(), month.into(), day.into());
             let time = date
                 .and_then(|date| date.and_hms_micro_opt(hour.into(), minute.into(), second.into(), micros));
-            Ok(match time.map(|time| time.and_utc().timestamp_millis()) {
-                // MySQL uses dates such as 0000-00-00 for unknown ones.
-                None => SqlValue::Null,
-                Some(ms) if r#type == ColumnType::Date => SqlValue::Date(ms.div_euclid(DAY_MS) as i32),
-                Some(ms) => SqlValue::DateTime(ms),
-            })
+            let Some(time) = time.map(|time| time.and_utc()) else { return Ok(SourceValue::InvalidDate) };
+            if r#type != ColumnType::Date {
+                return Ok(SourceValue::Timestamp(time.timestamp_micros()));
+            }
+            Ok(SqlValue::Date(time.timestamp_millis().div_euclid(DAY_MS) as i32))
         }
         &Value::Time(is_negative, days, hours, minutes, seconds, micros) => {
             let sign = if is_negative { "-" } else { "" };
@@ -148,19 +187,15 @@ fn decode<'a>(
             *scratch = format!("{sign}{hours:02}:{minutes:02}:{seconds:02}{fraction}");
             Ok(SqlValue::Text(scratch))
         }
-    }
+    };
+    plain.map(SourceValue::Plain)
 }
 
 fn too_large() -> String {
     "the integer exceeds 64 signed bits: select CAST(… AS CHAR) or CAST(… AS DOUBLE)".into()
 }
 
-pub(super) async fn read(
-    source: Source<'_>,
-    query: &Query,
-    limit: u64,
-    batches: mpsc::Sender<RecordBatch>,
-) -> Result<(), StepError> {
+pub(super) async fn read(source: Source<'_>, query: &Query, sink: &mut RowSink) -> Result<(), StepError> {
     let mut values = Vec::new();
     let sql = query.rewrite(Dialect::Mysql, |name, value| {
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
@@ -168,6 +203,7 @@ pub(super) async fn read(
         match items.len() {
             // `IN ()` is a syntax error, and `NOT IN (NULL)` is never true.
             0 => "SELECT NULL FROM DUAL WHERE FALSE".into(),
+            1 if query.is_date(name) => "CAST(? AS DATE)".into(),
             count => vec!["?"; count].join(", "),
         }
     })?;
@@ -189,11 +225,11 @@ pub(super) async fn read(
     let columns = result.columns().ok_or_else(no_columns)?;
     let types: Vec<_> =
         columns.iter().map(|column| (column.name_str().into_owned(), column_type(column))).collect();
-    let mut sink = RowSink::new(&types, batches);
+    sink.start(&types);
     let mut scratch = String::new();
     while let Some(row) = result.next().await.map_err(failed)? {
-        if sink.rows == limit {
-            return sink.finish().await;
+        if sink.is_full() {
+            return Ok(());
         }
         for (position, (column, (_, r#type))) in columns.iter().zip(&types).enumerate() {
             let value = row.as_ref(position).unwrap_or(&Value::NULL);
@@ -202,6 +238,14 @@ pub(super) async fn read(
         sink.end_row().await?;
     }
     result.drop_result().await.map_err(failed)?;
+    // The server only warns of a failed cast or a truncated GROUP_CONCAT.
+    let warnings = warnings(connection).await.map_err(failed)?;
+    if let Some((.., message)) = warnings.iter().find(|(level, ..)| level != "Note") {
+        sink.notes.push(Note::warning(
+            "database-warning",
+            format!("the database warns about the query: {message}"),
+        ));
+    }
     session.close().await;
-    sink.finish().await
+    Ok(())
 }

@@ -1,49 +1,83 @@
 //! Writes a dataset to a MySQL or MariaDB table with prepared multi-row inserts, exactly once.
 
-use dml_core::ColumnType;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dml_core::{ColumnType, Note};
 use mysql_async::{Conn, Error, Value, prelude::Queryable};
 
 use super::{
-    IDLE_TRANSACTION_SECONDS, MARKER_TABLE, Source, TableExport,
-    mysql::{Session, failed, time_value},
-    rows::{DAY_MS, SqlValue, civil_time},
+    column::{EPOCH_DATE, Storage, TableColumn},
+    export::{ExportColumn, IDLE_TRANSACTION_SECONDS, MARKER_TABLE, TableExport},
+    export_rows::CheckedRows,
+    mysql::{self, Session, warnings},
+    value::SqlValue,
 };
-use crate::step::StepError;
+use crate::{step::StepError, transfer::download::DatasetRows};
 
-/// The number of values and of bytes at which an `INSERT` is sent. The protocol allows 65,535 values.
-const STATEMENT_VALUES: usize = 10_000;
-const STATEMENT_BYTES: usize = 1 << 20;
-
+const DUPLICATE_COLUMN: u16 = 1060;
 const DUPLICATE_KEY: u16 = 1062;
+const TABLE_ACCESS_DENIED: u16 = 1142;
+const INCOMPLETE_ROLLBACK: u16 = 1196;
+const SUBQUERY_ROWS: u16 = 1242;
+const PRIMARY_KEY_REQUIRED: [u16; 2] = [1173, 3750];
+const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
+
+/// The warnings for a value that was out of range, truncated or invalid.
+const CHANGED_VALUE: [u16; 4] = [1264, 1265, 1292, 1366];
 
 const MARKER_COLUMNS: &str = "export_key CHAR(32) PRIMARY KEY, workflow TEXT NOT NULL, run TEXT NOT NULL, \
                               step TEXT NOT NULL, table_name TEXT NOT NULL, \
                               exported_at DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP";
 
-pub(super) async fn write(source: Source<'_>, mut export: TableExport<'_>) -> Result<bool, StepError> {
-    let failed = |error| failed(source, &error);
-    let mut session = Session::open(source).await?;
+/// The key of a new table on a server that requires one. `SELECT *` omits it.
+const INVISIBLE_KEY: &str = "dml_row_id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT INVISIBLE PRIMARY KEY";
+
+/// Whether a table is a view, and whether it supports transactions.
+const RELATION: &str = "
+    SELECT t.table_type = 'VIEW', COALESCE(e.transactions = 'YES', FALSE)
+    FROM information_schema.tables t LEFT JOIN information_schema.engines e ON e.engine = t.engine
+    WHERE t.table_schema = COALESCE(?, DATABASE()) AND t.table_name = ?";
+
+/// The columns of a table, and whether each replaces `NULL`.
+const COLUMNS: &str = "
+    SELECT column_name, column_type,
+           (extra LIKE '%auto_increment%' OR data_type = 'timestamp' AND is_nullable = 'NO') IS TRUE
+    FROM information_schema.columns WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?";
+
+const UNIQUE_INDEXES: &str = "
+    SELECT index_name, COALESCE(column_name, '') FROM information_schema.statistics
+    WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND non_unique = 0";
+
+/// The tables whose foreign keys act on a deletion from a table, and whether each is that table itself.
+const CASCADES: &str = "
+    SELECT DISTINCT CONCAT(constraint_schema, '.', table_name),
+           (constraint_schema = unique_constraint_schema AND table_name = referenced_table_name) IS TRUE
+    FROM information_schema.referential_constraints
+    WHERE unique_constraint_schema = COALESCE(?, DATABASE()) AND referenced_table_name = ?
+      AND delete_rule IN ('CASCADE', 'SET NULL', 'SET DEFAULT') ORDER BY 1";
+
+#[derive(Clone, Copy, PartialEq)]
+enum Relation {
+    Transactional,
+    NonTransactional,
+    View,
+}
+
+pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result<bool, StepError> {
+    let failed = |error| failed(export, &error);
+    let mut session = Session::open(export.source).await?;
     let connection = &mut session.connection;
-    // Without strict mode, the server would truncate values that do not fit.
+    // Without these modes, the server would truncate values that do not fit, and replace the key 0.
     let settings = format!(
-        "SET sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES'), \
-         wait_timeout = {IDLE_TRANSACTION_SECONDS}"
+        "SET sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES', 'NO_AUTO_VALUE_ON_ZERO'), \
+         sql_notes = 1, wait_timeout = {IDLE_TRANSACTION_SECONDS}"
     );
     connection.query_drop(settings).await.map_err(failed)?;
 
     // DDL commits the current transaction, so it must come before the marker.
-    let tables = [
-        (MARKER_TABLE, &export.marker_table, MARKER_COLUMNS.into()),
-        (export.name, &export.table, export.column_definitions(sql_type)),
-    ];
-    for (name, quoted, columns) in tables {
-        if !create_if_missing(connection, export.schema, name, quoted, &columns).await.map_err(failed)? {
-            return Err(StepError::permanent(format!(
-                "the table '{name}' does not support transactions, so a retry could write rows twice: use a table \
-                 with ENGINE=InnoDB"
-            )));
-        }
-    }
+    let relation = prepare_tables(connection, export).await?;
+    let existing = describe(connection, export).await.map_err(failed)?;
+    let mut rows = CheckedRows::new(export, &existing, rows)?;
 
     connection.query_drop("START TRANSACTION").await.map_err(failed)?;
     let insert = format!(
@@ -52,88 +86,261 @@ pub(super) async fn write(source: Source<'_>, mut export: TableExport<'_>) -> Re
     );
     let is_new = match connection.exec_drop(insert, export.marker().to_vec()).await {
         Err(Error::Server(report)) if report.code == DUPLICATE_KEY => false,
-        inserted => inserted.map(|()| true).map_err(failed)?,
+        inserted => inserted.map(|()| true).map_err(|error| marker_failed(export, &error))?,
     };
     if is_new {
-        if export.replace {
+        if export.options.replace {
             // TRUNCATE is DDL.
-            connection.query_drop(format!("DELETE FROM {}", export.table)).await.map_err(failed)?;
+            let (delete, values) = delete_statement(&export.table, &rows)?;
+            connection.exec_drop(delete, values).await.map_err(failed)?;
+            refuse_changed_values(connection, export).await?;
         }
-        insert_rows(source, connection, &mut export).await?;
+        while let Some(batch) = rows.next().await? {
+            let values: Vec<_> =
+                rows.values(&batch).into_iter().map(|(value, storage)| encode(value, storage)).collect();
+            connection.exec_drop(insert_statement(export, batch.num_rows()), values).await.map_err(failed)?;
+            if !export.options.allow_rounding {
+                refuse_changed_values(connection, export).await?;
+            }
+        }
+        if relation == Relation::View && !can_roll_back(connection).await.map_err(failed)? {
+            export.context.add_notes(&[Note::warning("no-transaction", no_transactions(export.name))]);
+        }
     }
     connection.query_drop("COMMIT").await.map_err(failed)?;
     session.close().await;
     Ok(is_new)
 }
 
-/// Creates a table unless it exists. Returns `true` if it supports transactions.
+fn failed(export: &TableExport<'_>, error: &Error) -> StepError {
+    let Error::Server(report) = error else { return mysql::failed(export.source, error) };
+    match report.code {
+        code if READ_ONLY.contains(&code) => export.read_only(&report.message),
+        SUBQUERY_ROWS if export.is_upsert() => StepError::permanent(format!(
+            "a row would overwrite a row of '{}' with another key: look for duplicates in the table's other unique \
+             indexes, and for keys that differ only in case, accents or trailing spaces",
+            export.name
+        )),
+        _ => mysql::failed(export.source, error),
+    }
+}
+
+fn marker_failed(export: &TableExport<'_>, error: &Error) -> StepError {
+    if let Error::Server(report) = error
+        && report.code == TABLE_ACCESS_DENIED
+    {
+        return export.marker_denied(MARKER_COLUMNS, &report.message);
+    }
+    failed(export, error)
+}
+
+fn no_transactions(table: &str) -> String {
+    format!(
+        "the table '{table}' does not support transactions, so a retry could write rows twice: use a table with \
+         ENGINE=InnoDB"
+    )
+}
+
+/// Creates the missing tables and columns, and checks that the table suits the export's mode.
+async fn prepare_tables(connection: &mut Conn, export: &TableExport<'_>) -> Result<Relation, StepError> {
+    let failed = |error| failed(export, &error);
+    let marker =
+        create_if_missing(connection, export.schema, MARKER_TABLE, &export.marker_table, MARKER_COLUMNS)
+            .await;
+    if marker.map_err(|error| marker_failed(export, &error))? != Relation::Transactional {
+        return Err(StepError::permanent(no_transactions(MARKER_TABLE)));
+    }
+    let definition = export.definition(sql_type);
+    let relation =
+        create_if_missing(connection, export.schema, export.name, &export.table, &definition).await;
+    let relation = relation.map_err(failed)?;
+    if relation == Relation::NonTransactional {
+        return Err(StepError::permanent(no_transactions(export.name)));
+    }
+    let must_not_cascade = export.options.replace && !export.options.cascade;
+    if relation == Relation::View && (must_not_cascade || export.is_upsert()) {
+        return Err(StepError::permanent(format!(
+            "'{}' is a view, which hides its table's unique and foreign keys: export to that table, append, or \
+             replace with cascade = true (--cascade)",
+            export.name
+        )));
+    }
+    if must_not_cascade {
+        check_cascades(connection, export).await?;
+    }
+    if export.is_upsert() && !has_unique_key(connection, export).await.map_err(failed)? {
+        return Err(export.no_unique_key());
+    }
+    if export.options.add_columns {
+        let existing = describe(connection, export).await.map_err(failed)?;
+        for column in export.new_columns(&existing) {
+            export.context.log(format!("adding the column '{}'", column.name));
+            let add =
+                format!("ALTER TABLE {} ADD COLUMN {} {}", export.table, column.quoted, sql_type(column));
+            match connection.query_drop(add).await {
+                // A concurrent export has added it.
+                Err(Error::Server(report)) if report.code == DUPLICATE_COLUMN => {}
+                added => added.map_err(failed)?,
+            }
+        }
+    }
+    Ok(relation)
+}
+
 async fn create_if_missing(
     connection: &mut Conn,
     schema: Option<&str>,
     name: &str,
     quoted: &str,
     columns: &str,
-) -> Result<bool, Error> {
-    const IS_TRANSACTIONAL: &str = "SELECT COALESCE(e.transactions = 'YES', FALSE) FROM information_schema.tables t \
-                                    LEFT JOIN information_schema.engines e ON e.engine = t.engine \
-                                    WHERE t.table_schema = COALESCE(?, DATABASE()) AND t.table_name = ?";
+) -> Result<Relation, Error> {
     // Look first, because even `IF NOT EXISTS` needs the privilege to create tables.
-    if let Some(is_transactional) = connection.exec_first(IS_TRANSACTIONAL, (schema, name)).await? {
-        return Ok(is_transactional);
+    let mut found: Option<(bool, bool)> = connection.exec_first(RELATION, (schema, name)).await?;
+    if found.is_none() {
+        let start = format!("CREATE TABLE IF NOT EXISTS {quoted} ({columns}");
+        let end = ") ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
+        let created = connection.query_drop(format!("{start}{end}")).await;
+        match created {
+            Err(Error::Server(report)) if PRIMARY_KEY_REQUIRED.contains(&report.code) => {
+                connection.query_drop(format!("{start}, {INVISIBLE_KEY}{end}")).await?;
+            }
+            created => created?,
+        }
+        found = connection.exec_first(RELATION, (schema, name)).await?;
     }
-    let create =
-        format!("CREATE TABLE IF NOT EXISTS {quoted} ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4");
-    connection.query_drop(create).await?;
-    Ok(connection.exec_first(IS_TRANSACTIONAL, (schema, name)).await?.unwrap_or(false))
+    Ok(match found {
+        Some((true, _)) => Relation::View,
+        Some((false, true)) => Relation::Transactional,
+        Some((false, false)) | None => Relation::NonTransactional,
+    })
 }
 
-async fn insert_rows(
-    source: Source<'_>,
-    connection: &mut Conn,
-    export: &mut TableExport<'_>,
-) -> Result<(), StepError> {
-    let width = export.columns.len();
-    let start = format!("INSERT INTO {} ({}) VALUES ", export.table, export.column_list());
-    let tuple = format!("({})", vec!["?"; width].join(","));
-    while let Some(batch) = export.rows.next().await? {
-        let mut values = Vec::new();
-        let mut bytes = 0;
-        for row in 0..batch.num_rows() {
-            for (array, (_, r#type)) in batch.columns().iter().zip(&export.columns) {
-                let value = encode(SqlValue::of(array, *r#type, row));
-                bytes += value.bin_len() as usize;
-                values.push(value);
-            }
-            if values.len() >= STATEMENT_VALUES || bytes >= STATEMENT_BYTES || row + 1 == batch.num_rows() {
-                let insert = start.clone() + &vec![tuple.as_str(); values.len() / width].join(",");
-                let inserted = connection.exec_drop(insert, std::mem::take(&mut values)).await;
-                inserted.map_err(|error| failed(source, &error))?;
-                bytes = 0;
-            }
-        }
+async fn describe(connection: &mut Conn, export: &TableExport<'_>) -> Result<Vec<TableColumn>, Error> {
+    let rows: Vec<(String, String, bool)> = connection.exec(COLUMNS, (export.schema, export.name)).await?;
+    Ok(rows
+        .into_iter()
+        .map(|(name, r#type, replaces_null)| TableColumn::mysql(name, r#type, replaces_null))
+        .collect())
+}
+
+async fn has_unique_key(connection: &mut Conn, export: &TableExport<'_>) -> Result<bool, Error> {
+    let rows: Vec<(String, String)> = connection.exec(UNIQUE_INDEXES, (export.schema, export.name)).await?;
+    let mut indexes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (index, column) in rows {
+        indexes.entry(index).or_default().insert(column.to_lowercase());
+    }
+    let key: BTreeSet<_> = export.options.key.iter().map(|name| name.to_lowercase()).collect();
+    Ok(indexes.values().any(|columns| *columns == key))
+}
+
+async fn check_cascades(connection: &mut Conn, export: &TableExport<'_>) -> Result<(), StepError> {
+    let rows = connection.exec(CASCADES, (export.schema, export.name)).await;
+    let mut rows: Vec<(String, bool)> = rows.map_err(|error| failed(export, &error))?;
+    rows.retain(|(_, is_itself)| !(*is_itself && export.options.partition.is_empty()));
+    let tables: Vec<_> = rows.into_iter().map(|(table, _)| table).collect();
+    export.refuse_cascade(&tables)?;
+
+    // An account sees only the foreign keys of its own tables. Unless its privileges cover the schema, perhaps through
+    // a role, a missing table is reported as denied. The statement is only prepared.
+    let probe =
+        format!("DELETE FROM {} WHERE FALSE", export.source.qualify(export.schema, "dml_missing_table")?);
+    let prepared = connection.prep(probe).await;
+    if matches!(prepared, Err(Error::Server(report)) if report.code == TABLE_ACCESS_DENIED) {
+        let message = format!(
+            "the account may not see all foreign keys that refer to '{}', and replacing its rows carries out their \
+             ON DELETE actions; check them, and then set cascade = true",
+            export.name
+        );
+        export.context.add_notes(&[Note::warning("hidden-foreign-keys", message)]);
     }
     Ok(())
 }
 
-fn sql_type(r#type: ColumnType) -> &'static str {
-    match r#type {
+/// Fails if the server reports that the last statement changed a value, which even strict mode sometimes permits.
+async fn refuse_changed_values(connection: &mut Conn, export: &TableExport<'_>) -> Result<(), StepError> {
+    let warnings = warnings(connection).await.map_err(|error| failed(export, &error))?;
+    match warnings.iter().find(|(_, code, _)| CHANGED_VALUE.contains(code)) {
+        Some((.., message)) => Err(export
+            .source
+            .server_error("22000", format!("{message}; change the value or the column's type"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns `false` if the transaction has written to a table without transactions. A view does not show its engine.
+async fn can_roll_back(connection: &mut Conn) -> Result<bool, Error> {
+    connection.query_drop("SAVEPOINT written").await?;
+    connection.query_drop("ROLLBACK TO written").await?;
+    Ok(warnings(connection).await?.iter().all(|(_, code, _)| *code != INCOMPLETE_ROLLBACK))
+}
+
+fn delete_statement(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<Value>), StepError> {
+    let mut sql = format!("DELETE FROM {table} WHERE TRUE");
+    let mut values = Vec::new();
+    for (column, storage, value) in rows.partition()? {
+        values.push(encode(value, storage));
+        if let Storage::Fixed { scale } = storage {
+            // A string would be compared as a double.
+            sql += &format!(" AND {column} <=> CAST(? AS DECIMAL(65, {scale}))");
+        } else {
+            sql += &format!(" AND {column} <=> ?");
+        }
+        if matches!(storage, Storage::Text { .. }) {
+            // The first comparison can use an index, but most collations ignore case and accents.
+            values.push(encode(value, storage));
+            sql += &format!(" AND CAST(CONVERT({column} USING utf8mb4) AS BINARY) <=> CAST(? AS BINARY)");
+        }
+    }
+    Ok((sql, values))
+}
+
+fn insert_statement(export: &TableExport<'_>, rows: usize) -> String {
+    let tuple = format!("({})", vec!["?"; export.columns.len()].join(","));
+    let tuples = vec![tuple.as_str(); rows].join(",");
+    let mut sql = format!("INSERT INTO {} ({}) VALUES {tuples}", export.table, export.column_list());
+    let key = export.names(true);
+    let Some(first) = key.first() else { return sql };
+    // The server updates a row that conflicts in any unique index, by that index's collation. If that row has another
+    // key, the subquery fails the statement with `SUBQUERY_ROWS`.
+    let same: Vec<_> =
+        key.iter().map(|name| format!("CAST({name} AS BINARY) = CAST(VALUES({name}) AS BINARY)")).collect();
+    sql += &format!(
+        " ON DUPLICATE KEY UPDATE {first} = IF({}, {first}, (SELECT NULL UNION ALL SELECT NULL))",
+        same.join(" AND ")
+    );
+    for name in export.names(false) {
+        sql += &format!(", {name} = VALUES({name})");
+    }
+    sql
+}
+
+fn sql_type(column: &ExportColumn<'_>) -> &'static str {
+    match column.r#type {
         ColumnType::Integer => "BIGINT",
         ColumnType::Float => "DOUBLE",
         ColumnType::Boolean => "BOOLEAN",
-        ColumnType::Text => "MEDIUMTEXT",
+        ColumnType::Text if column.is_key => "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+        ColumnType::Text => "MEDIUMTEXT CHARACTER SET utf8mb4",
         ColumnType::Date => "DATE",
         ColumnType::DateTime => "DATETIME(3)",
     }
 }
 
-fn encode(value: SqlValue<'_>) -> Value {
-    match value {
-        SqlValue::Null => Value::NULL,
-        SqlValue::Integer(value) => Value::Int(value),
-        SqlValue::Float(value) => Value::Double(value),
-        SqlValue::Boolean(value) => Value::Int(value.into()),
-        SqlValue::Text(text) => text.into(),
-        SqlValue::Date(days) => time_value(civil_time(i64::from(days) * DAY_MS)),
-        SqlValue::DateTime(milliseconds) => time_value(civil_time(milliseconds)),
+/// Returns a value for a column. Most are sent as strings: the server would take a number for a position in an `ENUM`,
+/// and round it to the width of a `VARCHAR`.
+fn encode(value: SqlValue<'_>, storage: &Storage) -> Value {
+    match (value, storage) {
+        (SqlValue::Null, _) => Value::NULL,
+        (SqlValue::Integer(value), Storage::Fixed { .. }) => Value::Int(value),
+        (SqlValue::Float(value), Storage::Float { is_single: false, .. }) => Value::Double(value),
+        (_, Storage::Float { is_single: true, .. }) => {
+            let single = value.text().parse::<f32>().ok().filter(|single| single.is_finite());
+            single.map_or_else(|| value.to_string().into(), |single| Value::Double(single.into()))
+        }
+        (_, Storage::Bits | Storage::Year) => {
+            value.text().parse().map_or_else(|_| value.to_string().into(), Value::UInt)
+        }
+        (_, Storage::Time { .. }) => value.text().trim_start_matches(EPOCH_DATE).into(),
+        _ => value.to_string().into(),
     }
 }

@@ -1,21 +1,27 @@
-//! Writes a dataset to a PostgreSQL table with `COPY`, exactly once.
+//! Writes a dataset to a PostgreSQL table or view, exactly once.
+//!
+//! Outside the transaction, only unnamed statements are used, because a pooler may change the server's session.
 
 use std::{fmt::Write, pin::pin};
 
 use bytes::Bytes;
-use dml_core::ColumnType;
+use dml_core::{ColumnType, Note};
 use futures_util::SinkExt;
-use tokio_postgres::{Client, Error, types::ToSql};
+use tokio_postgres::{
+    Client, Error, Row,
+    error::SqlState,
+    types::{ToSql, Type},
+};
 
 use super::{
-    IDLE_TRANSACTION_SECONDS, Source, TableExport,
-    postgres::{Session, failed},
-    rows::{DAY_MS, SqlValue, civil_time},
+    column::TableColumn,
+    connect_postgres::Session,
+    export::{ExportColumn, IDLE_TRANSACTION_SECONDS, TableExport},
+    export_rows::CheckedRows,
+    postgres::{self, TextParameter, deallocate_statements},
+    value::SqlValue,
 };
-use crate::step::StepError;
-
-/// The size of a message of `COPY`.
-const MESSAGE_BYTES: usize = 64 << 10;
+use crate::{step::StepError, transfer::download::DatasetRows};
 
 /// The advisory lock that serializes the creation of tables: "dml_ddl" in ASCII.
 const DDL_LOCK: i64 = 0x0064_6d6c_5f64_646c;
@@ -24,12 +30,48 @@ const MARKER_COLUMNS: &str = "export_key text PRIMARY KEY, workflow text NOT NUL
                               step text NOT NULL, table_name text NOT NULL, \
                               exported_at timestamptz NOT NULL DEFAULT now()";
 
-pub(super) async fn write(source: Source<'_>, mut export: TableExport<'_>) -> Result<bool, StepError> {
-    let failed = |error| failed(source, &error);
-    let session = Session::open(source).await?;
+/// Whether a table is a view, and whether row-level security applies to the account.
+const RELATION: &str =
+    "SELECT relkind = 'v', row_security_active(oid) FROM pg_class WHERE oid = $1::regclass";
+
+/// The columns of a table, with the types beneath their domains and arrays. `money` gets its scale if the server's
+/// locale has a decimal point and cents.
+const COLUMNS: &str = "
+    WITH RECURSIVE layers (name, type, modifier, is_array) AS (
+        SELECT attname::text, atttypid, atttypmod, false FROM pg_attribute
+        WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped
+      UNION ALL
+        SELECT name, CASE typtype WHEN 'd' THEN typbasetype ELSE typelem END, greatest(modifier, typtypmod),
+               is_array OR typtype <> 'd'
+        FROM layers JOIN pg_type t ON t.oid = type WHERE typtype = 'd' OR typcategory = 'A' AND typelem <> 0
+    )
+    SELECT name, CASE WHEN typname = 'money' AND 1.25::money::text LIKE '%1.25%' THEN 'money(2)'
+                      ELSE format_type(type, modifier) END, is_array
+    FROM layers JOIN pg_type t ON t.oid = type WHERE NOT (typtype = 'd' OR typcategory = 'A' AND typelem <> 0)";
+
+/// The tables whose foreign keys act on a deletion from a table, its partitions or the tables beneath a view, and
+/// whether each is one of those itself.
+const CASCADES: &str = "
+    WITH RECURSIVE affected (id) AS (
+        SELECT $1::regclass::oid
+      UNION
+        SELECT child FROM affected, LATERAL (
+            SELECT inhrelid FROM pg_inherits WHERE inhparent = id
+          UNION ALL
+            SELECT refobjid FROM pg_rewrite r JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid
+            WHERE ev_class = id AND refclassid = 'pg_class'::regclass
+        ) AS children (child)
+    )
+    SELECT DISTINCT conrelid::regclass::text, conrelid IN (TABLE affected) FROM pg_constraint
+    WHERE contype = 'f' AND confdeltype IN ('c', 'n', 'd') AND confrelid IN (TABLE affected) ORDER BY 1";
+
+pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result<bool, StepError> {
+    let failed = |error| failed(export, &error);
+    let marker_failed = |error| marker_failed(export, &error);
+    let session = Session::open(export.source).await?;
     let client = &session.client;
-    create_if_missing(client, &export.marker_table, MARKER_COLUMNS).await.map_err(failed)?;
-    create_if_missing(client, &export.table, &export.column_definitions(sql_type)).await.map_err(failed)?;
+    create_if_missing(client, &export.marker_table, MARKER_COLUMNS).await.map_err(marker_failed)?;
+    create_if_missing(client, &export.table, &export.definition(sql_type)).await.map_err(failed)?;
 
     // At a stricter isolation level, the marker of an overlapping attempt would cause a serialization failure.
     let begin = format!(
@@ -38,49 +80,54 @@ pub(super) async fn write(source: Source<'_>, mut export: TableExport<'_>) -> Re
          SET LOCAL tcp_keepalives_idle = {IDLE_TRANSACTION_SECONDS}"
     );
     client.batch_execute(&begin).await.map_err(failed)?;
+    // With a conflict target, this would need the privilege to select.
     let insert = format!(
         "INSERT INTO {} (export_key, workflow, run, step, table_name) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING",
         export.marker_table
     );
-    let marker = export.marker();
-    let marker = marker.each_ref().map(|value| value as &(dyn ToSql + Sync));
-    let is_new = client.execute(&insert, &marker).await.map_err(failed)? == 1;
+    let marker = export.marker().map(|text| parameter(SqlValue::Text(text)));
+    let is_new = execute(client, &insert, &marker).await.map_err(marker_failed)? == 1;
     if is_new {
-        let table = &export.table;
-        if export.replace {
-            // Unlike TRUNCATE, this lets readers see the old rows until the commit. The lock keeps two exports from
-            // each missing the other's rows.
-            let delete = format!("LOCK TABLE {table} IN SHARE ROW EXCLUSIVE MODE; DELETE FROM {table}");
-            client.batch_execute(&delete).await.map_err(failed)?;
-        }
-        let copy = client.copy_in(&format!("COPY {table} ({}) FROM STDIN", export.column_list())).await;
-        let mut copy = pin!(copy.map_err(failed)?);
-        let mut message = String::new();
-        while let Some(batch) = export.rows.next().await? {
-            for row in 0..batch.num_rows() {
-                for (position, (array, (_, r#type))) in
-                    batch.columns().iter().zip(&export.columns).enumerate()
-                {
-                    message.extend((position > 0).then_some('\t'));
-                    encode(SqlValue::of(array, *r#type, row), &mut message).map_err(StepError::new)?;
-                }
-                message.push('\n');
-                if message.len() >= MESSAGE_BYTES {
-                    copy.send(Bytes::from(std::mem::take(&mut message))).await.map_err(failed)?;
-                }
-            }
-        }
-        copy.send(Bytes::from(message)).await.map_err(failed)?;
-        copy.finish().await.map_err(failed)?;
+        write_rows(client, export, rows).await?;
     }
     client.batch_execute("COMMIT").await.map_err(failed)?;
     session.close();
     Ok(is_new)
 }
 
+fn failed(export: &TableExport<'_>, error: &Error) -> StepError {
+    match error.as_db_error().map(|report| (report.code().code(), report.message())) {
+        Some(("25006", message)) => export.read_only(message),
+        Some(("42P10", _)) if export.is_upsert() => export.no_unique_key(),
+        _ => postgres::failed(export.source, error),
+    }
+}
+
+fn marker_failed(export: &TableExport<'_>, error: &Error) -> StepError {
+    match error.as_db_error().filter(|report| *report.code() == SqlState::INSUFFICIENT_PRIVILEGE) {
+        Some(report) => export.marker_denied(MARKER_COLUMNS, report.message()),
+        None => failed(export, error),
+    }
+}
+
+fn parameter(value: SqlValue<'_>) -> TextParameter {
+    TextParameter((value != SqlValue::Null).then(|| value.to_string()))
+}
+
+/// Runs a statement whose parameters get their types from the columns that they are stored in or compared with.
+async fn execute(client: &Client, sql: &str, values: &[TextParameter]) -> Result<u64, Error> {
+    let typed: Vec<_> = values.iter().map(|value| (value as &(dyn ToSql + Sync), Type::UNKNOWN)).collect();
+    client.execute_typed(sql, &typed).await
+}
+
+/// Runs a query on the catalog, in which `$1` is the quoted name of a table.
+async fn look_up(client: &Client, sql: &str, table: &str) -> Result<Vec<Row>, Error> {
+    client.query_typed(sql, &[(&table, Type::TEXT)]).await
+}
+
 async fn create_if_missing(client: &Client, table: &str, columns: &str) -> Result<(), Error> {
     // Look first, because even `IF NOT EXISTS` needs the privilege to create tables.
-    if client.query_one("SELECT to_regclass($1::text) IS NOT NULL", &[&table]).await?.try_get(0)? {
+    if look_up(client, "SELECT 1 WHERE to_regclass($1) IS NULL", table).await?.is_empty() {
         return Ok(());
     }
     // Without the lock, one of two concurrent statements would violate a unique index of the catalog.
@@ -90,8 +137,140 @@ async fn create_if_missing(client: &Client, table: &str, columns: &str) -> Resul
     client.batch_execute(&create).await
 }
 
-fn sql_type(r#type: ColumnType) -> &'static str {
-    match r#type {
+async fn describe(client: &Client, table: &str) -> Result<Vec<TableColumn>, Error> {
+    let mut columns = Vec::new();
+    for row in look_up(client, COLUMNS, table).await? {
+        columns.push(TableColumn::postgres(row.try_get(0)?, row.try_get::<_, &str>(1)?, row.try_get(2)?));
+    }
+    Ok(columns)
+}
+
+async fn write_rows(client: &Client, export: &TableExport<'_>, rows: DatasetRows) -> Result<(), StepError> {
+    let failed = |error| failed(export, &error);
+    let table = &export.table;
+    if export.options.add_columns {
+        let existing = describe(client, table).await.map_err(failed)?;
+        for column in export.new_columns(&existing) {
+            let add = format!(
+                "ALTER TABLE {table} ADD COLUMN IF NOT EXISTS {} {}",
+                column.quoted,
+                sql_type(column)
+            );
+            client.batch_execute(&add).await.map_err(failed)?;
+            export.context.log(format!("adding the column '{}'", column.name));
+        }
+    }
+    let existing = describe(client, table).await.map_err(failed)?;
+    let mut rows = CheckedRows::new(export, &existing, rows)?;
+    let relation = client.query_typed_one(RELATION, &[(table, Type::TEXT)]).await.map_err(failed)?;
+    let is_view: bool = relation.try_get(0).map_err(failed)?;
+    let has_policies: bool = relation.try_get(1).map_err(failed)?;
+    let is_plain = !is_view && !has_policies;
+    if export.options.replace {
+        // The lock keeps two exports from each missing the other's rows, and new foreign keys from being added.
+        client
+            .batch_execute(&format!("LOCK TABLE {table} IN SHARE ROW EXCLUSIVE MODE"))
+            .await
+            .map_err(failed)?;
+        if !export.options.cascade {
+            let deletes_all = is_plain && export.options.partition.is_empty();
+            let tables = cascades(client, table, deletes_all).await.map_err(failed)?;
+            export.refuse_cascade(&tables)?;
+        }
+        // Unlike TRUNCATE, this lets readers see the old rows until the commit.
+        let (delete, values) = delete_statement(table, &rows)?;
+        execute(client, &delete, &values).await.map_err(failed)?;
+        if has_policies {
+            let message = format!(
+                "'{}' has row-level security, so old rows remain unless a policy lets the account delete them",
+                export.name
+            );
+            export.context.add_notes(&[Note::warning("row-security", message)]);
+        }
+    }
+    if is_plain && !export.is_upsert() {
+        deallocate_statements(client).await.map_err(failed)?;
+        return copy_rows(client, export, &mut rows).await;
+    }
+    while let Some(batch) = rows.next().await? {
+        let values: Vec<_> = rows.values(&batch).into_iter().map(|(value, _)| parameter(value)).collect();
+        execute(client, &insert_statement(export, batch.num_rows()), &values).await.map_err(failed)?;
+    }
+    Ok(())
+}
+
+/// Returns the tables in which a deletion could change further rows.
+async fn cascades(client: &Client, table: &str, deletes_all: bool) -> Result<Vec<String>, Error> {
+    let mut tables = Vec::new();
+    for row in look_up(client, CASCADES, table).await? {
+        let is_itself: bool = row.try_get(1)?;
+        if !(is_itself && deletes_all) {
+            tables.push(row.try_get(0)?);
+        }
+    }
+    Ok(tables)
+}
+
+fn delete_statement(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<TextParameter>), StepError> {
+    let mut sql = format!("DELETE FROM {table} WHERE true");
+    let mut values = Vec::new();
+    for (column, _, value) in rows.partition()? {
+        if value == SqlValue::Null {
+            sql += &format!(" AND {column} IS NULL");
+        } else {
+            values.push(parameter(value));
+            sql += &format!(" AND {column} = ${}", values.len());
+        }
+    }
+    Ok((sql, values))
+}
+
+fn insert_statement(export: &TableExport<'_>, rows: usize) -> String {
+    let width = export.columns.len();
+    let parameters: Vec<_> = (1..=rows * width).map(|number| format!("${number}")).collect();
+    let tuples: Vec<_> = parameters.chunks(width).map(|row| format!("({})", row.join(","))).collect();
+    // Like COPY, write the dataset's values to identity columns.
+    let insert = format!(
+        "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE VALUES {}",
+        export.table,
+        export.column_list(),
+        tuples.join(",")
+    );
+    if !export.is_upsert() {
+        return insert;
+    }
+    let updates: Vec<_> =
+        export.names(false).iter().map(|name| format!("{name} = excluded.{name}")).collect();
+    let action =
+        if updates.is_empty() { "NOTHING".into() } else { format!("UPDATE SET {}", updates.join(", ")) };
+    format!("{insert} ON CONFLICT ({}) DO {action}", export.names(true).join(", "))
+}
+
+async fn copy_rows(
+    client: &Client,
+    export: &TableExport<'_>,
+    rows: &mut CheckedRows<'_>,
+) -> Result<(), StepError> {
+    let failed = |error| failed(export, &error);
+    let copy = client.copy_in(&format!("COPY {} ({}) FROM STDIN", export.table, export.column_list())).await;
+    let mut copy = pin!(copy.map_err(failed)?);
+    while let Some(batch) = rows.next().await? {
+        let mut message = String::new();
+        for row in rows.values(&batch).chunks(export.columns.len()) {
+            for (position, (value, _)) in row.iter().enumerate() {
+                message.extend((position > 0).then_some('\t'));
+                encode(*value, &mut message).map_err(StepError::new)?;
+            }
+            message.push('\n');
+        }
+        copy.send(Bytes::from(message)).await.map_err(failed)?;
+    }
+    copy.finish().await.map_err(failed)?;
+    Ok(())
+}
+
+fn sql_type(column: &ExportColumn<'_>) -> &'static str {
+    match column.r#type {
         ColumnType::Integer => "bigint",
         ColumnType::Float => "double precision",
         ColumnType::Boolean => "boolean",
@@ -103,19 +282,14 @@ fn sql_type(r#type: ColumnType) -> &'static str {
 
 /// Appends a value in the text format of `COPY`.
 fn encode(value: SqlValue<'_>, out: &mut String) -> std::fmt::Result {
-    match value {
-        SqlValue::Null => out.write_str("\\N"),
-        SqlValue::Integer(value) => write!(out, "{value}"),
-        SqlValue::Float(value) => write!(out, "{value}"),
-        SqlValue::Boolean(value) => write!(out, "{value}"),
-        SqlValue::Date(days) => write!(out, "{}", civil_time(i64::from(days) * DAY_MS).date()),
-        SqlValue::DateTime(milliseconds) => write!(out, "{}", civil_time(milliseconds)),
-        SqlValue::Text(text) => text.chars().try_for_each(|c| match c {
-            '\\' => out.write_str("\\\\"),
-            '\n' => out.write_str("\\n"),
-            '\r' => out.write_str("\\r"),
-            '\t' => out.write_str("\\t"),
-            _ => out.write_char(c),
-        }),
-    }
+    let SqlValue::Text(text) = value else {
+        return if value == SqlValue::Null { out.write_str("\\N") } else { write!(out, "{value}") };
+    };
+    text.chars().try_for_each(|c| match c {
+        '\\' => out.write_str("\\\\"),
+        '\n' => out.write_str("\\n"),
+        '\r' => out.write_str("\\r"),
+        '\t' => out.write_str("\\t"),
+        _ => out.write_char(c),
+    })
 }

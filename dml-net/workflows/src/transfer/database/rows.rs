@@ -1,69 +1,28 @@
-//! Converts between the rows of a database and the columns of a dataset.
+//! Collects the rows of a query's result.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{
-    Array, RecordBatch,
+    RecordBatch,
     builder::{
         ArrayBuilder, BooleanBuilder, Date32Builder, Float64Builder, Int64Builder, StringBuilder,
         TimestampMillisecondBuilder,
     },
-    cast::AsArray,
-    types::{Date32Type, Float64Type, Int64Type, TimestampMillisecondType},
 };
 use arrow_schema::{Field, Schema, SchemaRef};
-use chrono::{DateTime, NaiveDateTime};
 use dml_compute::table::{Limits, data_type};
-use dml_core::ColumnType;
+use dml_core::{ColumnType, Note};
+use serde_json::Value;
 use tokio::sync::mpsc;
 
+use super::{
+    source_value::{Loss, SourceValue},
+    value::SqlValue,
+};
 use crate::step::StepError;
 
 /// The approximate size of a batch.
 const BATCH_BYTES: usize = 1 << 20;
-
-pub(super) const DAY_MS: i64 = 86_400_000;
-
-/// A value in a row.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum SqlValue<'a> {
-    Null,
-    Integer(i64),
-    Float(f64),
-    Boolean(bool),
-    Text(&'a str),
-    /// Days since 1970-01-01.
-    Date(i32),
-    /// Milliseconds since the Unix epoch.
-    DateTime(i64),
-}
-
-impl<'a> SqlValue<'a> {
-    /// Returns a value of a dataset's column.
-    pub(super) fn of(array: &'a dyn Array, r#type: ColumnType, row: usize) -> Self {
-        match r#type {
-            _ if array.is_null(row) => Self::Null,
-            ColumnType::Integer => Self::Integer(array.as_primitive::<Int64Type>().value(row)),
-            ColumnType::Float => Self::Float(array.as_primitive::<Float64Type>().value(row)),
-            ColumnType::Boolean => Self::Boolean(array.as_boolean().value(row)),
-            ColumnType::Text => Self::Text(array.as_string::<i32>().value(row)),
-            ColumnType::Date => Self::Date(array.as_primitive::<Date32Type>().value(row)),
-            ColumnType::DateTime => {
-                Self::DateTime(array.as_primitive::<TimestampMillisecondType>().value(row))
-            }
-        }
-    }
-
-    /// Returns the double that has the same shortest decimal form, so that 0.1 stays 0.1.
-    pub(super) fn from_single(value: f32) -> Self {
-        Self::Float(value.to_string().parse().unwrap_or(value.into()))
-    }
-}
-
-/// Returns the date and the time in UTC. A dataset's dates are within the years 0 to 9999.
-pub(super) fn civil_time(milliseconds: i64) -> NaiveDateTime {
-    DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().naive_utc()
-}
 
 enum ColumnBuilder {
     Integer(Int64Builder),
@@ -118,51 +77,83 @@ impl ColumnBuilder {
     }
 }
 
-/// Collects rows into batches of bounded size, and sends them on.
+/// The values of a row, each with the name of its column.
+pub(in crate::transfer) type JsonRow = Vec<(String, Value)>;
+
+/// Sends rows on in batches of bounded size, or keeps the first as JSON. It counts the values that this changes.
 pub(super) struct RowSink {
     schema: SchemaRef,
     columns: Vec<ColumnBuilder>,
-    batches: mpsc::Sender<RecordBatch>,
+    /// `None` if only the first row is wanted.
+    batches: Option<mpsc::Sender<RecordBatch>>,
+    first_row: JsonRow,
     max_field_bytes: usize,
     pending_bytes: usize,
     /// The number of complete rows.
-    pub(super) rows: u64,
+    rows: u64,
+    losses: BTreeMap<(usize, Loss), u64>,
+    pub(super) notes: Vec<Note>,
 }
 
 impl RowSink {
-    pub(super) fn new(columns: &[(String, ColumnType)], batches: mpsc::Sender<RecordBatch>) -> Self {
-        let fields = columns.iter().map(|(name, r#type)| Field::new(name, data_type(*r#type), true));
+    pub(super) fn new(batches: Option<mpsc::Sender<RecordBatch>>) -> Self {
         Self {
-            schema: Arc::new(Schema::new(fields.collect::<Vec<_>>())),
-            columns: columns.iter().map(|(_, r#type)| ColumnBuilder::new(*r#type)).collect(),
+            schema: Arc::new(Schema::empty()),
+            columns: Vec::new(),
             batches,
+            first_row: Vec::new(),
             max_field_bytes: Limits::default().max_field_bytes,
             pending_bytes: 0,
             rows: 0,
+            losses: BTreeMap::new(),
+            notes: Vec::new(),
         }
+    }
+
+    /// Sets the columns, before the first value.
+    pub(super) fn start(&mut self, columns: &[(String, ColumnType)]) {
+        let fields = columns.iter().map(|(name, r#type)| Field::new(name, data_type(*r#type), true));
+        self.schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+        self.columns = columns.iter().map(|(_, r#type)| ColumnBuilder::new(*r#type)).collect();
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.batches.is_none() && self.rows > 0
     }
 
     /// Appends a value to the current row, or reports why it could not be converted.
     pub(super) fn push(
         &mut self,
         column: usize,
-        value: Result<SqlValue<'_>, String>,
+        value: Result<SourceValue<'_>, String>,
     ) -> Result<(), StepError> {
-        let text_bytes = if let Ok(SqlValue::Text(text)) = value { text.len() } else { 0 };
+        let loss = value.and_then(|value| self.append(column, value)).map_err(|why| {
+            let name = self.schema.field(column).name();
+            StepError::permanent(format!("row {}, column '{name}': {why}", self.rows + 1))
+        })?;
+        if let Some(loss) = loss {
+            *self.losses.entry((column, loss)).or_default() += 1;
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, column: usize, value: SourceValue<'_>) -> Result<Option<Loss>, String> {
+        let text_bytes = if let SourceValue::Plain(SqlValue::Text(text)) = value { text.len() } else { 0 };
+        if text_bytes > self.max_field_bytes {
+            let limit = self.max_field_bytes >> 20;
+            return Err(format!("the value is larger than {limit} MiB: shorten it in the query"));
+        }
+        if self.batches.is_none() {
+            let (value, loss) = value.for_json();
+            self.first_row.push((self.schema.field(column).name().clone(), value));
+            return Ok(loss);
+        }
         self.pending_bytes += size_of::<u64>() + text_bytes;
-        let why = match value {
-            Ok(_) if text_bytes > self.max_field_bytes => {
-                format!(
-                    "the value is larger than {} MiB: shorten it in the query",
-                    self.max_field_bytes >> 20
-                )
-            }
-            Ok(value) if self.columns[column].push(value) => return Ok(()),
-            Ok(_) => "the value does not have the column's type: cast it in the query".into(),
-            Err(why) => why,
-        };
-        let name = self.schema.field(column).name();
-        Err(StepError::permanent(format!("row {}, column '{name}': {why}", self.rows + 1)))
+        let (value, loss) = value.for_dataset();
+        match self.columns[column].push(value) {
+            true => Ok(loss),
+            false => Err("the value does not have the column's type: cast it in the query".into()),
+        }
     }
 
     pub(super) async fn end_row(&mut self) -> Result<(), StepError> {
@@ -170,15 +161,22 @@ impl RowSink {
         if self.pending_bytes >= BATCH_BYTES { self.flush().await } else { Ok(()) }
     }
 
-    /// Sends the remaining rows.
-    pub(super) async fn finish(mut self) -> Result<(), StepError> {
-        if self.pending_bytes > 0 { self.flush().await } else { Ok(()) }
+    /// Sends the remaining rows, or one empty batch if there were none. Returns the kept row and the warnings.
+    pub(super) async fn finish(mut self) -> Result<(JsonRow, Vec<Note>), StepError> {
+        if self.pending_bytes > 0 || self.rows == 0 {
+            self.flush().await?;
+        }
+        for (&(column, loss), &count) in &self.losses {
+            self.notes.push(loss.note(count).in_column(self.schema.field(column).name()));
+        }
+        Ok((self.first_row, self.notes))
     }
 
     async fn flush(&mut self) -> Result<(), StepError> {
+        let Some(batches) = &self.batches else { return Ok(()) };
         self.pending_bytes = 0;
         let arrays = self.columns.iter_mut().map(|column| column.as_dyn().finish()).collect();
         let batch = RecordBatch::try_new(self.schema.clone(), arrays).map_err(StepError::new)?;
-        self.batches.send(batch).await.map_err(|_| StepError::new("the rows could not be stored"))
+        batches.send(batch).await.map_err(|_| StepError::new("the rows could not be stored"))
     }
 }

@@ -1,0 +1,165 @@
+//! Checks the rows of an export against its table, its key and its partition.
+
+use std::hash::{BuildHasher, RandomState};
+
+use arrow_array::RecordBatch;
+use dml_core::Truncated;
+
+use super::{
+    column::{Storage, TableColumn},
+    decimal::Decimal,
+    export::TableExport,
+    value::SqlValue,
+};
+use crate::{connection::Dialect, step::StepError, transfer::download::DatasetRows};
+
+/// The number of values and of bytes at which a batch ends. A statement may have 65,535 values.
+const BATCH_VALUES: usize = 10_000;
+const BATCH_BYTES: usize = 1 << 20;
+
+/// The rows of an export, in batches that fit one statement.
+pub(super) struct CheckedRows<'a> {
+    export: &'a TableExport<'a>,
+    /// The table's column for each of the dataset's.
+    targets: Vec<TableColumn>,
+    rows: DatasetRows,
+    unchecked: Option<RecordBatch>,
+    checked: u64,
+    /// For each row of an upsert, a 96-bit hash of its key, and its number.
+    keys: Vec<(u64, u32, u32)>,
+    hashers: [RandomState; 2],
+}
+
+impl<'a> CheckedRows<'a> {
+    pub(super) fn new(
+        export: &'a TableExport<'a>,
+        existing: &[TableColumn],
+        rows: DatasetRows,
+    ) -> Result<Self, StepError> {
+        let mut targets = Vec::new();
+        for column in &export.columns {
+            let Some(target) = export.find(column.name, existing) else {
+                return Err(StepError::permanent(format!(
+                    "the table '{}' has no column '{}': leave it out, or set add_columns = true (--add-columns)",
+                    export.name, column.name
+                )));
+            };
+            targets.push(target.clone());
+        }
+        let keys = Vec::with_capacity(if export.is_upsert() { export.rows as usize } else { 0 });
+        Ok(Self { export, targets, rows, unchecked: None, checked: 0, keys, hashers: Default::default() })
+    }
+
+    /// Returns the quoted name, the storage and the value of each column of the partition.
+    pub(super) fn partition(&self) -> Result<Vec<(&str, &Storage, SqlValue<'a>)>, StepError> {
+        let mut partition = Vec::new();
+        for (column, target) in self.export.columns.iter().zip(&self.targets) {
+            let Some(value) = column.partition else { continue };
+            let value = self.adapt(value, target);
+            // A rounded value would select another partition.
+            let invalid =
+                |why: String| StepError::permanent(format!("the partition '{}': {why}", column.name));
+            target.check(value, false).map_err(invalid)?;
+            partition.push((column.quoted.as_str(), &target.storage, value));
+        }
+        Ok(partition)
+    }
+
+    /// Returns the next rows, of which there is at least one.
+    pub(super) async fn next(&mut self) -> Result<Option<RecordBatch>, StepError> {
+        let batch = loop {
+            if let Some(batch) = self.unchecked.take().filter(|batch| batch.num_rows() > 0) {
+                break batch;
+            }
+            let Some(batch) = self.rows.next().await? else { return Ok(None) };
+            self.unchecked = Some(batch);
+        };
+        let mut rows = 0;
+        let mut bytes = 0;
+        while rows < batch.num_rows() && rows * self.targets.len() < BATCH_VALUES && bytes < BATCH_BYTES {
+            bytes += self.check_row(&batch, rows)?;
+            rows += 1;
+        }
+        if self.checked == self.export.rows {
+            self.check_keys()?;
+        }
+        self.unchecked = Some(batch.slice(rows, batch.num_rows() - rows));
+        Ok(Some(batch.slice(0, rows)))
+    }
+
+    /// Returns the values of a batch, row by row, each with the storage of its column.
+    pub(super) fn values<'b>(&self, batch: &'b RecordBatch) -> Vec<(SqlValue<'b>, &Storage)> {
+        let mut values = Vec::with_capacity(batch.num_rows() * self.targets.len());
+        for row in 0..batch.num_rows() {
+            for ((array, column), target) in
+                batch.columns().iter().zip(&self.export.columns).zip(&self.targets)
+            {
+                values.push((self.adapt(SqlValue::of(array, column.r#type, row), target), &target.storage));
+            }
+        }
+        values
+    }
+
+    /// Replaces a boolean for MySQL, where it is 0 or 1 unless a column has the labels `true` and `false`.
+    fn adapt<'v>(&self, value: SqlValue<'v>, target: &TableColumn) -> SqlValue<'v> {
+        let (SqlValue::Boolean(flag), Dialect::Mysql) = (value, self.export.source.database.dialect) else {
+            return value;
+        };
+        let is_label = matches!(target.storage, Storage::Labels { .. }) && target.check(value, false).is_ok();
+        if is_label { value } else { SqlValue::Integer(flag.into()) }
+    }
+
+    /// Checks a row, and returns the size of its strings.
+    fn check_row(&mut self, batch: &RecordBatch, row: usize) -> Result<usize, StepError> {
+        self.checked += 1;
+        let number = self.checked;
+        let mut key = Vec::new();
+        let mut bytes = 0;
+        for ((array, column), target) in batch.columns().iter().zip(&self.export.columns).zip(&self.targets) {
+            let invalid =
+                |why: &str| StepError::permanent(format!("row {number}, column '{}': {why}", column.name));
+            let value = SqlValue::of(array, column.r#type, row);
+            if let Some(expected) = column.partition.filter(|expected| *expected != value) {
+                return Err(invalid(&format!(
+                    "'{}' is outside the partition '{}': filter the rows in a sql step",
+                    Truncated(&value.text()),
+                    Truncated(&expected.text())
+                )));
+            }
+            // Rounding could merge two keys.
+            let allow_rounding = self.export.options.allow_rounding && !column.is_key;
+            target.check(self.adapt(value, target), allow_rounding).map_err(|why| invalid(&why))?;
+            if column.is_key {
+                if value == SqlValue::Null {
+                    return Err(invalid("the key of an upsert is missing: filter the rows in a sql step"));
+                }
+                // In a numeric column, the strings 1 and 01 are the same key.
+                let is_numeric = matches!(target.storage, Storage::Fixed { .. } | Storage::Float { .. });
+                let text = value.text();
+                let decimal = if is_numeric { Decimal::parse(&text) } else { None };
+                key.push(decimal.ok_or(text));
+            }
+            if let SqlValue::Text(text) = value {
+                bytes += text.len();
+            }
+        }
+        if !key.is_empty() {
+            let [high, low] = self.hashers.each_ref().map(|hasher| hasher.hash_one(&key));
+            self.keys.push((high, low as u32, number as u32));
+        }
+        Ok(bytes)
+    }
+
+    /// Fails if two rows have the same key, since one would overwrite the other.
+    fn check_keys(&mut self) -> Result<(), StepError> {
+        self.keys.sort_unstable();
+        let repeated = self.keys.windows(2).filter(|pair| (pair[0].0, pair[0].1) == (pair[1].0, pair[1].1));
+        match repeated.map(|pair| (pair[0].2, pair[1].2)).min() {
+            Some((first, second)) => Err(StepError::permanent(format!(
+                "rows {first} and {second} have the same key ({}): keep one row for each key in a sql step",
+                self.export.options.key.join(", ")
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,200 @@
+//! Upserts, partitions, new columns, foreign keys, watermarks and restricted accounts.
+
+use dml::{
+    Client,
+    view::{NewBackfill, NewWorkflow},
+};
+use serde_json::json;
+
+use super::{SERVERS, Server, export, export_with, import, setting, warnings};
+use crate::{
+    common::upload,
+    workflow_http::{cluster_with, error, one_step, outputs},
+    workflow_support::{run, succeed, wait},
+};
+
+const UPSERT: &str = "mode = 'upsert', key = ['id']";
+
+/// Uploads a CSV file, and returns a step that exports it.
+async fn exporting(client: &Client, csv: &str, table: &str, options: &str) -> String {
+    export_with(&upload(client, "rows", csv.into()).await.id.to_string(), table, options)
+}
+
+async fn assert_refused(client: &Client, step: &str, expected: &str) {
+    let message = error(client, step).await;
+    assert!(message.contains(expected), "{step}: {message}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn an_upsert_changes_only_the_rows_with_its_keys() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        outputs(client, &exporting(client, "id,n\nann,1\nbob,2\n", "upserted", UPSERT).await).await;
+        let wider = "id,extra\nbob,7\ncy,8\n";
+        assert_refused(client, &exporting(client, wider, "upserted", UPSERT).await, "add_columns").await;
+        outputs(client, &export_with("rows", "upserted", &format!("{UPSERT}, add_columns = true"))).await;
+        server.sql("alter table upserted add unique (n); create table keyless (id int, n int)");
+        for (csv, table, expected) in [
+            ("id,n\ndan,3\neve,4\ndan,5\n", "upserted", "rows 1 and 3 have the same key"),
+            ("id,n\ndan,3\n,4\neve,5\n", "upserted", "row 2, column 'id'"),
+            ("id,n,extra\ndan,1,9\n", "upserted", "unique"),
+            ("id,n\n1,1\n", "keyless", "ADD UNIQUE"),
+        ] {
+            assert_refused(client, &exporting(client, csv, table, UPSERT).await, expected).await;
+        }
+        let rows = server.sql("select id, coalesce(n, 0), coalesce(extra, 0) from upserted order by id");
+        assert_eq!(rows, "ann\t1\t0\nbob\t2\t7\ncy\t0\t8");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_partition_is_replaced_alone_and_by_nothing() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        server.sql(
+            "create table weeks (week date, region varchar(9), n int); insert into weeks values \
+             ('2026-01-05', 'eu', 1), ('2026-01-12', 'eu', 2), ('2026-01-12', 'EU', 3)",
+        );
+        let numbers = || server.sql("select n from weeks order by n");
+        let options = "mode = 'replace', partition = { week = '2026-01-12', region = 'eu' }";
+        outputs(client, &exporting(client, "week,region,n\n2026-01-12,eu,4\n", "weeks", options).await).await;
+        let stray = exporting(client, "week,region,n\n2026-01-19,eu,5\n", "weeks", options).await;
+        assert_refused(client, &stray, "outside the partition").await;
+        assert_eq!(numbers(), "1\n3\n4");
+
+        let nothing = "connection = 'db', query = 'select * from weeks where n < 0', allow_empty = true";
+        outputs(client, &format!("import = {{ {nothing} }}")).await;
+        outputs(client, &export_with("test.s", "weeks", options)).await;
+        assert_eq!(numbers(), "1\n3");
+        outputs(client, &export("test.s", "weeks", "replace")).await;
+        assert_eq!(numbers(), "");
+    }
+}
+
+#[test]
+fn arguments_of_another_mode_are_rejected() {
+    for (options, expected) in [
+        ("mode = 'upsert'", "needs a key"),
+        ("key = ['id']", "key needs mode"),
+        ("partition = { week = 1 }", "partition needs"),
+        ("cascade = true", "cascade needs"),
+    ] {
+        let errors = dml::net::workflows::check(&one_step(&export_with("rows", "t", options))).errors;
+        assert!(errors.iter().any(|error| error.message.contains(expected)), "{options}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn replacing_cascades_and_rounds_only_on_request() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        let [key, class] = server.pick(["serial", "text"], ["int auto_increment", "enum('0', '1')"]);
+        server.sql(&format!(
+            "create table parents (id {key} primary key, class {class}, score decimal(3, 2)); \
+             create table children (id int, foreign key (id) references parents (id) on delete cascade); \
+             create view parents_view as select * from parents; \
+             insert into parents (id) values (1); insert into children values (1)"
+        ));
+        upload(client, "rows", b"id,class,score\n0,1,0.126\n".to_vec()).await;
+        assert_refused(client, &export("rows", "parents", "replace"), "children").await;
+        assert_refused(client, &export("rows", "parents_view", "replace"), "cascade = true").await;
+        assert_eq!(server.sql("select count(*) from children"), "1");
+        let options = "mode = 'replace', cascade = true, allow_rounding = true";
+        outputs(client, &export_with("rows", "parents_view", options)).await;
+        assert_eq!(server.sql("select p.*, (select count(*) from children) from parents p"), "0\t1\t0.13\t0");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_watermark_keeps_its_microseconds_and_digits() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        server.sql(&format!(
+            "create table marks (id decimal(19, 0), seen {}(6)); insert into marks values \
+             (1234567890123456789, '2026-01-02 10:00:00.654321'), (1234567890123456790, '2026-01-02 10:00:00.654322')",
+            server.pick("timestamp", "datetime")
+        ));
+        let source = json!({ "name": "test", "steps": {
+            "mark": { "wait": { "connection": "db", "query": "select min(id) as id, min(seen) as seen from marks" } },
+            "s": { "import": {
+                "connection": "db",
+                "query": "select id from marks where (seen > :seen or id > :id) and :start_date - interval '1' day > date '2000-01-01'",
+                "bind": { "seen": "${mark.row.seen}", "id": "${mark.row.id}" },
+            } },
+        } });
+        let run = succeed(&cluster.client(), &source.to_string()).await;
+        let expected = json!({ "id": 1_234_567_890_123_456_789_i64, "seen": "2026-01-02T10:00:00.654321" });
+        assert_eq!(run.steps["mark"].status.outputs["row"], expected);
+        assert_eq!(run.steps["s"].status.outputs["rows"], 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_restricted_account_exports_or_learns_why_not() {
+    for server in SERVERS {
+        server.admin(&format!(
+            "create user clerk {} '{}'; create schema inbox; create table inbox.t (id int, n int); \
+             grant insert on inbox.t to clerk; {}",
+            server.pick("password", "identified by"),
+            setting("PASSWORD"),
+            server.pick("grant usage on schema inbox to clerk", "grant select on dml.* to clerk"),
+        ));
+        let cluster =
+            cluster_with(&server.connection("127.0.0.1", &server.port()).replace("dml@", "clerk@")).await;
+        let client = &cluster.client();
+        let append = exporting(client, "id,n\n1,2\n", "inbox.t", "mode = 'append'").await;
+        let message = error(client, &append).await;
+        let (_, remedy) = message.split_once("have an administrator run ").expect(&message);
+        server.admin(&remedy.replace("<account>", "clerk"));
+        outputs(client, &append).await;
+        assert_eq!(server.admin("select * from inbox.t"), "1\t2");
+
+        server.admin("grant delete on inbox.t to clerk; insert into inbox.t values (9, 9)");
+        let replace = export("rows", "inbox.t", "replace");
+        if server == Server::Mysql {
+            assert_eq!(warnings(client, &replace).await[0].code, "hidden-foreign-keys");
+            let cast = import("select cast('1x' as signed) as n");
+            assert_eq!(warnings(client, &cast).await[0].code, "database-warning");
+            continue;
+        }
+        server.admin(
+            "alter table inbox.t enable row level security; create policy own on inbox.t using (id = 1)",
+        );
+        assert_eq!(warnings(client, &replace).await[0].code, "row-security");
+        assert_eq!(server.admin("select * from inbox.t order by id"), "1\t2\n9\t9");
+
+        // A standby answers with the same SQLSTATE.
+        server.admin("alter role clerk set default_transaction_read_only = on");
+        let run = run(client, &one_step(&format!("retries = 1\n{append}"))).await;
+        let status = &run.steps["s"].status;
+        assert!(status.attempts == 2 && status.error.as_ref().unwrap().contains("the primary"), "{status:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_rerun_warns_that_it_appends_again() {
+    let cluster = Server::Postgres.cluster().await;
+    let client = &cluster.client();
+    let step = exporting(client, "id,n\n1,2\n", "appended", "mode = 'append'").await;
+    let mut workflow = NewWorkflow::new(format!("trigger = {{ cron = '0 0 * * *' }}\n{}", one_step(&step)));
+    workflow.paused = true;
+    client.apply_workflow(&workflow).await.unwrap();
+    for is_rerun in [false, true] {
+        let mut backfill = NewBackfill::default();
+        backfill.from = "2024-03-04".into();
+        backfill.to = Some("2024-03-04".into());
+        backfill.rerun = is_rerun;
+        let started = client.backfill("test", &backfill).await.unwrap();
+        let run = wait(client, &started.runs[0].id).await;
+        assert_eq!(run.steps["s"].status.notes.iter().any(|note| note.code == "rerun-appends"), is_rerun);
+    }
+}
