@@ -151,7 +151,8 @@ fn a_directory_is_packed_without_the_files_that_are_not_read() {
 #[test]
 fn a_member_of_a_table_with_a_log_is_refused() {
     let choose = |paths: [&str; 3], member: &str| {
-        let options = ReadOptions { member: Some(member.into()), ..ReadOptions::default() };
+        let mut options = ReadOptions::default();
+        options.set("member", member).unwrap();
         crate::table::choose_files(&paths.map(String::from), &options)
     };
     for log in ["t/_delta_log/0.json", "t/_delta_log", "t/.hoodie/0.commit", "t/metadata/v1.metadata.json"] {
