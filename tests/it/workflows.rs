@@ -246,6 +246,17 @@ async fn a_waiting_step_holds_no_slot_and_cancelling_stops_it() {
 }
 
 #[tokio::test]
+async fn a_schedule_with_surprising_days_has_a_warning() {
+    let (cluster, _) = cluster().await;
+    let client = cluster.client();
+    for (cron, warns) in [("0 0 1-7 * MON", true), ("0 0 1-7 * +MON", false)] {
+        apply(&client, "monthly", &format!("[trigger]\ncron = '{cron}'")).await;
+        let notes = client.workflow("monthly").await.unwrap().notes;
+        assert_eq!(notes.iter().any(|note| note.code == "cron-days" && note.warning), warns, "{cron}");
+    }
+}
+
+#[tokio::test]
 async fn a_backfill_covers_each_local_day_once_across_daylight_saving() {
     let (cluster, _) = cluster().await;
     let client = cluster.client();
