@@ -25,13 +25,19 @@ pub(crate) async fn import(
         "table": args.table,
         "path": args.path,
         "url": args.url,
+        "allow_empty": args.allow_empty,
         "allow_unknown_length": args.allow_unknown_length,
         "read": args.read.to_object()?,
     });
     let params = args.params.into_iter().collect();
-    let outputs = one_step::run(session, "dataset-import", "import", arguments, params).await?;
+    let (outputs, mut notes) = one_step::execute(session, "dataset-import", "import", arguments, params).await?;
     let id = outputs.get("dataset").and_then(Value::as_str).unwrap_or_default();
-    Ok(session.client.get_dataset(id).await?)
+    let mut dataset = session.client.get_dataset(id).await?;
+    // The step has the dataset's notes in other words, and also those on its source.
+    notes.retain(|note| dataset.notes.iter().all(|known| known.code != note.code));
+    notes.append(&mut dataset.notes);
+    dataset.notes = notes;
+    Ok(dataset)
 }
 
 /// Returns the first of the table's, the file's and the connection's names that can name a dataset.
@@ -45,6 +51,14 @@ fn default_name(args: &DatasetImportArgs) -> Option<String> {
 pub(crate) async fn export(session: &Session<'_>, args: DatasetExportArgs) -> Result<(), CliError> {
     // Look the dataset up first, so that a wrong name has the usual exit code.
     let dataset = session.client.dataset(&args.dataset).await?;
+    let partition: BTreeMap<_, _> = args.partition.iter().cloned().collect();
+    if partition.len() < args.partition.len() {
+        return Err(CliError::input("--partition names a column twice: export one partition at a time"));
+    }
+    let is_upsert = !args.upsert.is_empty();
+    let has_partition = !partition.is_empty();
+    let mode = if is_upsert { Some("upsert") } else { (args.replace || has_partition).then_some("replace") };
+    // Unused arguments are omitted, because an older worker rejects those that it does not know.
     let arguments = json!({
         "dataset": dataset.id,
         "connection": args.connection,
@@ -53,7 +67,12 @@ pub(crate) async fn export(session: &Session<'_>, args: DatasetExportArgs) -> Re
         "url": args.url,
         "file": args.file,
         "format": args.format,
-        "mode": args.replace.then_some("replace"),
+        "mode": mode,
+        "key": is_upsert.then_some(&args.upsert),
+        "partition": has_partition.then_some(&partition),
+        "add_columns": args.add_columns.then_some(true),
+        "cascade": args.cascade.then_some(true),
+        "allow_rounding": args.allow_rounding.then_some(true),
     });
     let outputs = one_step::run(session, "dataset-export", "export", arguments, BTreeMap::new()).await?;
     let destination = match (&args.file, &args.table, outputs.get("url").and_then(Value::as_str)) {

@@ -4,7 +4,7 @@ use clap::ArgGroup;
 use program::steps::StepArgs;
 use serde_json::Value;
 
-use super::ReadArgs;
+use super::{ReadArgs, parse_assignment};
 use crate::workflow::one_step::parse_param;
 
 #[derive(Debug, clap::Args)]
@@ -37,6 +37,9 @@ pub(crate) struct DatasetImportArgs {
     /// Name the dataset [default: the name of the table, the file or the connection]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    /// Create a dataset without rows if the source has none
+    #[arg(long)]
+    pub(crate) allow_empty: bool,
     /// Accept an HTTP response without a length or chunks, although its truncation cannot be detected
     #[arg(long)]
     pub(crate) allow_unknown_length: bool,
@@ -51,6 +54,7 @@ pub(crate) struct DatasetImportArgs {
 #[command(group(ArgGroup::new("destination").args(["url", "table", "path", "file"])))]
 #[command(after_help = "Examples:
   dml dataset export scores --connections connections.toml --connection warehouse --table scores --replace
+  dml dataset export scores --connection warehouse --table scores --upsert id --add-columns
   dml dataset export scores s3://lake/out/scores.parquet
   dml dataset export scores --file reports/scores.csv
 
@@ -76,6 +80,21 @@ pub(crate) struct DatasetExportArgs {
     /// Replace the table's rows, or an existing object
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Replace only the table's rows with this value, which all exported rows must have (repeatable)
+    #[arg(long, value_name = "COLUMN=VALUE", value_parser = parse_assignment, requires = "table")]
+    pub(crate) partition: Vec<(String, String)>,
+    /// Update the table's rows that have the same value in this key column, and insert the others (repeatable)
+    #[arg(long, value_name = "COLUMN", requires = "table", conflicts_with_all = ["replace", "partition"])]
+    pub(crate) upsert: Vec<String>,
+    /// Add the columns that the table lacks
+    #[arg(long, requires = "table")]
+    pub(crate) add_columns: bool,
+    /// Let a replacement delete or change other rows through foreign keys
+    #[arg(long, requires = "table")]
+    pub(crate) cascade: bool,
+    /// Let the database round numbers and times to the precision of the table's columns
+    #[arg(long, requires = "table")]
+    pub(crate) allow_rounding: bool,
     /// Write csv, tsv, json, ndjson, parquet, arrow or arrows, optionally with .gz [default: the extension, or csv]
     #[arg(long, conflicts_with = "table")]
     pub(crate) format: Option<String>,

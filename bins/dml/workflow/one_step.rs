@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_net::view::{NewRun, RunState};
+use dml_net::view::{NewRun, Note, RunState};
 use serde_json::{Value, json};
 
 use super::watch::{self, OnInterrupt};
@@ -23,9 +23,22 @@ pub(crate) async fn run(
     session: &Session<'_>,
     name: &str,
     kind: &str,
-    mut arguments: Value,
+    arguments: Value,
     params: BTreeMap<String, Value>,
 ) -> Result<BTreeMap<String, Value>, CliError> {
+    let (outputs, notes) = execute(session, name, kind, arguments, params).await?;
+    session.console.notes(&notes);
+    Ok(outputs)
+}
+
+/// Like [`run`], but returns the step's notes instead of printing them.
+pub(crate) async fn execute(
+    session: &Session<'_>,
+    name: &str,
+    kind: &str,
+    mut arguments: Value,
+    params: BTreeMap<String, Value>,
+) -> Result<(BTreeMap<String, Value>, Vec<Note>), CliError> {
     if let Some(fields) = arguments.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
@@ -60,11 +73,7 @@ pub(crate) async fn run(
     let watch::EndedRun { mut run, stopped_by } = ended?;
     match (run.steps.remove(kind), stopped_by) {
         (Some(step), _) if run.summary.state == RunState::Succeeded => {
-            // The notes of an import are shown with its dataset.
-            if kind != "import" {
-                session.console.notes(&step.status.notes);
-            }
-            Ok(step.status.outputs)
+            Ok((step.status.outputs, step.status.notes))
         }
         (_, Some(error)) => Err(error),
         (step, None) => {
