@@ -76,7 +76,12 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
     let PartInput { queries, unreadable, kept, mut notes } = fetch(step, &model, &input, &part).await?;
     record(step, &version, Duration::ZERO, unreadable.failed(), unreadable.failed());
     let count = part.queries() as usize - unreadable.failed();
-    let outcomes = predict(step, &version, &model, &queries, count, &mut notes.values).await?;
+    let mut outcomes = predict(step, &version, &model, &queries, count, &mut notes.values).await?;
+    if part.queries() == 0 {
+        // The output for a table without rows still has the columns of the predictions.
+        let (columns, _) = call(&model, &version, &queries, 0..0).await.map_err(|problem| StepError::Transient(problem.detail))?;
+        outcomes.push(Ok(columns));
+    }
     step.update_report(|report| report.is_computed = true);
     serving.wake();
 
