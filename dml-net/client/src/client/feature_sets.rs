@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::table::{BadRows, InputFormats, OutputFormat};
+use dml_compute::table::{BadRows, InputFormats, Note, OutputFormat};
 use dml_core::{
     ColumnType, ErrorCode,
     ledger::{Key, Namespace, Reference, Selector},
@@ -103,6 +103,29 @@ impl Client {
         let owner = &newest.items.first().ok_or_else(invalid)?.owner;
         let key = Key::parse(Namespace::File, &file, owner).map_err(|_| invalid())?;
         Ok((FeatureSetVersion::new(key, download.version, download.digest), set))
+    }
+
+    /// Returns the warnings for a feature set's query, given the first rows of a raw dataset.
+    pub async fn feature_set_warnings(
+        &self,
+        reference: &str,
+        dataset: &str,
+    ) -> Result<Vec<Note>, ClientError> {
+        let (_, set) = self.feature_set(reference).await?;
+        let raw = self.dataset(dataset).await?;
+        if FeatureSetVersion::find(raw.columns.iter().map(|column| column.name.as_str())).is_some() {
+            return Ok(Vec::new());
+        }
+        let client = self.clone();
+        let warnings = blocking(move || {
+            let mut warnings = Vec::new();
+            client.read_batches(&Handle::current(), &raw, |rows| {
+                warnings = set.warnings(&rows)?;
+                Ok(false)
+            })?;
+            Ok(warnings)
+        });
+        Ok(warnings.await?)
     }
 
     /// Applies a feature set to a dataset, and returns the derived dataset. A model that is trained on it applies the
