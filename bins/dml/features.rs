@@ -25,6 +25,8 @@ pub(crate) async fn run(session: &Session<'_>, command: FeaturesCommand) -> Resu
             let types = options.query.result_types.into_iter().collect();
             let (version, set) =
                 session.client.put_feature_set(&options.name, &query, &example.id.to_string(), types).await?;
+            let warnings = session.client.feature_set_warnings(&options.name, &example.id.to_string()).await?;
+            session.console.notes(&warnings);
             show(session.console, &version, &set)
         }
         FeaturesCommand::Ls(page) => list(session, page.query()).await,
@@ -78,6 +80,7 @@ async fn apply(
         session.client.apply_feature_set(feature_set, &raw.id.to_string(), &name, on_progress).await;
     spinner.finish_and_clear();
     let (version, derived) = applied?;
+    session.console.notes(&session.client.feature_set_warnings(feature_set, &raw.id.to_string()).await?);
     session.console.eprint(&format!("applied the feature set {version}"));
     Ok(derived)
 }
