@@ -208,7 +208,7 @@ pub(super) async fn read(source: Source<'_>, query: &Query, sink: &mut RowSink) 
     let client = &session.client;
     let begin = "BEGIN READ ONLY; SET LOCAL TimeZone = 'UTC'; SET LOCAL standard_conforming_strings = on; \
                  SET LOCAL extra_float_digits = 3";
-    client.batch_execute(begin).await.map_err(failed)?;
+    session.begin(begin).await.map_err(failed)?;
     deallocate_statements(client).await.map_err(failed)?;
     // If rows remain, dropping the session cancels the query.
     if read_rows(source, client, &sql, &values, &types, sink).await? {

@@ -79,7 +79,7 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
          SET LOCAL idle_in_transaction_session_timeout = '{IDLE_TRANSACTION_SECONDS}s'; \
          SET LOCAL tcp_keepalives_idle = {IDLE_TRANSACTION_SECONDS}"
     );
-    client.batch_execute(&begin).await.map_err(failed)?;
+    session.begin(&begin).await.map_err(failed)?;
     // With a conflict target, this would need the privilege to select.
     let insert = format!(
         "INSERT INTO {} (export_key, workflow, run, step, table_name) VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING",
