@@ -118,6 +118,14 @@ async fn empty_and_absent_tables_pass_through_commands() {
 }
 
 #[tokio::test]
+async fn a_command_can_warn() {
+    let (_cluster, client) = allowing(&["sh"]).await;
+    let steps = json!({"late": {"command": {"shell": "echo 3 rows are late > $DML_WARNINGS"}}});
+    let finished = succeed(&client, &definition(steps)).await;
+    assert!(log(&client, &finished, "late").await.contains("warning: 3 rows are late"));
+}
+
+#[tokio::test]
 async fn values_stay_data_and_the_workers_environment_stays_out() {
     let (_cluster, client) = allowing(&["/bin/sh", "printenv", "echo"]).await;
     let steps = json!({

@@ -9,6 +9,7 @@ from __future__ import annotations
 import ast
 import builtins
 import functools
+import hashlib
 import inspect
 import re
 import textwrap
@@ -20,14 +21,15 @@ from ._api import View
 from ._expressions import Expression
 from ._step_globals import Globals, unreadable
 from ._step_signature import RETURNED_TABLE, Signature
+from ._step_source import is_library, locations
 from ._step_values import RESTORE
+
+RUNTIME_PARAMETER = "dml_runtime"
 
 READERS = {
     "pandas.DataFrame": "lambda path: read_pandas(path, seen, {nullable})",
-    "pandas.Series": "lambda path: to_series(read_pandas(path, seen, {nullable}))",
     "polars.DataFrame": "__import__('polars').read_parquet",
     "polars.LazyFrame": "__import__('polars').scan_parquet",
-    "polars.Series": "lambda path: to_series(__import__('polars').read_parquet(path))",
     "pyarrow.Table": "__import__('pyarrow.parquet').parquet.read_table",
 }
 
@@ -47,6 +49,7 @@ class Script:
                 )
         self.globals = Globals(function)
         self.signature = Signature(function, outputs)
+        self._nodes = list(ast.walk(ast.parse("\n".join(self.globals.statements))))
         self._name = function.__name__
         self._nullable = bool(nullable)
         self._outputs = {field.name: field.table for field in self.signature.fields if field.table}
@@ -71,10 +74,37 @@ class Script:
             **{key: names for key, names in optional.items() if names},
         }
 
+    def local_modules(self) -> list[str]:
+        """Returns the modules that the script imports, and that are files of the user's own."""
+        modules: list[str] = []
+        for node in self._nodes:
+            match node:
+                case ast.Import(names=aliases):
+                    modules += [alias.name for alias in aliases]
+                case ast.ImportFrom(module=str(module), level=0):
+                    modules.append(module)
+                case ast.Call(
+                    func=ast.Name(id="__import__") | ast.Attribute(attr="import_module"),
+                    args=[ast.Constant(value=str(module))],
+                ):
+                    modules.append(module)
+        packages = {module.partition(".")[0] for module in modules}
+        return sorted(package for package in packages if not is_library(package) and locations(package))
+
+    def short_text(self, inputs: list[str]) -> str:
+        """Returns a script that takes the runtime from a parameter of the workflow."""
+        # Whoever starts a run can set its parameters, but must not be able to choose its code.
+        digest = hashlib.sha256(shared_runtime().encode()).hexdigest()
+        main = "\n".join(self._main(inputs))
+        return self._module(
+            "import builtins, hashlib, os\n"
+            f"code = os.environ['DML_PARAM_{RUNTIME_PARAMETER.upper()}']\n"
+            f"if hashlib.sha256(code.encode()).hexdigest() != {digest!r}:\n"
+            f" raise SystemExit('{RUNTIME_PARAMETER} must keep its default')\n"
+            f"builtins.exec(code + {main!r}, {{'function': function}})"
+        )
+
     def _text(self, inputs: list[str]) -> str:
-        statements = list(dict.fromkeys(self.globals.statements))
-        if any(RESTORE in statement for statement in statements):
-            statements.insert(0, _runtime()[RESTORE])
         main = "\n".join(self._main(inputs))
         # A function of the runtime calls only those above it.
         for name, function in reversed(_runtime().items()):
@@ -83,8 +113,13 @@ class Script:
         if hidden := sorted(self.globals.values.keys() & vars(builtins).keys()):
             main = f"from builtins import {', '.join(hidden)}\n{main}"
         # Every step has a copy of this code, so it is indented by single spaces.
-        main = textwrap.indent(main.replace("    ", " "), " ")
-        end = f"def _dml_main(function):\n{main}\n\n_dml_main({self._name})\n"
+        return self._module(main.replace("    ", " "))
+
+    def _module(self, main: str) -> str:
+        statements = list(dict.fromkeys(self.globals.statements))
+        if any(RESTORE in statement for statement in statements):
+            statements.insert(0, _runtime()[RESTORE])
+        end = f"def _dml_main(function):\n{textwrap.indent(main, ' ')}\n\n_dml_main({self._name})\n"
         return "\n\n".join(["from __future__ import annotations", *statements, end])
 
     def _main(self, inputs: list[str]) -> Iterator[str]:
@@ -98,10 +133,37 @@ class Script:
             yield f"tables, result = split(result, {keys}, {length})"
         for position, (name, table) in enumerate(self._outputs.items()):
             value = f"tables[{position}]" if keys else "result"
+            # Otherwise an unnamed index holds the row numbers that filtering and sorting leave.
+            if any(map(_may_leave_keys_unnamed, self._nodes)):
+                yield f"check_index({value})"
             condition = f"if {value} is not None: " if table.is_optional else ""
             yield f"{condition}write_table({value}, {name!r}, seen)"
         if not self.signature.returned:
             yield "write_result(result)"
+
+
+def shared_runtime() -> str:
+    """Returns the value of the parameter from which short scripts take the runtime."""
+    return "".join(f"{code}\n" for name, code in _runtime().items() if name != RESTORE).replace("    ", " ")
+
+
+def _may_leave_keys_unnamed(node: ast.AST) -> bool:
+    """Returns True for code that builds a pandas index from anything but the names of columns."""
+    match node:
+        case ast.Call(func=ast.Attribute(attr="groupby" | "set_index" | "reindex"), args=[keys, *_]):
+            pass
+        case ast.Call(func=ast.Attribute(attr="groupby"), keywords=[ast.keyword(arg="by", value=keys), *_]):
+            pass
+        case ast.keyword(arg="index", value=keys):
+            pass
+        case ast.Attribute(attr="index", ctx=ast.Store()):
+            return True
+        case ast.Attribute(attr="value_counts" | "from_dict" | "Series" | "T" | "transpose"):
+            return True
+        case _:
+            return False
+    parts = getattr(keys, "elts", [keys])
+    return not all(isinstance(part, ast.Constant) and isinstance(part.value, (str, bool)) for part in parts)
 
 
 @functools.cache

@@ -24,6 +24,17 @@ def call(function: Callable[..., Any], readers: dict[str, Callable[[str], DataFr
     return function(**arguments)
 
 
+def warn(message: str) -> None:
+    """Adds a warning to the step. An older worker has only the log for it."""
+    import os
+
+    if path := os.environ.get("DML_WARNINGS"):
+        with open(path, "a") as file:
+            print(message, file=file)
+    else:
+        print("warning:", message)
+
+
 def read_pandas(path: str, seen: dict[str, Any], nullable: bool) -> DataFrame:
     """Reads a table without rounding an integer. Adds each column's type and null count to `seen`."""
     import pandas as pd
@@ -34,7 +45,7 @@ def read_pandas(path: str, seen: dict[str, Any], nullable: bool) -> DataFrame:
     for name in frame:
         column = table[name]
         seen[name] = column.type, column.null_count
-        if column.type == "bool" and (nullable or column.null_count):
+        if column.type == "bool" and nullable:
             frame[name] = frame[name].astype("boolean")
         # Even without missing values, a join or a shift would turn long integers into floats.
         if column.type == "int64" and (nullable or (abs(frame[name] * 1.0) >= 2**53).any()):
@@ -42,12 +53,16 @@ def read_pandas(path: str, seen: dict[str, Any], nullable: bool) -> DataFrame:
     return frame
 
 
-def to_series(frame: DataFrame) -> DataFrame:
-    """Returns the last column. In pandas, the other columns are its index."""
-    *keys, name = frame.columns
-    if keys and not hasattr(frame, "set_index"):
-        raise TypeError(f"a polars Series takes a dataset with one column, not {frame.columns}")
-    return (frame.set_index(keys) if keys else frame)[name]
+def check_index(table: DataFrame) -> None:
+    """Warns if `flatten` will drop an index that is not pandas' default."""
+    if hasattr(type(table), "iloc") and len(table):
+        keys = table.index.get_level_values(-1)
+        is_default = getattr(keys, "step", 0) == 1 and keys[0] == 0
+        if keys.name is None and keys.dtype.kind in "iu" and not is_default:
+            warn(
+                "the result's unnamed integer index was dropped: keep it with rename_axis('NAME'), "
+                "or call reset_index(drop=True)"
+            )
 
 
 def flatten(frame: DataFrame) -> DataFrame:
@@ -155,10 +170,11 @@ def plain(value: Scalar) -> Scalar:
         return str(value)
     if hasattr(value, "__dataclass_fields__"):
         return {name: plain(getattr(value, name)) for name in value.__dataclass_fields__}
-    if kinds >= {"Series", "NDFrame"} and any(value.index.names):
-        if not value.index.is_unique:
-            raise TypeError("the Series has repeated keys: annotate it, or call tolist()")
-        return plain(value.to_dict())
+    if kinds >= {"Series", "NDFrame"} and (any(value.index.names) or value.index.dtype.kind not in "iu"):
+        warn(
+            "a Series became a list without its keys: call to_dict() or tolist(), "
+            "or annotate the result as a DataFrame"
+        )
     # NumPy converts times in nanoseconds to integers.
     if kinds & {"ndarray", "datetime64"} and value.dtype == "M8[ns]":
         value = value.astype("M8[us]")

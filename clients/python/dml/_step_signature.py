@@ -19,8 +19,8 @@ from ._types import Scalar
 RETURNED_TABLE = "table"
 
 _TABLE_CLASSES = {
-    "pandas": ("DataFrame", "Series"),
-    "polars": ("DataFrame", "LazyFrame", "Series"),
+    "pandas": ("DataFrame",),
+    "polars": ("DataFrame", "LazyFrame"),
     "pyarrow": ("Table",),
 }
 
@@ -49,11 +49,13 @@ class Signature:
         self._function = function = inspect.unwrap(function)
         self._source = source_of(function)
         self._names = _Names(self._source, function.__qualname__)
+        self.unsupported: list[str] = []
+        """The annotations that mention a table, but whose values travel as JSON."""
         hints = dict(function.__annotations__)
         result = self._resolve(hints.pop("return", Any))
-        self.tables = {name: table for name, hint in hints.items() if (table := self._table(hint, name))}
+        self.tables = {name: table for name, hint in hints.items() if (table := self._table(hint))}
         self.fields = self._fields(result, outputs)
-        self.returned = None if self.fields else self._table(result, "its result")
+        self.returned = None if self.fields else self._table(result)
 
     def _resolve(self, hint: Scalar) -> Scalar:
         """Evaluates strings, and removes aliases and qualifiers."""
@@ -63,10 +65,12 @@ class Signature:
             try:
                 value = eval(hint, {}, self._names)
             except (NameError, AttributeError, SyntaxError, TypeError, ImportError):
-                if re.search(r"(DataFrame|LazyFrame|\bTable|\.Series)\b", hint):
+                if hint.endswith(("DataFrame", "Table")):
                     raise TypeError(
                         f"{self._function.__name__} has the annotation {hint}: import it at the top level"
                     ) from None
+                if re.search(r"(DataFrame|LazyFrame|\bTable)\b", hint):
+                    self.unsupported.append(hint)
                 return Any
             return Any if isinstance(value, str) and value == hint else self._resolve(value)
         qualifier = getattr(typing.get_origin(hint), "__name__", None)
@@ -79,8 +83,8 @@ class Signature:
                 return self._resolve(getattr(hint, attribute))
         return hint
 
-    def _table(self, hint: Scalar, place: str, outer: tuple[Scalar, ...] = ()) -> TableType | None:
-        """Returns the table that an annotation stands for. Refuses one that has tables inside."""
+    def _table(self, hint: Scalar, outer: tuple[Scalar, ...] = ()) -> TableType | None:
+        """Returns the table that an annotation stands for, if any."""
         hint = self._resolve(hint)
         origin = typing.get_origin(hint) or hint
         if hint in outer or origin is typing.Literal:
@@ -90,18 +94,14 @@ class Signature:
             if base.__name__ in _TABLE_CLASSES.get(library, ()):
                 return TableType(f"{library}.{base.__name__}")
         members = typing.get_args(hint) or tuple(_record_fields(hint).values())
-        tables = [
-            self._table(member, place, (*outer, hint)) for member in members if member is not type(None)
-        ]
+        tables = [self._table(member, (*outer, hint)) for member in members if member is not type(None)]
         found = [table for table in tables if table]
         if not found:
             return None
         if origin in (typing.Union, types.UnionType) and all(tables):
             return TableType(found[0].name, len(tables) < len(members) or found[0].is_optional)
-        raise TypeError(
-            f"{self._function.__name__} has the annotation {hint} for {place}: give each table a parameter "
-            "of its own, or its own place in a returned tuple of fixed length, NamedTuple or dict"
-        )
+        self.unsupported.append(str(hint))
+        return None
 
     def _fields(self, hint: Scalar, outputs: Sequence[str] | None) -> list[Field]:
         origin = typing.get_origin(hint) or hint
@@ -115,7 +115,7 @@ class Signature:
         if hints:
             fields = []
             for position, (name, member) in enumerate(hints.items()):
-                table = self._table(member, "a result")
+                table = self._table(member)
                 if table and name in getattr(hint, "__optional_keys__", ()):
                     table = TableType(table.name, is_optional=True)
                 fields.append(Field(position if is_tuple else name, name, table))
@@ -124,7 +124,7 @@ class Signature:
             is_optional = type(None) in typing.get_args(members[-1] if members else None)
             return [Field(name, name, TableType("", is_optional)) for name in outputs]
         is_mapping = inspect.isclass(origin) and issubclass(origin, Mapping)
-        table = self._table(members[-1], "its results") if is_mapping and members else None
+        table = self._table(members[-1]) if is_mapping and members else None
         return [Field(name, name, table) for name in self._returned_keys()] if table else []
 
     def _returned_keys(self) -> list[str]:

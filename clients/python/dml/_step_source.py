@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import importlib.util
 import linecache
 import pathlib
 import sys
@@ -79,9 +80,20 @@ def source_of(function: types.FunctionType) -> Source:
 
 def is_library(module: str) -> bool:
     """Returns True for a module of Python or of an installed package, as opposed to the user's own."""
-    path = pathlib.Path(getattr(sys.modules.get(module), "__file__", None) or "")
-    is_installed = not {"site-packages", "dist-packages"}.isdisjoint(path.parts)
-    return is_installed or module.partition(".")[0] in (*sys.stdlib_module_names, __package__)
+    package = module.partition(".")[0]
+    if package in (*sys.stdlib_module_names, __package__):
+        return True
+    directories = {part for path in locations(package) for part in pathlib.Path(path).parts}
+    return not directories.isdisjoint({"site-packages", "dist-packages"})
+
+
+def locations(package: str) -> list[str]:
+    """Returns the directories or the file of a top-level module, without importing it."""
+    try:
+        spec = importlib.util.find_spec(package)
+    except (ImportError, ValueError):
+        return []
+    return list(filter(None, spec.submodule_search_locations or [spec.origin or ""])) if spec else []
 
 
 @functools.lru_cache(maxsize=1024)

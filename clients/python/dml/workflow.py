@@ -14,7 +14,7 @@ from typing import Any, overload
 
 from ._api import Json, View, given
 from ._expressions import OPEN, Expression, source, template
-from ._functions import Script
+from ._functions import RUNTIME_PARAMETER, Script, shared_runtime
 from ._notes import warn
 from ._step_environment import UNKNOWN, variables_in, variables_in_call
 from ._step_signature import RETURNED_TABLE, Field
@@ -64,6 +64,9 @@ _VERBATIM = {
 }
 
 _DATASET_OUTPUT = re.compile(r"(?!params\.|item\.)\w+\.(dataset|datasets\.\w+)")
+
+# The cluster reserves three bytes of its limit.
+_MAX_DEFINITION_BYTES = (128 << 10) - 3
 
 _COMMAND_VARIABLES = ("HOME", "LANG", "PATH", "TMPDIR")
 
@@ -126,7 +129,7 @@ class _Results(Step):
         self._results = fields
 
     def __getattr__(self, name: str) -> Expression:
-        is_output = name.startswith("_") or name in ("datasets", "result", "state")
+        is_output = name.startswith("_") or name in ("datasets", "result", "state", "error")
         if not is_output and any(field.name == name for field in self._results):
             return self[name]
         return super().__getattr__(name)
@@ -187,7 +190,7 @@ class StepFunction:
         main_output = f"datasets.{RETURNED_TABLE}" if script.signature.returned else "result"
         name = self._workflow._unused_name(self.function.__name__)
         self._warn(name, script, values)
-        self._workflow._scripts.append(command["python"])
+        self._workflow._short_scripts[command["python"]] = script.short_text(list(command["inputs"]))
         step = self._workflow._add("command", name, command, main_output, script.signature.fields)
         return step.options(**self._options) if self._options else step
 
@@ -203,10 +206,25 @@ class StepFunction:
                     "environment nor the worker's: pass an argument, or read a secret from a file on "
                     "the worker",
                 )
+        for module in script.local_modules():
+            _warn(
+                "local-module",
+                f"the step {name} imports your module {module}, which is not sent with it: install it on "
+                "the workers, or move what the step uses into the step's own module",
+            )
+        for hint in script.signature.unsupported:
+            _warn(
+                "dataset-as-string",
+                f"in the step {name}, a value annotated as {hint} travels as JSON, so a dataset is only "
+                "its name or ID: give each table its own parameter or place in the result, and import "
+                "its class at the top level",
+            )
         for parameter, value in values.items():
             output = isinstance(value, Expression) and _DATASET_OUTPUT.fullmatch(source(value))
             is_dataset = output or getattr(value, "_kind", None) == "datasets"
-            if is_dataset and parameter not in self.function.__annotations__:
+            annotation = self.function.__annotations__.get(parameter)
+            is_series = parameter not in script.signature.tables and re.search(r"\bSeries\b", str(annotation))
+            if is_dataset and annotation is None or is_series and (is_dataset or isinstance(value, str)):
                 _warn(
                     "dataset-as-string",
                     f"the parameter {parameter} of the step {name} gets a dataset's ID: annotate it as a "
@@ -246,7 +264,7 @@ class Workflow:
         self.name = name
         self._params: View = {}
         self._steps: View = {}
-        self._scripts: list[str] = []
+        self._short_scripts: dict[str, str] = {}
         self._definition = given(
             name=name,
             description=description,
@@ -349,7 +367,22 @@ class Workflow:
 
     def to_json(self) -> str:
         """Returns the definition, which ``dml workflow apply`` also accepts."""
-        return json.dumps(self._definition, indent=2, ensure_ascii=False, allow_nan=False, default=str)
+        text = json.dumps(self._definition, indent=2, ensure_ascii=False, allow_nan=False, default=str)
+        if len(text.encode()) <= _MAX_DEFINITION_BYTES or not self._short_scripts:
+            return text
+        # Self-contained scripts do not fit, so they share one copy of the runtime.
+        definition = json.loads(text)
+        definition["params"][RUNTIME_PARAMETER] = {"type": "string", "default": shared_runtime()}
+        actions = [definition.get(key, {}) for key in ("on_success", "on_failure")]
+        for step in [*definition["steps"].values(), *actions]:
+            if short := self._short_scripts.get(step.get("command", {}).get("python")):
+                step["command"]["python"] = short
+        return json.dumps(definition, separators=(",\n", ":"), ensure_ascii=False)
+
+    @property
+    def _scripts(self) -> list[str]:
+        """Both forms of each function step's script."""
+        return [*self._short_scripts, *self._short_scripts.values()]
 
     def __repr__(self) -> str:
         return f"<Workflow {self.name}: {', '.join(self._steps)}>"

@@ -59,6 +59,9 @@ def execute(tmp_path):
         command = steps(names)["step"]["command"]
         result = tmp_path / "result.json"
         variables = {"DML_VAR_ARGUMENTS": json.dumps(command["vars"]["arguments"]), "DML_RESULT": str(result)}
+        for name, parameter in json.loads(names["flow"].to_json())["params"].items():
+            variables[f"DML_PARAM_{name.upper()}"] = parameter["default"]
+        variables["DML_WARNINGS"] = str(tmp_path / "warnings")
         for name, dataset in command["inputs"].items():
             if dataset in datasets:
                 path = variables[f"DML_INPUT_{name.upper()}"] = str(tmp_path / f"input-{name}")
@@ -116,7 +119,7 @@ def test_keys_become_columns(module, execute, value, expected):
 
 
 @pytest.mark.parametrize("rows", [slice(3), slice(0), slice(1), slice(1, 2)])
-@pytest.mark.parametrize("kind", ["pd.DataFrame", "pd.Series", "pl.DataFrame", "pl.LazyFrame", "pa.Table"])
+@pytest.mark.parametrize("kind", ["pd.DataFrame", "pl.DataFrame", "pl.LazyFrame", "pa.Table"])
 def test_values_and_types_pass_unchanged(module, execute, kind, rows):
     assert execute(module(function("t", kind, kind)), t=GAPS[rows])["table"] == GAPS[rows]
 
@@ -128,11 +131,16 @@ def test_values_and_types_pass_unchanged(module, execute, kind, rows):
         ("np.where(t.short > 1, 1, 0)", "", [0, 0, 1]),
         ("t.short.astype('string')", "nullable=True", ["1", None, "2"]),
         ("t.long.shift()", "", [None, LONG, None]),
-        ("~t.flag.fillna(False)", "", [False, True, True]),
+        ("[bool(flag) for flag in t.flag]", "", [True, False, False]),
+        ("~t.flag.fillna(False)", "nullable=True", [False, True, True]),
         ("{np.int64(1): [np.float32(0.5), t.flag.any()]}", "", {"1": [0.5, True]}),
         ("t.ratio[:0].mean(), pd.NaT, np.float32('nan')", "", [None, None, None]),
         ("np.datetime64('2026-01-03', 'ns'), t.day[0]", "", ["2026-01-03T00:00:00", "2026-01-03"]),
-        ("t.groupby('day').size(), decimal.Decimal('1.10'), {2, 1}", "", [{"2026-01-03": 1}, "1.10", [1, 2]]),
+        (
+            "t.groupby('day').size().to_dict(), decimal.Decimal('1.10'), {2, 1}",
+            "",
+            [{"2026-01-03": 1}, "1.10", [1, 2]],
+        ),
     ],
 )
 def test_results_become_json(module, execute, value, options, expected):
@@ -185,6 +193,45 @@ def test_several_results(module, execute, header, returns, value, use, first_lin
     assert steps(names)["set"]["set"] == {"a": f"${{step.datasets.{name}}}", "b": number}
 
 
+@pytest.mark.parametrize(
+    ("value", "returns", "warns"),
+    [
+        ("t.groupby('shop').n.sum()", "pd.Series", True),
+        ("t[t.n > 1].n", "pd.Series", False),
+        ("t.groupby(np.where(t.n > 1, 1, 0))[['n']].sum()", "pd.DataFrame", True),
+        ("pd.DataFrame({'n': [1, 2]}, index=[2025, 2026])", "pd.DataFrame", True),
+        ("t.groupby(t.n // 2).size()", "pd.DataFrame", False),
+        ("t.groupby('shop').n.sum().reset_index().query('n > 3')", "pd.DataFrame", False),
+    ],
+)
+def test_dropped_keys_are_reported(module, execute, tmp_path, value, returns, warns):
+    execute(module(function(value, returns)), t=SALES)
+    assert (tmp_path / "warnings").exists() == warns
+
+
+def test_a_series_is_a_json_list(module, execute):
+    names = module(function("pd.Series(t).rename_axis('key')", "pd.Series", "pd.Series", argument="[3, 4]"))
+    assert execute(names) == {"result": [3, 4]}
+
+
+@pytest.mark.parametrize("kind", ["list[pd.DataFrame]", "pd.DataFrame | str", "'other.Table | None'"])
+def test_other_annotations_with_tables_are_json(module, execute, kind):
+    with pytest.warns(dml.DMLWarning, match="travels as JSON"):
+        names = module(function("t", kind, kind))
+    assert execute(names) == {"result": "t"}
+
+
+def test_many_steps_share_a_runtime_that_a_run_cannot_replace(module, execute, monkeypatch):
+    names = module(function("t") + "for _ in range(165): step('t')")
+    assert len(names["flow"].to_json()) < 128 << 10
+    assert execute(names, t=GAPS) == {"table": GAPS}
+    script = steps(names)["step"]["command"]["python"]
+    assert script in names["flow"]._scripts
+    monkeypatch.setenv("DML_PARAM_DML_RUNTIME", "pass\n")
+    with pytest.raises(SystemExit, match="must keep its default"):
+        exec(script, {})
+
+
 def test_a_dict_of_frames_has_the_keys_of_its_return_statement(module, execute):
     names = module(function("{'a': t[:1], 'b': t[1:]}", "Dict[str, pd.DataFrame]"))
     assert execute(names, t=GAPS) == {"a": GAPS[:1], "b": GAPS[1:], "result": {}}
@@ -193,9 +240,10 @@ def test_a_dict_of_frames_has_the_keys_of_its_return_statement(module, execute):
 @pytest.mark.parametrize(
     ("code", "message"),
     [
-        (function("t", takes="list[pd.DataFrame]"), "a parameter of its own"),
+        (function("t", takes="list[pd.DataFrame]"), "its own parameter"),
         (function("t", takes="'other.DataFrame | None'"), "import it"),
         (function("dict(list(t.groupby('shop')))", "dict[str, pd.DataFrame]"), "list their keys"),
+        (function("t", takes="pd.Series"), "gets a dataset's ID"),
         (function("{'a': t}", "dict"), "name the frames"),
         (function("t, t, t", "tuple[pd.DataFrame, pd.DataFrame]"), "tuple of 2"),
         (function("None"), "a NoneType, must be a frame"),
@@ -295,7 +343,9 @@ def test_classes_helpers_and_loggers_work_without_any_package(module, tmp_path):
 def environment(monkeypatch, tmp_path):
     monkeypatch.setenv("CRM", SECRET)
     monkeypatch.setenv("CODE", "42")
-    (tmp_path / "job_settings.py").write_text("import os\nX = int(os.environ['CODE'])\nROWS = 42")
+    (tmp_path / "job_settings.py").write_text(
+        "import os\nX = int(os.environ['CODE'])\nROWS = 42\ndef f(): pass"
+    )
     monkeypatch.syspath_prepend(tmp_path)
     yield
     sys.modules.pop("job_settings", None)
@@ -359,6 +409,10 @@ def test_a_value_from_the_environment_is_reported(module, code, read):
         ("class X: key = os.environ['CRM']" + USES_X, ["environment-not-passed"]),
         ("def X(): return os.environ['DML_RUN_ID']" + USES_X, []),
         ("from job_settings import ROWS as X" + USES_X, []),
+        ("from job_settings import f as X" + USES_X, ["local-module"]),
+        ("from job_settings import f\nX = [f]" + USES_X, ["local-module"]),
+        ("def X(): import job_settings" + USES_X, ["local-module"]),
+        ("def X(): import IPython, only_on_workers" + USES_X, []),
         ("X, Y = 42, os.environ['CODE']" + USES_X, []),
         ("X = os.getenv('NOT_SET_AT_ALL', 'default')" + USES_X, []),
         ("flow = dml.Workflow('f', public_env=['CODE'])\nX = os.environ['CODE']" + USES_X, []),

@@ -1,7 +1,8 @@
-"""A scheduled Python workflow with a quiet interval, and its rerun."""
+"""Function steps on a cluster: quiet intervals, reruns and large definitions."""
 
 import dml
 import pandas as pd
+import pytest
 from dml.workflow import run
 
 
@@ -9,8 +10,8 @@ def weekly(minimum):
     flow = dml.Workflow("weekly", trigger={"cron": "0 0 * * MON", "zone": "Asia/Tokyo"})
 
     @flow.step
-    def spend(sales: pd.DataFrame) -> tuple[pd.Series, pd.DataFrame | None]:
-        return sales[sales["total"] >= minimum].groupby("shop")["total"].sum(), None
+    def spend(sales: pd.DataFrame) -> tuple[pd.DataFrame, pd.DataFrame | None]:
+        return sales[sales["total"] >= minimum].groupby("shop")[["total"]].sum(), None
 
     @flow.step
     def report(totals: pd.DataFrame, rejected: pd.DataFrame | None, week: str):
@@ -29,3 +30,17 @@ def test_a_corrected_function_reruns_a_past_week():
             (queued,) = applied.backfill("2026-01-10", "2026-01-14", rerun=True)
             finished = cluster.runs.get(queued["id"]).wait(120)
             assert finished.outputs("report")["result"] == ["2026-01-05", totals, None]
+
+
+def test_a_large_workflow_runs_and_reports_its_functions_warnings():
+    flow = dml.Workflow("large")
+
+    @flow.step
+    def totals():
+        return pd.Series({"a": 3})
+
+    totals()
+    for _ in range(100):
+        totals().options(when=False)
+    with dml.local() as cluster, pytest.warns(dml.DMLWarning, match="without its keys"):
+        assert cluster.workflows.run(flow).wait(120).outputs("totals")["result"] == [3]

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{
     arguments::CommandArguments,
-    scratch::{RESULT_FILE, Scratch},
+    scratch::{RESULT_FILE, Scratch, WARNINGS_FILE},
 };
 use crate::{StepContext, StepError};
 
@@ -32,6 +32,7 @@ pub(super) fn variables(
         ("DML_STEP", context.step().into()),
         ("DML_ATTEMPT", context.attempt().into()),
         ("DML_RESULT", file(RESULT_FILE)),
+        ("DML_WARNINGS", file(WARNINGS_FILE)),
     ];
     values.extend(fixed.map(|(name, value)| (name.to_string(), value)));
     let params = context.params();

@@ -34,6 +34,7 @@ pub(super) async fn run(
         command.args(args).envs(environment::variables(arguments, context, &scratch, scratch.path())?);
         process::run(command, scratch.path(), &[], context).await?;
     }
+    context.add_notes(&scratch.warnings().await?);
     let result = scratch.result().await?;
     let mut datasets = BTreeMap::new();
     for name in &arguments.outputs {

@@ -36,7 +36,6 @@ pub(crate) struct Command;
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct CommandOutputs {
     /// The ID of the dataset for each name in `outputs`. It is null for an optional one that was not written.
-    #[schemars(with = "BTreeMap<String, String>")]
     datasets: BTreeMap<String, Option<String>>,
     /// The JSON value that the command wrote to the file `$DML_RESULT`, or null.
     result: Value,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
 
 use axum::body::Bytes;
-use dml_compute::table::{Limits, OutputFormat, condense};
+use dml_compute::table::{Limits, Note, OutputFormat, condense};
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
@@ -32,6 +32,12 @@ pub(super) const RESULT_FILE: &str = "result.json";
 
 /// The maximum size of the result. It leaves room for the IDs of datasets within the limit on a step's outputs.
 const MAX_RESULT_BYTES: u64 = 24 << 10;
+
+/// The file in which a command leaves its warnings, one per line.
+pub(super) const WARNINGS_FILE: &str = "dml-warnings.txt";
+
+/// The number of bytes that are read from that file.
+const MAX_WARNINGS_BYTES: u64 = 4 << 10;
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -141,6 +147,16 @@ impl Scratch {
         context.add_notes(&condense(notes));
         let encoded = OutputFormat::Arrow.encode(&rows).map_err(StepError::new)?;
         Ok(Some(encoded.into()))
+    }
+
+    /// Returns the warnings that the command has written.
+    pub(super) async fn warnings(&self) -> Result<Vec<Note>, StepError> {
+        let Some(file) = self.open(WARNINGS_FILE)? else { return Ok(Vec::new()) };
+        let mut bytes = Vec::new();
+        file.take(MAX_WARNINGS_BYTES).read_to_end(&mut bytes).await?;
+        let text = String::from_utf8_lossy(&bytes);
+        let lines = text.lines().filter(|line| !line.trim().is_empty());
+        Ok(lines.map(|line| Note::warning("command-warning", line)).collect())
     }
 
     /// Returns the JSON value that the command has written, or null.
