@@ -294,3 +294,15 @@ async fn months_are_refused_where_the_query_expects_text() {
     let error = client.apply_feature_set("f", "new", "derived", |_| ()).await.unwrap_err();
     assert!(error.to_string().contains("needs 'month' as text"), "{error}");
 }
+
+#[tokio::test]
+async fn a_feature_set_is_checked_against_the_types_of_its_input() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload_whole(client, "raw", raw_table()).await;
+    assert_eq!(refusal(put(client, "select day - 7 as x from input").await), (422, "bad-sql".into()));
+    put(client, QUERY).await.unwrap();
+    assert!(client.feature_set_warnings("f", "raw").await.unwrap().is_empty());
+    put(client, "select zip = 7 as x from input").await.unwrap();
+    assert_eq!(client.feature_set_warnings("f", "raw").await.unwrap()[0].code, "sql-conversion");
+}

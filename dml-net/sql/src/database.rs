@@ -1,11 +1,12 @@
 //! A private SQLite database for one query: its settings, its tables, its authorizer and its error messages.
 
 use std::{
-    collections::BTreeSet,
+    cmp::Ordering,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, RecordBatch};
 use dml_core::ColumnType;
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::{
@@ -16,11 +17,11 @@ use rusqlite::{
 };
 
 use crate::{
-    bad_sql, functions,
+    bad_sql,
+    functions::{self, Dialect},
     limits::{CACHE_BYTES, MAX_HEAP_BYTES, MAX_VALUE_BYTES, QueryLimits, Watchdog},
     over_limit, time,
-    tokens::quote_name,
-    values::{bind_row, declared_type},
+    values::{bind_row, declared_type, has_only_partial_dates},
 };
 
 /// SQLite's limit on the columns of a table or a result.
@@ -45,9 +46,35 @@ const IMPURE_FUNCTIONS: [&str; 5] =
 pub struct Database {
     pub(super) connection: Connection,
     pub(super) limits: QueryLimits,
-    /// The boolean columns of all tables, in lowercase.
-    pub(super) boolean_columns: BTreeSet<String>,
+    pub(super) dialect: Dialect,
+    /// The tables, by their names in lowercase.
+    pub(super) tables: BTreeMap<String, Table>,
     policy: Arc<Mutex<Policy>>,
+}
+
+/// The columns of a table, and what loading it has shown.
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) columns: Vec<(String, ColumnType)>,
+    pub(super) rows: usize,
+    /// The positions of the columns with missing values.
+    pub(super) nullable: BTreeSet<usize>,
+    /// For each column with values, whether all are months or times of day.
+    pub(super) partial_dates: BTreeMap<String, bool>,
+}
+
+impl Table {
+    fn observe(&mut self, columns: &[ArrayRef], rows: usize) {
+        self.rows += rows;
+        for (position, ((name, _), values)) in self.columns.iter().zip(columns).enumerate() {
+            if values.null_count() > 0 {
+                self.nullable.insert(position);
+            }
+            if values.null_count() < values.len() && self.partial_dates.get(name) != Some(&false) {
+                self.partial_dates.insert(name.clone(), has_only_partial_dates(values));
+            }
+        }
+    }
 }
 
 /// The state of the authorizer and the watchdog.
@@ -71,19 +98,29 @@ impl Database {
         limits: QueryLimits,
         is_cancelled: impl Fn() -> bool + Send + 'static,
     ) -> Result<Self, Problem> {
-        let policy = Arc::<Mutex<Policy>>::default();
-        let connection =
-            connect(limits, &policy, Watchdog::new(limits, Box::new(is_cancelled))).map_err(|error| {
-                Problem::unavailable(format!("cannot create a database for the query: {error}"))
-            })?;
-        Ok(Self { connection, limits, boolean_columns: BTreeSet::new(), policy })
+        Self::open(Dialect::Current, limits, is_cancelled)
     }
 
-    /// Lets date columns be compared with months and times of day, such as `'2019-02'` and `'08:30'`.
-    pub fn accept_partial_dates(&self) -> Result<(), Problem> {
-        self.connection
-            .create_collation(time::COLLATION, time::compare_partial)
-            .map_err(|error| self.problem(error))
+    pub(super) fn open(
+        dialect: Dialect,
+        limits: QueryLimits,
+        is_cancelled: impl Fn() -> bool + Send + 'static,
+    ) -> Result<Self, Problem> {
+        let policy = Arc::<Mutex<Policy>>::default();
+        let connection = connect(dialect, limits, &policy, Watchdog::new(limits, Box::new(is_cancelled)))
+            .map_err(|error| {
+                Problem::unavailable(format!("cannot create a database for the query: {error}"))
+            })?;
+        Ok(Self { connection, limits, dialect, tables: BTreeMap::new(), policy })
+    }
+
+    /// Adds or replaces a collation.
+    pub(super) fn set_collation(
+        &self,
+        name: &str,
+        compare: fn(&str, &str) -> Ordering,
+    ) -> Result<(), Problem> {
+        self.connection.create_collation(name, compare).map_err(|error| self.problem(error))
     }
 
     pub fn create_table(&mut self, table: &str, columns: &[(String, ColumnType)]) -> Result<(), Problem> {
@@ -93,25 +130,22 @@ impl Database {
                 "the table '{table}' has {count} columns, but SQL allows {MAX_COLUMNS}"
             )));
         }
-        let definitions = columns.iter().map(|(name, r#type)| {
-            let is_temporal = matches!(r#type, ColumnType::Date | ColumnType::DateTime);
-            let collation = if is_temporal { time::COLLATION } else { "binary" };
-            format!("{} {} collate {collation}", quote_name(name), declared_type(*r#type))
-        });
-        let create =
-            format!("create table {} ({})", quote_name(table), definitions.collect::<Vec<_>>().join(", "));
+        let create = format!("create table {} ({})", quote_name(table), column_definitions(columns));
         self.connection.execute(&create, []).map_err(|error| {
             let problem = self.problem(error);
             Problem { detail: format!("cannot load the table '{table}': {}", problem.detail), ..problem }
         })?;
-        lock(&self.policy).tables.insert(table.to_ascii_lowercase());
-        let booleans = columns.iter().filter(|(_, r#type)| *r#type == ColumnType::Boolean);
-        self.boolean_columns.extend(booleans.map(|(name, _)| name.to_ascii_lowercase()));
+        self.allow_table(table);
+        self.tables
+            .insert(table.to_ascii_lowercase(), Table { columns: columns.to_vec(), ..Table::default() });
         Ok(())
     }
 
     /// Appends rows that have the table's columns.
-    pub fn insert(&self, table: &str, rows: &RecordBatch) -> Result<(), Problem> {
+    pub fn insert(&mut self, table: &str, rows: &RecordBatch) -> Result<(), Problem> {
+        if let Some(loaded) = self.tables.get_mut(&table.to_ascii_lowercase()) {
+            loaded.observe(rows.columns(), rows.num_rows());
+        }
         let mut insert = self.prepare_insert(table, rows.num_columns())?;
         for row in 0..rows.num_rows() {
             bind_row(&mut insert, rows.columns(), row)
@@ -132,6 +166,19 @@ impl Database {
     /// Allows statements that are prepared from now on only to read the tables.
     pub(super) fn restrict(&self) {
         lock(&self.policy).is_restricted = true;
+    }
+
+    /// Lifts the restriction during `work`, which must not prepare the user's SQL.
+    pub(super) fn unrestricted<T>(&self, work: impl FnOnce() -> T) -> T {
+        let was_restricted = std::mem::take(&mut lock(&self.policy).is_restricted);
+        let result = work();
+        lock(&self.policy).is_restricted = was_restricted;
+        result
+    }
+
+    /// Lets queries read a table.
+    pub(super) fn allow_table(&self, table: &str) {
+        lock(&self.policy).tables.insert(table.to_ascii_lowercase());
     }
 
     /// Explains an error of this database.
@@ -165,6 +212,21 @@ impl Database {
     }
 }
 
+/// Returns the column list of a `CREATE TABLE` statement.
+pub(super) fn column_definitions(columns: &[(String, ColumnType)]) -> String {
+    let definitions = columns.iter().map(|(name, r#type)| {
+        let is_temporal = matches!(r#type, ColumnType::Date | ColumnType::DateTime);
+        let collation = if is_temporal { time::COLLATION } else { "binary" };
+        format!("{} {} collate {collation}", quote_name(name), declared_type(*r#type))
+    });
+    definitions.collect::<Vec<_>>().join(", ")
+}
+
+/// Quotes any text as an identifier.
+pub(super) fn quote_name(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
 /// Describes the position in a query that follows the text `before`.
 pub(super) fn position_after(before: &str) -> String {
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
@@ -172,6 +234,7 @@ pub(super) fn position_after(before: &str) -> String {
 }
 
 fn connect(
+    dialect: Dialect,
     limits: QueryLimits,
     policy: &Arc<Mutex<Policy>>,
     mut watchdog: Watchdog,
@@ -189,8 +252,8 @@ fn connect(
     connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     // Otherwise a misspelled column name in double quotes would be a string.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DQS_DML, false)?;
-    functions::register(&connection)?;
-    time::register(&connection)?;
+    functions::register(&connection, dialect)?;
+    time::register(&connection, dialect)?;
 
     let watched = policy.clone();
     let should_stop =

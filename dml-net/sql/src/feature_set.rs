@@ -5,21 +5,24 @@ use std::{
     time::Duration,
 };
 
-use arrow_array::{ArrayRef, RecordBatch};
-use dml_compute::table::InputColumn;
+use arrow_array::{ArrayRef, RecordBatch, new_null_array};
+use arrow_schema::DataType;
+use dml_compute::table::{InputColumn, Note};
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    check::{Analysis, Purpose, analyze},
     database::Database,
+    functions::Dialect,
     limits::{QueryLimits, on_query_thread},
     marker::FeatureSetVersion,
     over_limit,
-    query::PreparedQuery,
+    query::{PreparedQuery, ResultColumn},
     result::TypeEvidence,
-    tokens::tokenize,
+    syntax::tokenize,
     values::{RowBuffer, bind_row},
 };
 
@@ -30,7 +33,12 @@ pub const FEATURE_SET_PREFIX: &str = "features/";
 #[doc(hidden)]
 pub const MAX_FEATURE_SET_BYTES: u64 = 1 << 20;
 
-const FORMAT: u32 = 1;
+/// The format whose queries run in [`Dialect::Original`].
+const ORIGINAL_FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
+
+/// The functions whose results depend on the dialect. A query without them keeps the format that older nodes can read.
+const REVISED_FUNCTIONS: [&str; 3] = ["lower", "upper", "round"];
 
 /// The table that the query reads.
 const TABLE: &str = "input";
@@ -99,18 +107,24 @@ impl FeatureSet {
                 .ok_or_else(|| bad_feature_set(format!("the column '{name}' has an unsupported type")))
         });
         let inputs = inputs.collect::<Result<_, _>>()?;
-        let mut set = Self { format: FORMAT, query: query.into(), inputs, outputs: Vec::new() };
-        let (columns, rows) = on_query_thread(|| {
-            let database = set.database(0)?;
-            let prepared = set.prepare_checked(&database)?;
-            prepared.check_overrides(types)?;
-            Ok((prepared.columns, set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?))
+        let is_revised = |name: String| REVISED_FUNCTIONS.contains(&name.as_str());
+        let calls_revised =
+            tokenize(query).windows(2).any(|pair| pair[1].is("(") && pair[0].name().is_some_and(is_revised));
+        let format = if calls_revised { FORMAT } else { ORIGINAL_FORMAT };
+        let mut set = Self { format, query: query.into(), inputs, outputs: Vec::new() };
+        let (columns, analysis, rows) = on_query_thread(|| {
+            let (columns, analysis) = set.analyze(example, types)?;
+            Ok((
+                columns,
+                analysis.accepted()?,
+                set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?,
+            ))
         })?;
-        for (column, values) in columns.iter().zip(rows.columns()) {
+        for (position, (column, values)) in columns.iter().zip(rows.columns()).enumerate() {
             let mut evidence = TypeEvidence::default();
             values.iter().for_each(|value| evidence.observe(ValueRef::from(value)));
-            let inferred = evidence.column_type(column.evident_type);
-            // An expression that gave integers so far may give a fraction for another row.
+            let inferred = evidence.column_type(analysis.column_type(position).or(column.declared_type));
+            // A model accepts fractions for an integer input, so an expression of integers may give one too.
             let is_uncertain = inferred == ColumnType::Integer && column.origin.is_none();
             let r#type = types.get(&column.name).copied();
             let r#type = r#type.unwrap_or(if is_uncertain { ColumnType::Float } else { inferred });
@@ -119,6 +133,39 @@ impl FeatureSet {
         let outputs: Vec<_> = set.outputs.iter().map(|output| (output.name.clone(), output.r#type)).collect();
         rows.finish(&outputs, 0)?;
         Ok(set)
+    }
+
+    /// Returns the warnings for the query, given some raw rows. This blocks.
+    ///
+    /// A stored query that [`Self::define`] would refuse gets a warning too, because its models depend on what it computes.
+    pub fn warnings(&self, rows: &RecordBatch) -> Result<Vec<Note>, Problem> {
+        let (_, analysis) = on_query_thread(|| self.analyze(rows, &BTreeMap::new()))?;
+        let refusals = analysis.refusals.iter().map(|refusal| {
+            Note::warning("sql-wrong-feature", format!("{refusal}; correct the feature set and train again"))
+        });
+        Ok(refusals.chain(analysis.warnings).collect())
+    }
+
+    /// Checks the query with the first of `rows` as its table, and that it has the columns in `types`.
+    fn analyze(
+        &self,
+        rows: &RecordBatch,
+        types: &BTreeMap<String, ColumnType>,
+    ) -> Result<(Vec<ResultColumn>, Analysis), Problem> {
+        let rows = rows.slice(0, rows.num_rows().min(EXAMPLE_ROWS));
+        let absent = new_null_array(&DataType::Int64, rows.num_rows());
+        let inputs = self
+            .inputs
+            .iter()
+            .map(|input| (&input.name, rows.column_by_name(&input.name).unwrap_or(&absent).clone()));
+        let inputs =
+            RecordBatch::try_from_iter(inputs).map_err(|error| bad_feature_set(error.to_string()))?;
+        let mut database = self.database(rows.num_rows())?;
+        database.insert(TABLE, &inputs)?;
+        let prepared = self.prepare_checked(&database)?;
+        prepared.check_overrides(types)?;
+        let analysis = analyze(&database, &self.query, Purpose::FeatureSet)?;
+        Ok((prepared.columns, analysis))
     }
 
     /// Serializes the definition as the content of its file.
@@ -136,16 +183,18 @@ impl FeatureSet {
             bad_feature_set(format!("the file is not a feature set ({error}): see `dml features put`"))
         };
         match serde_json::from_slice(bytes).map_err(invalid)? {
-            Header { format: FORMAT } => serde_json::from_slice(bytes).map_err(invalid),
+            Header { format: ORIGINAL_FORMAT..=FORMAT } => serde_json::from_slice(bytes).map_err(invalid),
             Header { format } => Err(bad_feature_set(format!(
-                "the feature set has format version {format}, but this program supports version {FORMAT}: upgrade it"
+                "the feature set has format version {format}, but this program supports up to {FORMAT}: upgrade it"
             ))),
         }
     }
 
     fn database(&self, rows: usize) -> Result<Database, Problem> {
         let time = BASE_TIME + ROW_TIME.mul_f64(rows as f64);
-        let mut database = Database::new(QueryLimits { time, disk: MAX_BATCH_BYTES, rows: 1 }, || false)?;
+        let dialect = if self.format == ORIGINAL_FORMAT { Dialect::Original } else { Dialect::Current };
+        let mut database =
+            Database::open(dialect, QueryLimits { time, disk: MAX_BATCH_BYTES, rows: 1 }, || false)?;
         let columns: Vec<_> = self.inputs.iter().map(|input| (input.name.clone(), input.r#type)).collect();
         database.create_table(TABLE, &columns)?;
         Ok(database)

@@ -3,18 +3,18 @@
 //! Everything here blocks, and none of it uses the network. The workflow step `sql` runs queries over datasets. A
 //! [`FeatureSet`] is a query that is applied to each row before a model is trained on it or predicts it.
 
-mod booleans;
+mod check;
 mod database;
 mod feature_set;
 mod formats;
 mod functions;
 mod limits;
 mod marker;
-mod partial_dates;
 mod query;
 mod result;
+mod subqueries;
+mod syntax;
 mod time;
-mod tokens;
 mod transform;
 mod values;
 
@@ -22,12 +22,13 @@ mod values;
 pub use self::{
     database::Database,
     feature_set::MAX_FEATURE_SET_BYTES,
+    formats::inherited_formats,
     limits::{QueryLimits, on_query_thread},
-    partial_dates::PartialDates,
     query::{MAX_TABLES, check_query, placeholders},
     result::QueryResult,
     time::to_sql_instant,
     transform::FeatureTransform,
+    values::table_problem,
 };
 pub use self::{
     feature_set::{FEATURE_SET_PREFIX, FeatureColumn, FeatureSet},

@@ -12,11 +12,12 @@ use serde_json::Value as Json;
 
 use crate::{
     bad_sql,
-    booleans::Booleans,
+    check::{Analysis, INSTANT_COLLATION, Purpose, analyze, compare_instants},
     database::{Database, READ_ONLY_ERROR, position_after},
     limits::{QueryLimits, on_query_thread},
     over_limit,
-    tokens::{Token, TokenKind, tokenize},
+    syntax::{Token, TokenKind, tokenize},
+    time,
     values::{from_json, parse_declared_type},
 };
 
@@ -58,8 +59,8 @@ pub(super) struct ResultColumn {
     pub(super) origin: Option<String>,
     /// The table that has `origin`.
     pub(super) table: Option<String>,
-    /// The type that follows from the query's text alone, if any.
-    pub(super) evident_type: Option<ColumnType>,
+    /// The type of `origin`.
+    pub(super) declared_type: Option<ColumnType>,
 }
 
 /// Returns the names of a query's `:name` placeholders.
@@ -72,7 +73,7 @@ pub fn placeholders(query: &str) -> BTreeSet<&str> {
 /// Reports the errors that can be found without knowing the columns of the `tables`.
 #[doc(hidden)]
 pub fn check_query(query: &str, tables: &[String]) -> Result<(), Problem> {
-    let sql = with_exact_division(query, &check_text(query)?);
+    let sql = rewrite(query, &check_text(query)?, &BTreeSet::new());
     let is_certain = |problem: &Problem| SCHEMA_FREE_ERRORS.iter().any(|part| problem.detail.contains(part));
     let compiled = on_query_thread(|| {
         let mut database =
@@ -139,7 +140,9 @@ fn check_text(query: &str) -> Result<Vec<Token<'_>>, Problem> {
             is_cast.push(previous.is("cast"));
         } else if token.is(")") {
             is_cast.pop();
-        } else if token.kind == TokenKind::Placeholder && (!token.text.starts_with(':') || token.is(":")) {
+        } else if token.is_any(&[":", "::"])
+            || token.kind == TokenKind::Placeholder && !token.text.starts_with(':')
+        {
             return Err(error_at(
                 token.offset,
                 "a placeholder must have the form :NAME, and a cast CAST(x AS TYPE)",
@@ -157,25 +160,56 @@ fn check_text(query: &str) -> Result<Vec<Token<'_>>, Problem> {
 
 /// Makes `/` divide exactly, where SQLite would truncate the quotient of two integers. `*` has the same precedence
 /// and associativity, so the extra factor changes nothing else. A trailing `;` or comment is dropped.
-fn with_exact_division(query: &str, tokens: &[Token<'_>]) -> String {
+///
+/// The tokens that end at the offsets in `collations` get [`INSTANT_COLLATION`].
+fn rewrite(query: &str, tokens: &[Token<'_>], collations: &BTreeSet<usize>) -> String {
     let mut sql = String::new();
     let mut copied = 0;
-    for slash in tokens.iter().filter(|token| token.is("/")) {
-        sql.push_str(&query[copied..slash.offset]);
-        sql.push_str(" * 1.0 ");
-        copied = slash.offset;
+    for token in tokens {
+        sql.push_str(&query[copied..token.offset]);
+        if token.is("/") {
+            sql.push_str(" * 1.0 ");
+        }
+        sql.push_str(token.text);
+        copied = token.end();
+        if collations.contains(&copied) {
+            sql.extend([" collate ", INSTANT_COLLATION, " "]);
+        }
     }
-    sql + &query[copied..tokens.last().map_or(copied, |last| last.offset + last.text.len())]
+    sql
 }
 
 impl Database {
+    /// Prepares the query of a step, checks its types and binds its placeholders.
+    pub(super) fn prepare_step(
+        &self,
+        query: &str,
+        bindings: &BTreeMap<String, Json>,
+    ) -> Result<(PreparedQuery<'_>, Analysis), Problem> {
+        let mut prepared = self.prepare_query(query)?;
+        let analysis = analyze(self, query, Purpose::Step(bindings))?.accepted()?;
+        if analysis.has_partial_dates {
+            // The query may have been written when uploads kept months and times of day as text.
+            self.set_collation(time::COLLATION, time::compare_partial)?;
+        }
+        if analysis.has_partial_dates || !analysis.collations.is_empty() {
+            self.set_collation(INSTANT_COLLATION, compare_instants)?;
+            prepared.sql = rewrite(query, &check_text(query)?, &analysis.collations);
+            prepared.statement = self.prepare(&prepared.sql)?;
+        }
+        if let Some(sql) = self.index_subqueries(&prepared.sql)? {
+            prepared.statement = self.prepare(&sql)?;
+        }
+        prepared.bind(bindings)?;
+        Ok((prepared, analysis))
+    }
+
     /// Prepares a user's query. Tables cannot be created or loaded afterwards.
     pub(super) fn prepare_query(&self, query: &str) -> Result<PreparedQuery<'_>, Problem> {
         let tokens = check_text(query)?;
         self.restrict();
         // The names of the columns and the positions in errors come from the query as it was written.
         let original = self.prepare(query)?;
-        let booleans = Booleans::new(&tokens, self.boolean_columns.clone());
         let mut seen = BTreeSet::new();
         let mut columns = Vec::new();
         for (column, metadata) in original.columns().zip(original.columns_with_metadata()) {
@@ -190,10 +224,10 @@ impl Database {
                 name: name.into(),
                 origin: metadata.origin_name().filter(|_| declared.is_some()).map(Into::into),
                 table: metadata.table_name().map(Into::into),
-                evident_type: declared.or_else(|| booleans.contains(name).then_some(ColumnType::Boolean)),
+                declared_type: declared,
             });
         }
-        let sql = with_exact_division(query, &tokens);
+        let sql = rewrite(query, &tokens, &BTreeSet::new());
         let statement = if tokens.iter().any(|token| token.is("/")) { self.prepare(&sql)? } else { original };
         Ok(PreparedQuery { statement, sql, columns })
     }

@@ -1,11 +1,12 @@
 //! Running a query, and deciding the types of its result.
 //!
-//! SQLite types values, not columns, so a column's type is known only after the last row. Until then, the rows wait in
-//! a second temporary database.
+//! SQLite types values, not columns, so only the last row confirms the types that the checker inferred. Until then, the
+//! rows wait in a second temporary database.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use arrow_array::RecordBatch;
+use dml_compute::table::Note;
 use dml_core::ColumnType;
 use dml_net_protocol::{format::count, problem::Problem};
 use rusqlite::types::ValueRef;
@@ -27,6 +28,7 @@ pub struct QueryResult {
     pub(super) origins: Vec<Option<(String, String)>>,
     pub columns: Vec<(String, ColumnType)>,
     pub rows: u64,
+    pub warnings: Vec<Note>,
 }
 
 impl Database {
@@ -38,9 +40,8 @@ impl Database {
         types: &BTreeMap<String, ColumnType>,
         on_progress: impl Fn(u64),
     ) -> Result<QueryResult, Problem> {
-        let mut prepared = self.prepare_query(query)?;
+        let (mut prepared, mut analysis) = self.prepare_step(query, bindings)?;
         prepared.check_overrides(types)?;
-        prepared.bind(bindings)?;
         let width = prepared.columns.len();
         // The query's own watchdog limits the time, and reading the rows afterwards must not count.
         let spool = Self::new(QueryLimits { time: Duration::MAX, ..self.limits }, || false)?;
@@ -72,15 +73,36 @@ impl Database {
             }
         }
         drop(insert);
-        let columns = prepared.columns.iter().zip(evidence).map(|(column, evidence)| {
+        let mut columns = Vec::new();
+        for (position, (column, evidence)) in prepared.columns.iter().zip(evidence).enumerate() {
+            let inferred = analysis.column_type(position).or(column.declared_type);
+            let found = evidence.column_type(inferred);
             let chosen = types.get(&column.name).copied();
-            (column.name.clone(), chosen.unwrap_or_else(|| evidence.column_type(column.evident_type)))
-        });
-        let columns = columns.collect();
+            if chosen.is_none() && inferred != Some(found) && !analysis.is_incomplete {
+                analysis.warnings.push(type_warning(inferred, found).in_column(&column.name));
+            }
+            columns.push((column.name.clone(), chosen.unwrap_or(found)));
+        }
         let origins =
             prepared.columns.iter().map(|column| column.table.clone().zip(column.origin.clone())).collect();
-        Ok(QueryResult { spool, origins, columns, rows })
+        Ok(QueryResult { spool, origins, columns, rows, warnings: analysis.warnings })
     }
+}
+
+/// Returns the warning for a column whose type was decided by its values.
+fn type_warning(inferred: Option<ColumnType>, found: ColumnType) -> Note {
+    let reason = match inferred {
+        Some(ColumnType::Integer) if found == ColumnType::Float => {
+            "a value overflowed 64-bit integers".to_owned()
+        }
+        Some(inferred) => format!("a value does not fit the type {}", inferred.name()),
+        None => "the query does not determine a type".to_owned(),
+    };
+    let message = format!(
+        "{reason}, so the type is {} for these rows and may differ for others: add a CAST",
+        found.name()
+    );
+    Note::warning("sql-result-type", message)
 }
 
 impl QueryResult {
@@ -134,7 +156,7 @@ impl TypeEvidence {
         }
     }
 
-    /// Returns the `evident` type if it holds all values, which it may not in a `UNION`, or else the narrowest that does.
+    /// Returns the `evident` type if it holds all values, or else the narrowest that does.
     pub(super) fn column_type(self, evident: Option<ColumnType>) -> ColumnType {
         let has_integer = self.has_zero_or_one || self.has_other_integer;
         let has_temporal = self.has_date || self.has_date_time;

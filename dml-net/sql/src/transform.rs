@@ -14,8 +14,7 @@ use crate::{
     feature_set::{Dependencies, FeatureSet, bad_feature_set},
     limits::on_query_thread,
     marker::FeatureSetVersion,
-    partial_dates::has_only_partial_dates,
-    values::table_problem,
+    values::{has_only_partial_dates, table_problem},
 };
 
 /// The number of a dataset's rows that are transformed at once.
@@ -151,7 +150,8 @@ impl FeatureTransform {
         if *rows_before == 0 {
             self.check_text_inputs(rows)?;
         }
-        for start in (0..rows.num_rows()).step_by(SLICE_ROWS) {
+        // A table without rows still has columns.
+        for start in (0..rows.num_rows().max(1)).step_by(SLICE_ROWS) {
             let slice = rows.slice(start, SLICE_ROWS.min(rows.num_rows() - start));
             let features = match bad_rows == BadRows::Mark {
                 true => self.apply_marking(&slice, *rows_before)?,

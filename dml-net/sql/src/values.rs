@@ -16,7 +16,10 @@ use rusqlite::{
 };
 use serde_json::Value as Json;
 
-use crate::{bad_sql, time::format_date_time};
+use crate::{
+    bad_sql,
+    time::{DAY_MS, format_date_time},
+};
 
 /// Returns the type with which a column is declared. SQLite derives the storage class from a part of the name, and
 /// reports the whole name for a result column that is not computed.
@@ -69,6 +72,15 @@ pub(super) fn bind_row(
         }?;
     }
     Ok(())
+}
+
+/// Returns `true` if all values are first days of months, or all are times on 1970-01-01.
+pub(super) fn has_only_partial_dates(values: &ArrayRef) -> bool {
+    if let Some(dates) = values.as_primitive_opt::<Date32Type>() {
+        return dates.iter().flatten().all(|days| format_date(i64::from(days)).ends_with("-01"));
+    }
+    let times = values.as_primitive_opt::<TimestampMillisecondType>();
+    times.is_some_and(|times| times.iter().flatten().all(|ms| (0..DAY_MS).contains(&ms)))
 }
 
 /// Converts the value of a placeholder. A list or an object becomes JSON text.
@@ -161,7 +173,8 @@ fn to_array(values: &[Value]) -> ArrayRef {
 }
 
 /// Converts an error in a batch that follows `rows_before` rows of its table.
-pub(super) fn table_problem(error: TableError, rows_before: u64) -> Problem {
+#[doc(hidden)]
+pub fn table_problem(error: TableError, rows_before: u64) -> Problem {
     let mut problem = Problem::from(error);
     if let Some(row) = problem.row {
         let absolute = row + rows_before;

@@ -1,0 +1,78 @@
+//! Small queries that tell whether a trap matters for the loaded rows.
+
+use dml_core::ErrorCode;
+
+use super::{
+    Checker,
+    types::{Type, Typed},
+};
+
+/// The number of probes of one query. Beyond it, the checker assumes the worst.
+const MAX_PROBES: usize = 5_000;
+
+/// The comparison converts `v` only if all of it is a number, whereas the cast reads any prefix.
+pub(super) const IS_NO_NUMBER: &str = "cast(v as numeric) <> v";
+
+impl Checker<'_> {
+    /// Returns the value of an expression as text, or `None` if it is null or fails.
+    fn evaluate(&mut self, expression: &str) -> Option<String> {
+        if let Some(known) = self.probes.get(expression) {
+            return known.clone();
+        }
+        if self.failure.is_some() {
+            return None;
+        }
+        let select = format!("select substr({expression}, 1, 40)");
+        let result = self.database.connection.query_row(&select, [], |row| row.get::<_, Option<String>>(0));
+        let value = result.unwrap_or_else(|error| {
+            // The query itself may never compute the value that failed.
+            self.failure =
+                Some(self.database.problem(error)).filter(|problem| !problem.is(ErrorCode::BadSql));
+            None
+        });
+        self.probes.insert(expression.into(), value.clone());
+        value
+    }
+
+    fn exists(&mut self, select: &str) -> Option<bool> {
+        self.evaluate(&format!("exists ({select})")).map(|found| found == "1")
+    }
+
+    /// Returns whether a value `v` that is not null meets the condition, or `None` if that is unknown.
+    pub(super) fn probe(&mut self, value: &Typed, condition: &str) -> Option<bool> {
+        let sql = value.sample_sql().filter(|_| value.is_constant() || self.probes.len() < MAX_PROBES)?;
+        let clauses = value.rows().map_or("", |rows| &*rows.clauses);
+        self.exists(&format!(
+            "select 1 from (select {sql} as v {clauses}) where ({condition}) and v is not null"
+        ))
+    }
+
+    pub(super) fn has(&mut self, value: &Typed, condition: &str) -> bool {
+        self.probe(value, condition) == Some(true)
+    }
+
+    pub(super) fn may_have(&mut self, value: &Typed, condition: &str) -> bool {
+        self.probe(value, condition) != Some(false)
+    }
+
+    pub(super) fn may_have_fraction(&mut self, value: &Typed) -> bool {
+        !matches!(value.r#type.numeric(), Type::Integer | Type::Whole)
+            && self.may_have(value, "cast(v as real) <> cast(cast(v as integer) as real)")
+    }
+
+    /// Returns `true` if no two rows agree in these values, which must have samples from the same rows.
+    pub(super) fn is_unique(&mut self, values: &[&Typed]) -> bool {
+        let Some(rows) = values.first().and_then(|value| value.rows()) else { return false };
+        let keys: Vec<String> = values.iter().filter_map(|value| value.sample_sql()).collect();
+        self.exists(&format!("select 1 {} group by {} having count(*) > 1", rows.clauses, keys.join(", ")))
+            == Some(false)
+    }
+
+    /// Narrows the type of a string by its form, so that `substr(at, 1, 10)` is a date. This reads no table.
+    pub(super) fn narrow_text(&mut self, mut value: Typed) -> Typed {
+        if let Some(text) = value.example.as_deref().and_then(|example| self.evaluate(example)) {
+            value.r#type = Type::of_string(&text);
+        }
+        value
+    }
+}
