@@ -1,6 +1,6 @@
 #!/bin/sh
 # Writes the contents of the image with ONNX Runtime to dist/onnx/: dynamically linked `dml` and `worker`, and in root/ the
-# library from the onnxruntime wheel with every system library that they need. Needs pip.
+# library from the onnxruntime wheel and DuckDB, with every system library that they need. Needs pip.
 #
 # With PROGRAMS set to a directory, takes the programs from there. Otherwise compiles them, and passes the arguments to cargo.
 set -eu
@@ -18,12 +18,14 @@ cp "$PROGRAMS/dml" "$PROGRAMS/worker" $out
 
 # The version that the tests run against.
 python3 -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --target $out/wheel \
-    "$(grep '^onnxruntime==' .ci/requirements.txt)"
+    "$(grep '^onnxruntime==' .ci/requirements.txt)" "$(grep '^duckdb-cli==' .ci/requirements.txt)"
 package=$out/wheel/onnxruntime
 cp $package/capi/libonnxruntime* $package/LICENSE $package/ThirdPartyNotices.txt $runtime
+duckdb=$out/root/usr/bin/duckdb
+install -D $out/wheel/duckdb_cli/duckdb $duckdb
 rm -r $out/wheel
 
-for library in $(ldd $out/dml $out/worker $runtime/libonnxruntime.so* | grep -o '[[:space:]]/[^ ]*' | sort -u); do
+for library in $(ldd $out/dml $out/worker $duckdb $runtime/libonnxruntime.so* | grep -o '[[:space:]]/[^ ]*' | sort -u); do
     install -D "$library" "$out/root$library"
 done
 

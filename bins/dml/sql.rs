@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fs, io::Write};
 use dml_net::{
     sql::missing_tables,
     view::{DatasetView, ReadOptions},
+    workflows::duckdb_tables,
 };
 use futures_util::StreamExt;
 use serde_json::{Value, json};
@@ -24,6 +25,8 @@ use crate::{
 /// The number of rows of a result that are printed.
 const PREVIEW_ROWS: u64 = 20;
 
+const NO_ROWS: &str = "the query returned no rows, so no dataset was stored";
+
 pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Result<(), CliError> {
     let query = query_text(&options.query)?;
     let file = options.output.as_deref().map(TableFile::create).transpose()?;
@@ -31,30 +34,65 @@ pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Resul
     for (table, source) in &options.tables {
         tables.insert(table.clone(), input::dataset(session, source, ReadOptions::default()).await?.id);
     }
-    for table in missing_tables(&query, tables.keys().cloned().collect()) {
+    let is_duckdb = options.engine == "duckdb";
+    let named = if is_duckdb {
+        duckdb_tables(&query)
+    } else {
+        missing_tables(&query, tables.keys().cloned().collect())
+    };
+    // Only DuckDB knows which of the names are tables, so their errors wait until it misses one.
+    let mut unresolved = Vec::new();
+    for table in named {
+        if tables.keys().any(|known| known.eq_ignore_ascii_case(&table)) {
+            continue;
+        }
         let dataset = session.client.dataset(&table).await.map_err(CliError::from).map_err(|error| {
             let hint = format!("name a file or a dataset with --table {}=FILE-or-DATASET", quote(&table));
             if error.is_not_found() { error.hint(hint) } else { error }
-        })?;
-        tables.insert(table, dataset.id);
+        });
+        match dataset {
+            Ok(dataset) => tables.extend([(table, dataset.id)]),
+            Err(error) if is_duckdb && !error.is_fatal() => unresolved.push((table, error)),
+            Err(error) => return Err(error),
+        }
     }
-    let mut limits = json!({ "time": options.max_time, "disk": options.max_disk, "rows": options.max_rows });
+    let mut limits = json!({
+        "time": options.max_time,
+        "disk": options.max_disk,
+        "rows": options.max_rows,
+        "memory": options.max_memory,
+        "threads": options.max_threads,
+    });
     limits.as_object_mut().into_iter().for_each(|limits| limits.retain(|_, limit| !limit.is_null()));
     let types = BTreeMap::from_iter(options.query.result_types);
     let arguments = json!({
         "query": query,
+        // Older workers do not know this argument.
+        "engine": is_duckdb.then_some("duckdb"),
         "tables": tables,
         "types": types,
         "name": options.name,
         "limits": limits,
-        "allow_empty": true,
+        "allow_empty": options.allow_empty,
     });
     let outputs =
-        one_step::run(session, "dataset-sql", "sql", arguments, options.params.into_iter().collect()).await?;
+        one_step::run(session, "dataset-sql", "sql", arguments, options.params.into_iter().collect()).await;
+    let outputs = outputs.map_err(|error| explain(error, unresolved))?;
     let Some(id) = outputs.get("dataset").and_then(Value::as_str) else {
-        return Err(CliError::failed("the query returned no rows, so no dataset was stored"));
+        return Err(CliError::failed(NO_ROWS));
     };
     show_result(session, &session.client.dataset(id).await?, file).await
+}
+
+/// Restates the step's error in the terms of this command. `unresolved` has the names that are not datasets.
+fn explain(error: CliError, unresolved: Vec<(String, CliError)>) -> CliError {
+    if error.message().starts_with("the query returned no rows") {
+        return CliError::failed(NO_ROWS).hint("pass --allow-empty to store a dataset without rows");
+    }
+    let is_missed =
+        |table: &str| error.message().contains(&format!("Table with name {table} does not exist"));
+    let missed = unresolved.into_iter().find(|(table, _)| is_missed(table));
+    missed.map_or(error, |(_, cause)| cause)
 }
 
 pub(crate) fn query_text(options: &QueryArgs) -> Result<String, CliError> {

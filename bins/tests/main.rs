@@ -13,6 +13,7 @@ mod cluster_changes;
 mod compat;
 mod deployments;
 mod docs;
+mod duckdb;
 #[path = "../../tests/support/generated.rs"]
 mod generated;
 mod help;

@@ -1,6 +1,7 @@
 //! Transfers against real servers. `tests/transfers/run.sh` starts them and runs these tests.
 
 mod databases;
+mod duckdb;
 mod objects;
 mod proxy;
 mod weekly_job;

@@ -17,6 +17,7 @@ for image in dml dml-db dml-worker dml-onnx dml-worker-onnx; do
     openssl crl2pkcs7 -nocrl -certfile roots.pem | openssl pkcs7 -print_certs -noout >subjects
     grep -q 'Amazon Root CA 1' subjects
 done
+docker run --rm --network none "dml-onnx:$version" dataset sql 'select 1234 // 2 as n' --engine duckdb | grep 617
 
 key=(-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2)
 openssl req -x509 "${key[@]}" -keyout ca.key -out ca.pem -subj /CN=authority 2>/dev/null

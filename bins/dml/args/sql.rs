@@ -12,7 +12,7 @@ use crate::workflow::one_step::parse_param;
 /// A query and the types of its result.
 #[derive(Debug, clap::Args)]
 pub(crate) struct QueryArgs {
-    /// A SELECT statement in SQLite's dialect
+    /// A SELECT statement
     #[arg(required_unless_present = "query_file")]
     pub(crate) query: Option<String>,
     /// Read the query from this file
@@ -33,10 +33,14 @@ fn parse_result_type(text: &str) -> Result<(String, ColumnType), String> {
 #[command(after_help = r#"Examples:
   dml dataset sql "select species, avg(body_mass_g) as mass from penguins group by species"
   dml dataset sql "select * from t where price > :min" --table t=houses.csv --param min=90000 --name expensive
-  dml dataset sql -f join.sql --table a=orders --table b=customers.parquet -o joined.csv"#)]
+  dml dataset sql -f join.sql --table a=orders --table b=customers.parquet -o joined.csv
+  dml dataset sql "select island, median(body_mass_g) as mass from penguins group by all" --engine duckdb"#)]
 pub(crate) struct DatasetSqlArgs {
     #[command(flatten)]
     pub(crate) query: QueryArgs,
+    /// Run the query in this engine; duckdb needs `pip install duckdb-cli` on a worker
+    #[arg(long, value_parser = ["sqlite", "duckdb"], default_value = "sqlite")]
+    pub(crate) engine: String,
     /// Use a file or a dataset as a table (repeatable) [default: the dataset with the table's name]
     #[arg(short, long = "table", value_name = "TABLE=FILE-or-DATASET", value_parser = parse_assignment)]
     pub(crate) tables: Vec<(String, String)>,
@@ -49,6 +53,9 @@ pub(crate) struct DatasetSqlArgs {
     /// Also write the result to this file, in the format that its extension indicates
     #[arg(short, long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
+    /// Store a dataset without rows if the query returns none, instead of failing
+    #[arg(long)]
+    pub(crate) allow_empty: bool,
     /// Stop the query after this time, such as 30s or 2h [default: 10m]
     #[arg(long, value_name = "DURATION")]
     pub(crate) max_time: Option<String>,
@@ -58,6 +65,12 @@ pub(crate) struct DatasetSqlArgs {
     /// Stop the query if its result has more rows than this [default: 100000000]
     #[arg(long, value_name = "N")]
     pub(crate) max_rows: Option<u64>,
+    /// Let DuckDB use this much memory, and spill the rest to disk [default: a share of the worker's]
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) max_memory: Option<String>,
+    /// Let DuckDB use this many threads [default: the worker's]
+    #[arg(long, value_name = "N")]
+    pub(crate) max_threads: Option<usize>,
 }
 
 #[derive(Debug, Subcommand)]

@@ -23,6 +23,7 @@ use crate::{
     context::StepContext,
     drift,
     options::WorkflowOptions,
+    sql::DuckDb,
 };
 
 /// The delay after a claim that failed, and after one that the db nodes are too old for.
@@ -52,7 +53,8 @@ pub struct StepRunner {
 
 impl StepRunner {
     /// Creates a runner for a worker with these labels, memory and slots for work units.
-    pub fn new(worker: String, link: Link, options: WorkflowOptions, mut idle: WorkerResources) -> Self {
+    pub fn new(worker: String, link: Link, mut options: WorkflowOptions, mut idle: WorkerResources) -> Self {
+        options.duckdb = DuckDb::find(&idle).map(Arc::new);
         idle.slots = options.slots.map_or(2 * idle.slots, |slots| u32::try_from(slots).unwrap_or(u32::MAX));
         Self { worker, link, options: Arc::new(options), idle, abandoned: watch::Sender::new(false) }
     }
@@ -88,6 +90,7 @@ impl StepRunner {
         let programs = self.options.programs.names().map(|name| format!("program={name}"));
         connections
             .chain(programs)
+            .chain(self.options.duckdb.as_ref().map(|_| DuckDb::CAPABILITY.to_owned()))
             .chain(self.options.custom.keys().map(|name| format!("step={name}")))
             .collect()
     }

@@ -26,6 +26,7 @@ mod transfer;
 pub use self::{
     agent::{Connector, StepRunner},
     definition::{check_with, compile},
+    sql::duckdb_tables,
 };
 pub use self::{
     command::AllowedPrograms,

@@ -1,11 +1,12 @@
 //! A worker's settings for running steps.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use crate::{
     command::AllowedPrograms,
     connection::Connections,
     registry::{StepKind, StepKinds},
+    sql::DuckDb,
     step::Step,
 };
 
@@ -22,6 +23,8 @@ pub struct WorkflowOptions {
     pub programs: AllowedPrograms,
     #[doc(hidden)]
     pub custom: StepKinds,
+    /// Set when the worker starts, if DuckDB is installed.
+    pub(crate) duckdb: Option<Arc<DuckDb>>,
 }
 
 impl WorkflowOptions {

@@ -1,6 +1,9 @@
 //! The arguments of the `sql` step, and their checks.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroUsize,
+};
 
 use bytesize::ByteSize;
 use dml_core::ColumnType;
@@ -10,18 +13,22 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::duckdb::{DuckDb, QueryText, THREAD_MEMORY};
 use crate::step::{PLACEHOLDER, StepCheck};
 
 /// The maximum number of rows in `values` or `records`.
 const MAX_DATA_ROWS: u64 = 1_000;
 
-/// Runs a query over datasets, in SQLite's dialect.
+/// Runs a query over datasets.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SqlArguments {
     /// A single SELECT statement. `:NAME` is a placeholder for a parameter, an entry of `bind`, `item`,
-    /// `interval_start` or `interval_end`.
+    /// `interval_start`, `interval_end`, `start_date` or `end_date`.
     pub(super) query: String,
+    /// The engine that runs the query, and thus its dialect.
+    #[serde(default)]
+    pub(super) engine: SqlEngine,
     /// The name or ID of the dataset behind each table of the query.
     #[serde(default)]
     pub(super) tables: BTreeMap<String, String>,
@@ -36,12 +43,23 @@ pub(crate) struct SqlArguments {
     pub(super) output: SqlOutput,
     /// The name of the resulting dataset. Defaults to `WORKFLOW.STEP`.
     pub(super) name: Option<String>,
-    /// Succeed without a dataset if the query returns no rows, instead of failing.
+    /// Store a dataset without rows if the query returns none, instead of failing.
     #[serde(default)]
     pub(super) allow_empty: bool,
     /// The limits at which the query fails.
     #[serde(default)]
-    limits: SqlLimits,
+    pub(super) limits: SqlLimits,
+}
+
+/// The engine of a query.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum SqlEngine {
+    /// SQLite, which every worker has.
+    #[default]
+    Sqlite,
+    /// DuckDB, which must be installed on a worker.
+    Duckdb,
 }
 
 /// The form of a query's result.
@@ -60,23 +78,29 @@ pub(super) enum SqlOutput {
 /// The limits of a query.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct SqlLimits {
+pub(super) struct SqlLimits {
     /// The time for loading the tables and running the query. Defaults to `10m`.
     time: Option<String>,
     /// The size of the temporary files. Defaults to `10GiB`.
     disk: Option<String>,
     /// The number of rows in the result. Defaults to 100 million.
     rows: Option<u64>,
+    /// The memory of DuckDB. Defaults to the step's `requires.memory`, or else to a share of the worker's.
+    memory: Option<String>,
+    /// The number of DuckDB's threads. Defaults to the worker's.
+    pub(super) threads: Option<NonZeroUsize>,
 }
 
 impl SqlArguments {
     pub(super) fn check(&self, check: &mut StepCheck) {
         if self.tables.len() > MAX_TABLES {
             check.error("tables", format!("a query can have at most {MAX_TABLES} tables: split it"));
-        } else if let Err(problem) = check_query(&self.query, &Vec::from_iter(self.tables.keys().cloned())) {
-            check.error("query", problem);
         }
-        for name in placeholders(&self.query) {
+        let placeholders = match self.engine {
+            SqlEngine::Sqlite => self.check_sqlite(check),
+            SqlEngine::Duckdb => self.check_duckdb(check),
+        };
+        for name in placeholders {
             if !check.has_binding(name) && !self.bind.contains_key(name) {
                 check.error(
                     "query",
@@ -87,12 +111,52 @@ impl SqlArguments {
         if self.name.is_some() && self.output != SqlOutput::Dataset {
             check.error("name", "only a dataset has a name: remove name or output");
         }
-        let is_unknown = [&self.limits.time, &self.limits.disk]
+        let is_unknown = [&self.limits.time, &self.limits.disk, &self.limits.memory]
             .into_iter()
             .flatten()
             .any(|text| text.contains(PLACEHOLDER));
-        if !is_unknown && let Err(message) = self.query_limits() {
+        if !is_unknown && let Err(message) = self.query_limits().and(self.memory_limit()) {
             check.error("limits", message);
+        }
+    }
+
+    /// Checks a query for SQLite, and returns its placeholders.
+    fn check_sqlite(&self, check: &mut StepCheck) -> BTreeSet<&str> {
+        let tables = Vec::from_iter(self.tables.keys().cloned());
+        if tables.len() <= MAX_TABLES
+            && let Err(problem) = check_query(&self.query, &tables)
+        {
+            check.error("query", problem);
+        }
+        if self.limits.memory.is_some() || self.limits.threads.is_some() {
+            check.error(
+                "limits",
+                "only the engine duckdb has limits on memory and threads: choose it, or remove them",
+            );
+        }
+        placeholders(&self.query)
+    }
+
+    /// Checks a query for DuckDB, and returns its placeholders.
+    fn check_duckdb(&self, check: &mut StepCheck) -> BTreeSet<&str> {
+        check.capabilities.insert(DuckDb::CAPABILITY.into());
+        match QueryText::check(&self.query) {
+            Ok(text) => text.placeholders().into_iter().map(|(name, _)| name).collect(),
+            Err(message) => {
+                check.error("query", message);
+                BTreeSet::new()
+            }
+        }
+    }
+
+    pub(super) fn memory_limit(&self) -> Result<Option<u64>, String> {
+        let Some(memory) = &self.limits.memory else { return Ok(None) };
+        match memory.parse::<ByteSize>() {
+            Ok(size) if size.0 >= THREAD_MEMORY => Ok(Some(size.0)),
+            _ => Err(format!(
+                "limits.memory is '{memory}', but must be a size of at least {}MiB",
+                THREAD_MEMORY >> 20
+            )),
         }
     }
 

@@ -1,0 +1,192 @@
+//! Runs a query in DuckDB's command-line program, with which it exchanges Parquet files in a scratch directory.
+
+mod columns;
+mod formats;
+mod limits;
+mod order;
+mod outline;
+mod process;
+mod program;
+mod quote;
+mod result;
+mod tables;
+mod text;
+
+use std::{collections::BTreeSet, path::PathBuf};
+
+use dml_core::{Note, WorkerResources};
+use dml_net_protocol::{
+    format::{counted, size},
+    view::DatasetDetails,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::sync::Semaphore;
+
+pub use self::text::duckdb_tables;
+use self::{limits::Limits, outline::Outline, process::Process};
+pub(super) use self::{limits::THREAD_MEMORY, result::ResultFile, text::QueryText};
+use super::{
+    arguments::{SqlArguments, SqlOutput},
+    output::{ResultRows, ResultSummary},
+};
+use crate::{StepContext, StepError};
+
+/// A query that reserves no memory gets half of the worker's, but this much if the worker has it.
+const PREFERRED_MEMORY: u64 = 1 << 30;
+
+/// A worker's DuckDB program, and the resources for its queries.
+pub(crate) struct DuckDb {
+    program: PathBuf,
+    memory: u64,
+    threads: usize,
+    /// Queries that reserve no memory run one at a time, because the scheduler does not account for them.
+    unreserved: Semaphore,
+}
+
+impl DuckDb {
+    /// The capability that a worker with DuckDB advertises, and that its steps require.
+    pub(crate) const CAPABILITY: &'static str = "engine=duckdb";
+
+    pub(crate) fn find(worker: &WorkerResources) -> Option<Self> {
+        let threads = worker.threads as usize;
+        Some(Self {
+            program: program::find()?,
+            memory: worker.memory,
+            threads,
+            unreserved: Semaphore::new(1),
+        })
+    }
+
+    fn limits(&self, arguments: &SqlArguments, reserved: Option<u64>) -> Result<Limits, String> {
+        let wanted = arguments.memory_limit()?.or(reserved).unwrap_or(PREFERRED_MEMORY.max(self.memory / 2));
+        let memory = wanted.min(reserved.unwrap_or(self.memory)).max(THREAD_MEMORY);
+        let threads = arguments.limits.threads.map_or(self.threads, |limit| self.threads.min(limit.get()));
+        let threads = (memory / THREAD_MEMORY).min(threads as u64).max(1) as usize;
+        Ok(Limits { query: arguments.query_limits()?, memory, threads })
+    }
+}
+
+/// Runs a query. Dropping the future kills the process and removes its files.
+pub(super) async fn run(
+    arguments: &SqlArguments,
+    tables: &[(String, DatasetDetails)],
+    context: &StepContext,
+) -> Result<(ResultSummary, ResultRows), StepError> {
+    let Some(duckdb) = &context.options().duckdb else {
+        return Err(StepError::new("this worker lacks DuckDB: run `pip install duckdb-cli`, and restart it"));
+    };
+    let reserved = context.declared_memory();
+    let limits = duckdb.limits(arguments, reserved).map_err(StepError::permanent)?;
+    context.progress("waiting for other queries");
+    let _permit = if reserved.is_none() { duckdb.unreserved.acquire().await.ok() } else { None };
+    let directory = scratch_directory()?;
+    let mut process = Process::start(&duckdb.program, directory.path(), limits)?;
+    let id = process.id();
+    let (summary, is_final) = tokio::select! {
+        executed = execute(&mut process, arguments, tables, context) => executed?,
+        error = limits.exceeded(id, directory.path()) => return Err(error),
+    };
+    drop(process);
+    limits.check_disk(directory.path()).await?;
+    Ok((summary, ResultRows::DuckDb(ResultFile { directory, is_final })))
+}
+
+fn scratch_directory() -> Result<TempDir, StepError> {
+    let mut builder = tempfile::Builder::new();
+    #[cfg(unix)]
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    builder.prefix("dml-duckdb-").tempdir().map_err(|error| {
+        StepError::new(format!("cannot create a directory for the query: {error}; check the worker's TMPDIR"))
+    })
+}
+
+/// Writes the result's file. Returns its summary, and whether it [is final](ResultFile::is_final).
+async fn execute(
+    process: &mut Process<'_>,
+    arguments: &SqlArguments,
+    tables: &[(String, DatasetDetails)],
+    context: &StepContext,
+) -> Result<(ResultSummary, bool), StepError> {
+    let limits = process.limits;
+    let version = process.restrict().await?;
+    let threads = counted(limits.threads as u64, "thread");
+    context.log(format!("DuckDB {version} with {threads} and {}", size(limits.memory)));
+
+    let text = QueryText::check(&arguments.query).map_err(StepError::permanent)?;
+    let query = bind(process, &text, arguments, context).await?;
+    let outline = Outline::parse(process, &query).await?;
+    context.add_notes(&outline.warnings());
+    for (table, dataset) in tables {
+        tables::declare(process, table, dataset).await?;
+    }
+    let columns = columns::describe(process, &query, &arguments.types).await?;
+
+    let names = (!outline.needs_all_columns()).then(|| text.words());
+    for (table, dataset) in tables {
+        if dataset.rows > 0 && outline.reads(table) {
+            tables::load(process, table, dataset, names.as_ref(), context).await?;
+        }
+    }
+    context.progress("running the query");
+    let query = order::stabilize(process, &query, columns.len()).await?;
+    let is_dataset = arguments.output == SqlOutput::Dataset;
+    let is_final = is_dataset && columns.iter().all(|column| column.file_type == column.r#type);
+    result::write(process, &query, &columns, is_final).await?;
+
+    let (conditions, warnings): (Vec<String>, Vec<Note>) =
+        columns.iter().filter_map(|column| column.loss.clone()).unzip();
+    let counts = result::scan(process, &columns, &conditions).await?;
+    if counts.rows > limits.query.rows {
+        return Err(limits.rows_error());
+    }
+    for (warning, _) in warnings.into_iter().zip(counts.matches).filter(|(_, matches)| *matches > 0) {
+        context.add_notes(&[warning]);
+    }
+    let formats = if is_dataset {
+        formats::inherit(process, &outline, &columns, tables, context).await?
+    } else {
+        Default::default()
+    };
+    let columns = columns.into_iter().map(|column| (column.name, column.r#type)).collect();
+    Ok((ResultSummary { columns, rows: counts.rows, formats }, is_final))
+}
+
+/// Stores the values of the placeholders in variables, and returns the query that reads those.
+async fn bind(
+    process: &mut Process<'_>,
+    text: &QueryText<'_>,
+    arguments: &SqlArguments,
+    context: &StepContext,
+) -> Result<String, StepError> {
+    let bindings = context.bindings();
+    let params = context.params();
+    let placeholders = text.placeholders();
+    let mut defined = BTreeSet::new();
+    let mut expressions = Vec::new();
+    for &(name, _) in &placeholders {
+        let value = arguments.bind.get(name).or(bindings.get(name));
+        let value =
+            value.ok_or_else(|| StepError::permanent(format!("the placeholder :{name} has no value")))?;
+        // A variable would give these a type, and they must fit any.
+        if value.is_null() || value.as_array().is_some_and(|items| items.iter().all(Value::is_null)) {
+            expressions.push(quote::constant(value));
+            continue;
+        }
+        let cast = match name {
+            _ if arguments.bind.contains_key(name) || params.contains_key(name) => "",
+            "interval_start" | "interval_end" => "::timestamp",
+            "start_date" | "end_date" => "::date",
+            _ => "",
+        };
+        // Variables are numbered, because their names ignore case.
+        let number = placeholders.iter().take_while(|(other, _)| *other != name).count();
+        if defined.insert(number) {
+            let statement = format!("set variable p{number} = {}{cast}", quote::constant(value));
+            let set = process.execute(&statement).await;
+            set.map_err(|error| StepError::permanent(format!("cannot bind :{name}: {error}")))?;
+        }
+        expressions.push(format!("getvariable('p{number}')"));
+    }
+    Ok(text.substitute(&expressions))
+}

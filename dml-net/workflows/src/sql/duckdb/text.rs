@@ -1,0 +1,192 @@
+//! The tokens of a query in DuckDB's dialect, for what must work without the program or must edit the text.
+//!
+//! The sandbox does not rely on any of this.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use sqlparser::{
+    dialect::PostgreSqlDialect,
+    tokenizer::{Token, Tokenizer},
+};
+
+use super::quote::list;
+
+const MAX_QUERY_BYTES: usize = 64 << 10;
+
+const FIRST_WORDS: [&str; 9] =
+    ["select", "with", "from", "values", "pivot", "unpivot", "summarize", "describe", "("];
+
+pub(super) const READ_ONLY_ERROR: &str = "a query must be a single SELECT statement: it cannot change tables, \
+     attach files or run pragmas, and a PIVOT must list its values with IN (…)";
+
+struct Lexeme<'a> {
+    token: Token,
+    text: &'a str,
+    bytes: Range<usize>,
+    /// The number of open parentheses after it.
+    depth: usize,
+}
+
+impl Lexeme<'_> {
+    fn is_any(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.text.eq_ignore_ascii_case(word))
+    }
+
+    fn name(&self) -> Option<&str> {
+        if let Token::Word(word) = &self.token { Some(&word.value) } else { None }
+    }
+}
+
+/// A query without the semicolons and comments at its end.
+pub(in crate::sql) struct QueryText<'a> {
+    text: &'a str,
+    lexemes: Vec<Lexeme<'a>>,
+}
+
+impl<'a> QueryText<'a> {
+    /// Reads a user's query, and reports the mistakes that its tokens show.
+    pub(in crate::sql) fn check(text: &'a str) -> Result<Self, String> {
+        if text.len() > MAX_QUERY_BYTES {
+            return Err(format!("the query is longer than {} KiB: split it", MAX_QUERY_BYTES >> 10));
+        }
+        if text.contains("${") {
+            return Err("`${…}` is not replaced in a query: write :NAME for a parameter, and give other values a name in `bind`".into());
+        }
+        if text.contains('\0') {
+            return Err("the query has a NUL character: write chr(0)".into());
+        }
+        let query = Self::new(text.trim_start_matches('\u{feff}'))?;
+        let is_select = query.lexemes.first().is_some_and(|first| first.is_any(&FIRST_WORDS));
+        if !is_select || query.lexemes.iter().any(|lexeme| lexeme.text == ";") {
+            return Err(READ_ONLY_ERROR.into());
+        }
+        if query.lexemes.iter().any(|lexeme| matches!(lexeme.token, Token::Placeholder(_) | Token::Question))
+        {
+            return Err("a placeholder must have the form :NAME".into());
+        }
+        Ok(query)
+    }
+
+    pub(super) fn new(text: &'a str) -> Result<Self, String> {
+        // DuckDB has PostgreSQL's lexical rules. The dialect that is named after it lacks escape strings.
+        let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
+        let mut lexemes = Vec::new();
+        let mut characters = text.chars();
+        let mut position = (1, 1);
+        let mut end = 0;
+        let mut depth = 0_usize;
+        for token in tokens.map_err(|error| format!("syntax error: {error}"))? {
+            let start = end;
+            while position < (token.span.end.line, token.span.end.column)
+                && let Some(character) = characters.next()
+            {
+                position = if character == '\n' { (position.0 + 1, 1) } else { (position.0, position.1 + 1) };
+                end += character.len_utf8();
+            }
+            let token = token.token;
+            depth += usize::from(token == Token::LParen);
+            depth = depth.saturating_sub(usize::from(token == Token::RParen));
+            if !matches!(token, Token::Whitespace(_)) {
+                lexemes.push(Lexeme { token, text: &text[start..end], bytes: start..end, depth });
+            }
+        }
+        while lexemes.pop_if(|last| last.text == ";").is_some() {}
+        Ok(Self { text: &text[..lexemes.last().map_or(0, |last| last.bytes.end)], lexemes })
+    }
+
+    /// Returns the name and the position of each `:NAME`.
+    pub(in crate::sql) fn placeholders(&self) -> Vec<(&'a str, Range<usize>)> {
+        let mut found = Vec::new();
+        for window in self.lexemes.windows(3) {
+            let [before, colon, name] = window else { continue };
+            let is_named = colon.bytes.end == name.bytes.start && name.name() == Some(name.text);
+            // These colons are part of a slice, a struct or an alias: `list[a:b]`, `{'a':b}`, `a:b`.
+            let is_infix = before.bytes.end == colon.bytes.start
+                && before.text.ends_with(|last: char| last.is_alphanumeric() || "_'\")]".contains(last));
+            if colon.text == ":" && is_named && !is_infix {
+                found.push((name.text, colon.bytes.start..name.bytes.end));
+            }
+        }
+        found
+    }
+
+    /// Returns the query with one expression in the place of each of its [placeholders](Self::placeholders).
+    pub(super) fn substitute(&self, expressions: &[String]) -> String {
+        let mut text = self.text.to_owned();
+        for ((_, bytes), expression) in self.placeholders().into_iter().zip(expressions).rev() {
+            text.replace_range(bytes, expression);
+        }
+        text
+    }
+
+    /// Returns all identifiers and keywords in lowercase.
+    pub(super) fn words(&self) -> BTreeSet<String> {
+        self.lexemes.iter().filter_map(Lexeme::name).map(str::to_ascii_lowercase).collect()
+    }
+
+    /// Returns the index of the last of these keywords outside parentheses.
+    fn clause(&self, keywords: &[&str]) -> Option<usize> {
+        (1..self.lexemes.len()).rfind(|index| {
+            let lexeme = &self.lexemes[*index];
+            lexeme.depth == 0 && lexeme.is_any(keywords) && !self.lexemes[index - 1].is_any(&[".", "as"])
+        })
+    }
+
+    /// Returns the byte at which the outermost `LIMIT`, `OFFSET` and `FETCH` start.
+    fn limit(&self) -> Option<usize> {
+        let clauses = ["limit", "offset", "fetch"].into_iter().filter_map(|keyword| self.clause(&[keyword]));
+        clauses.min().map(|index| self.lexemes[index].bytes.start)
+    }
+
+    /// Returns the query with the ties of its outermost `ORDER BY` broken by all its columns, if it has that clause.
+    pub(super) fn break_ties(&self, columns: usize) -> Option<String> {
+        let first_key = self.lexemes.get(self.clause(&["order"])? + 2)?;
+        if first_key.is_any(&["all"]) {
+            return Some(self.text.into());
+        }
+        Some(self.insert_keys(self.limit().unwrap_or(self.text.len()), ",", columns))
+    }
+
+    /// Returns the query with a sort by all columns before its `LIMIT`, which would otherwise keep arbitrary rows.
+    pub(super) fn sort_before_limit(&self, columns: usize) -> Option<String> {
+        // The limit may be all that ends a recursion.
+        let limit = self.limit().filter(|_| !self.words().contains("recursive"))?;
+        Some(self.insert_keys(limit, "order by", columns))
+    }
+
+    fn insert_keys(&self, at: usize, prefix: &str, columns: usize) -> String {
+        let (before, after) = self.text.split_at(at);
+        format!("{before} {prefix} {} {after}", list((1..=columns).map(|position| position.to_string())))
+    }
+}
+
+/// Returns the names that a query in DuckDB's dialect seems to use as tables, apart from those that it defines.
+#[doc(hidden)]
+pub fn duckdb_tables(query: &str) -> Vec<String> {
+    let Ok(QueryText { lexemes, .. }) = QueryText::check(query) else { return Vec::new() };
+    let mut tables = Vec::<String>::new();
+    let mut defined = Vec::new();
+    // The depths at which a FROM clause is open.
+    let mut from_depths = BTreeSet::<usize>::new();
+    let mut expects_table = false;
+    for (index, lexeme) in lexemes.iter().enumerate() {
+        let ahead =
+            |by: usize, words: &[&str]| lexemes.get(index + by).is_some_and(|next| next.is_any(words));
+        if ahead(1, &["as"]) && ahead(2, &["(", "materialized", "not"]) {
+            defined.extend(lexeme.name());
+        } else if expects_table && !ahead(1, &["(", "."]) && !lexeme.is_any(&FIRST_WORDS) {
+            tables.extend(lexeme.name().map(String::from));
+        }
+        from_depths.retain(|depth| *depth <= lexeme.depth);
+        if lexeme.is_any(&["from"]) {
+            from_depths.insert(lexeme.depth);
+        } else if lexeme.is_any(&["select", "where", "group", "order", "window"]) {
+            from_depths.remove(&lexeme.depth);
+        }
+        expects_table = lexeme.is_any(&["from", "join", "pivot", "unpivot", "summarize", "describe"])
+            || lexeme.text == "," && from_depths.contains(&lexeme.depth)
+            || lexeme.text == "(" && expects_table;
+    }
+    tables.retain(|table| !defined.iter().any(|name| table.eq_ignore_ascii_case(name)));
+    tables
+}
