@@ -2,6 +2,10 @@
 //!
 //! With the operator's own roots, this also accepts what the databases' clients do: a certificate that is itself a
 //! root, an X.509 version 1 certificate that a root has signed, and a host that only the common name gives.
+//! webpki builds no path for the first two, so their dates and issuer are checked here. It verifies every signature.
+
+#[cfg(test)]
+mod tests;
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -28,7 +32,7 @@ use tower::Service;
 use x509_cert::{
     Certificate, TbsCertificate, Version,
     der::{Decode, Encode, oid::db::rfc4519::COMMON_NAME},
-    ext::pkix::{NameConstraints, SubjectAltName},
+    ext::pkix::{BasicConstraints, KeyUsage, NameConstraints, SubjectAltName},
 };
 
 use crate::external::{RootCertificates, tls_config};
@@ -121,7 +125,8 @@ impl Verifier {
             return verify_validity(&certificate.tbs_certificate, now);
         }
         if let Some(certificate) = version_1(der) {
-            let mut roots = self.own_roots.iter().filter_map(|root| Certificate::from_der(root).ok());
+            let unconstrained = self.own_roots.iter().filter(|root| is_unconstrained(root));
+            let mut roots = unconstrained.filter_map(|root| Certificate::from_der(root).ok());
             if !roots.any(|root| self.has_issued(&root.tbs_certificate, &certificate)) {
                 return Err(CertificateError::UnknownIssuer.into());
             }
@@ -140,6 +145,7 @@ impl Verifier {
     fn has_issued(&self, root: &TbsCertificate, certificate: &Certificate) -> bool {
         let Ok(message) = certificate.tbs_certificate.to_der() else { return false };
         root.subject == certificate.tbs_certificate.issuer
+            && is_authority(root)
             && has_signed(root, self.algorithms.all, &message, certificate.signature.raw_bytes())
     }
 
@@ -218,7 +224,21 @@ impl ServerCertVerifier for Verifier {
 
 /// Parses a certificate of version 1, which `openssl x509 -req` may write and webpki cannot read.
 fn version_1(der: &CertificateDer<'_>) -> Option<Certificate> {
-    Certificate::from_der(der).ok().filter(|certificate| certificate.tbs_certificate.version == Version::V1)
+    let certificate = Certificate::from_der(der).ok()?;
+    let content = &certificate.tbs_certificate;
+    // Version 1 has no extensions, so none would be checked.
+    let is_version_1 = content.version == Version::V1 && content.extensions.is_none();
+    is_version_1.then_some(certificate)
+}
+
+/// Returns `true` if a root may sign certificates (RFC 5280, section 6.1.4), which a server's own may not.
+fn is_authority(root: &TbsCertificate) -> bool {
+    let is_ca = match root.get::<BasicConstraints>() {
+        Ok(Some((_, constraints))) => constraints.ca,
+        Ok(None) => root.subject == root.issuer,
+        Err(_) => false,
+    };
+    is_ca && root.get::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.key_cert_sign()))
 }
 
 fn public_key(certificate: &TbsCertificate) -> Option<SubjectPublicKeyInfoDer<'static>> {

@@ -3,7 +3,7 @@
 use std::{fmt::Display, time::Duration};
 
 use super::{CONNECT_TIMEOUT, Source};
-use crate::step::StepError;
+use crate::{connection::Dialect, step::StepError};
 
 impl Source<'_> {
     /// Returns the error for a failure to reach the server, or for a lost connection.
@@ -17,7 +17,11 @@ impl Source<'_> {
     fn remedy(&self, cause: &str) -> &'static str {
         let mentions = |texts: &[&str]| texts.iter().any(|text| cause.contains(*text));
         let has_roots = self.database.tls.as_ref().is_some_and(|tls| tls.roots.is_some());
-        if mentions(&["not valid for name", "NotValidForName"]) {
+        let lacks_relay = cfg!(not(unix)) && self.database.dialect == Dialect::Mysql;
+        if lacks_relay && mentions(&["for name", "ForName", "CaUsedAsEndEntity", "UnsupportedCertVersion"]) {
+            "on Windows, a MySQL server's certificate must be signed by an authority and have the host as an \
+             alternative name: issue such a certificate, or use a worker on Linux or macOS"
+        } else if mentions(&["not valid for name", "NotValidForName"]) {
             "use the name in the server's certificate, or set verify = \"ca\" to accept any name that ca_file vouches for"
         } else if mentions(&["certificate expired", "Expired", "not valid yet", "NotValidYet"]) {
             "renew the server's certificate, or set the worker's clock"

@@ -35,7 +35,10 @@ pub(super) async fn open(database: Database) -> Result<Conn, Error> {
         }
         // The driver applies the rules of the web. The relay verifies the certificate by the connection's own.
         #[cfg(unix)]
-        Err(Error::Io(error)) if error.to_string().contains("invalid peer certificate") => {
+        Err(Error::Io(error))
+            if (tls.roots.is_some() || !verifies)
+                && error.to_string().contains("invalid peer certificate") =>
+        {
             relay::connect(options, &database, tls).await
         }
         connected => connected,

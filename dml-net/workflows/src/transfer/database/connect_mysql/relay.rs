@@ -1,4 +1,5 @@
-//! Performs TLS for MySQL's driver, which takes neither a certificate verifier nor an open stream.
+//! Performs TLS for MySQL's driver, which takes neither a certificate verifier nor an open stream. Its option to
+//! skip the name has no effect in 0.37, because it looks for a text that rustls's errors do not contain.
 //!
 //! The driver connects without TLS to a private Unix socket. The relay inserts the protocol's `SSLRequest` packet and
 //! starts TLS. That shifts the sequence numbers by one until authentication ends. From then on, it only copies bytes.
