@@ -98,7 +98,7 @@ impl Archive {
         }
         if let Some(name) = self.names.iter().find(|name| is_staged(name) && !name.ends_with('/')) {
             let message = format!(
-                "rows may be missing, because a job has not committed files such as {name:?}: wait for its _SUCCESS \
+                "rows may be missing, because a job has not committed {name:?}: wait for its _SUCCESS \
                  file, or delete what a failed job has left"
             );
             context.note(Note::warning("unfinished-write", message));
@@ -319,15 +319,28 @@ impl<W: Write> PartsWriter<W> {
     }
 }
 
-/// Collects the relative name and the path of each file. Hidden directories are listed, but only staging
-/// directories are entered.
+fn has_files(directory: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if !entry.file_type()?.is_dir() || has_files(&entry.path())? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Collects the relative name and the path of each file. Hidden directories are listed, but not entered. Staging
+/// directories without files are left out.
 fn list_files(directory: &Path, prefix: &str, files: &mut Vec<(String, PathBuf)>) -> Result<(), TableError> {
     for entry in fs::read_dir(directory).map_err(|error| inaccessible(directory, &error))? {
         let entry = entry.map_err(|error| inaccessible(directory, &error))?;
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         // Links to directories are not followed, because they may form a cycle.
-        if entry.file_type()?.is_dir() && (is_visible_file(&name) || is_staged(&name)) {
+        if entry.file_type()?.is_dir() && is_visible_file(&name) {
             list_files(&entry.path(), &format!("{name}/"), files)?;
+        } else if is_staged(&name) && matches!(has_files(&entry.path()), Ok(false)) {
+            // One that is unreadable, or that its job is just removing, stays listed and causes the warning.
+            continue;
         } else if entry.path().is_file() || !is_visible_file(&name) {
             files.push((name, entry.path()));
         }
