@@ -50,7 +50,7 @@ fn open_with_progress(
     let bar = progress::download(console, &sanitize(&url.to_string()), 0);
     bar.tick();
     Box::pin(async move {
-        let source = TableSource::open(&url, &options).await?;
+        let source = TableSource::open_detailed(&url, &options, |name| std::env::var(name).ok()).await?;
         match source.size() {
             Some(bytes) => bar.set_length(bytes),
             None => progress::keep_spinning(&bar, "downloading {msg} {bytes} {bytes_per_sec}"),

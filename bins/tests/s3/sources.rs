@@ -4,12 +4,15 @@ use std::fs;
 
 use axum::{Router, body::Bytes, routing::get};
 use dml::{Client, Cluster, Problem, cluster::Options, view::UploadOptions};
-use dml_net::transport::source::{SourceError, TableSource, TableUrl};
+use dml_net::transport::{
+    s3::S3Failure,
+    source::{SourceError, TableSource, TableUrl},
+};
 use futures_util::TryStreamExt;
 
 use super::{
     PENGUINS, SECRET, dml_with,
-    mock::{Mock, OBJECT_HEADERS, Received, error, lookup, object, response},
+    mock::{Mock, OBJECT_HEADERS, Received, error, lookup, object, put, response, settings},
 };
 
 /// A directory of parts as Spark writes it, with one partition column.
@@ -247,4 +250,20 @@ async fn a_download_starts_again_if_the_worker_gave_up_waiting() {
     let error = client.upload_source(&options, "text/csv", open).await.unwrap_err();
     assert!(error.to_string().contains("too slow"), "{error}");
     assert_eq!(web.received().len(), 3);
+}
+
+#[tokio::test]
+async fn the_program_gives_the_reason_for_a_denial_and_the_library_returns_denied() {
+    let store = Mock::start(|request| match request.target.starts_with("/lake?") {
+        true => serve_bucket(request),
+        false => error(403, "InvalidObjectState"),
+    });
+    let variables = keys(&store);
+    assert_eq!(put(&settings(&variables).unwrap()).await, Err(S3Failure::Denied));
+    let directory = tempfile::tempdir().unwrap();
+    for url in ["s3://lake/penguins.csv", "s3://lake/sales/"] {
+        let denial = download(url, &variables).await.unwrap_err();
+        assert!(matches!(denial, SourceError::Store { failure: S3Failure::Denied, .. }), "{denial}");
+        dml_with(directory.path(), &variables, &["dataset", "add", url]).failed(1, "InvalidObjectState");
+    }
 }

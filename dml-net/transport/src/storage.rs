@@ -148,7 +148,7 @@ impl Storage {
         loop {
             let failure = match request().await {
                 Ok(response) => return Ok(Some(response)),
-                Err(error) => S3Failure::of(&error),
+                Err(error) => S3Failure::detailed(&error),
             };
             if failure == S3Failure::NotFound {
                 return Ok(None);

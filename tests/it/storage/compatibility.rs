@@ -115,6 +115,15 @@ async fn exports_can_do_without_conditional_writes() {
     upload(&client, "t", b"a\n2\n".to_vec()).await;
     outputs(&client, &export("replace")).await;
     assert_eq!(store.state().objects["t.csv"].0, "a\n2\n");
+
+    let two_parts = format!("a\n{}", format!("{}\n", "x".repeat(999)).repeat(8_500));
+    upload_whole(&strict.client(), "t", two_parts.clone().into_bytes()).await;
+    assert!(error(&strict.client(), &export("replace")).await.contains("conditional_writes = false"));
+    assert_eq!(store.state().objects["t.csv"].0, "a\n2\n");
+    upload_whole(&client, "t", two_parts.clone().into_bytes()).await;
+    outputs(&client, &export("replace")).await;
+    assert_eq!(store.state().parts.len(), 2);
+    assert!(store.state().objects["t.csv"].0 == two_parts);
 }
 
 #[tokio::test(flavor = "multi_thread")]

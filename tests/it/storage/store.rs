@@ -31,6 +31,8 @@ pub(crate) struct StoreState {
     pub(crate) lacks_conditional_writes: bool,
     /// Whether equal content is listed with different ETags, as with SSE-KMS.
     pub(crate) lists_opaque_etags: bool,
+    /// The parts of the latest multipart upload, by number.
+    pub(crate) parts: BTreeMap<u32, Bytes>,
 }
 
 #[derive(Clone)]
@@ -104,6 +106,24 @@ async fn handle(
     let is_conditional = head.headers.contains_key("if-match") || head.headers.contains_key("if-none-match");
     match head.method {
         Method::GET if key.is_empty() => list(&state, &query).into_response(),
+        Method::PUT | Method::POST if is_conditional && state.lacks_conditional_writes => {
+            error(501, "NotImplemented")
+        }
+        Method::POST if query.contains_key("uploads") => {
+            state.parts.clear();
+            "<Result><UploadId>1</UploadId></Result>".into_response()
+        }
+        Method::PUT if query.contains_key("uploadId") => {
+            state.parts.insert(query["partNumber"].parse().unwrap(), body);
+            [("etag", "1")].into_response()
+        }
+        Method::POST if query.contains_key("uploadId") => {
+            let parts: Vec<Bytes> = state.parts.values().cloned().collect();
+            let day = state.day;
+            state.objects.insert(key.into(), (parts.concat().into(), day));
+            "<Result><ETag>1</ETag></Result>".into_response()
+        }
+        Method::DELETE if query.contains_key("uploadId") => StatusCode::NO_CONTENT.into_response(),
         Method::POST => match state.bulk_delete_fault {
             Some((status, code)) => error(status, code),
             None => delete(&mut state, std::str::from_utf8(&body).unwrap()).into_response(),
@@ -112,7 +132,6 @@ async fn handle(
             Some(_) => StatusCode::NO_CONTENT.into_response(),
             None => error(404, "NoSuchKey"),
         },
-        Method::PUT if is_conditional && state.lacks_conditional_writes => error(501, "NotImplemented"),
         Method::PUT => {
             if let Some(source) = head.headers.get("x-amz-copy-source") {
                 body = state.objects[source.to_str().unwrap().split_once("tables/").unwrap().1].0.clone();

@@ -89,7 +89,7 @@ impl Place {
     }
 
     fn failed(&self, error: &Error) -> SourceError {
-        self.error(S3Failure::of(error))
+        self.error(S3Failure::detailed(error))
     }
 }
 

@@ -12,7 +12,7 @@ use dml_net_transport::{
     proxy::Proxies,
     s3::{S3Settings, S3Url},
 };
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt};
 
 use super::{
     bucket,
@@ -35,6 +35,18 @@ impl TableSource {
 
     /// Like [`Self::open`], but looks up the variables of [`S3Settings::from_variables`] with `variable`.
     pub async fn from_variables(
+        url: &TableUrl,
+        options: &ReadOptions,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, SourceError> {
+        let opened = Self::open_detailed(url, options, variable).await;
+        let Self(Content { bytes, chunks }) = opened.map_err(SourceError::without_reason)?;
+        Ok(Self(Content { bytes, chunks: chunks.map_err(SourceError::without_reason).boxed() }))
+    }
+
+    /// Like [`Self::from_variables`], but errors keep the store's reason for a denial.
+    #[doc(hidden)]
+    pub async fn open_detailed(
         url: &TableUrl,
         options: &ReadOptions,
         variable: impl Fn(&str) -> Option<String>,

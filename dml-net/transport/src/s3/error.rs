@@ -92,7 +92,8 @@ pub enum S3Failure {
     /// Any other error, with the store's message.
     #[error("{0}")]
     Other(String),
-    /// The store denied access, and gave a reason other than a missing S3 permission, with its code.
+    /// [`Self::Denied`] with the store's code and reason. No documented function returns it.
+    #[doc(hidden)]
     #[error("access denied: {0}")]
     Refused(String),
 }
@@ -100,6 +101,18 @@ pub enum S3Failure {
 impl S3Failure {
     /// Classifies an error.
     pub fn of(error: &StoreError) -> Self {
+        Self::detailed(error).without_reason()
+    }
+
+    /// Turns every denial into [`Self::Denied`], which programs match.
+    #[doc(hidden)]
+    pub fn without_reason(self) -> Self {
+        if matches!(self, Self::Refused(_)) { Self::Denied } else { self }
+    }
+
+    /// Classifies an error for a message, which keeps the reason for a denial.
+    #[doc(hidden)]
+    pub fn detailed(error: &StoreError) -> Self {
         // The HTTP client and the credential providers have classified their own errors.
         let mut causes =
             std::iter::successors(Some(error as &(dyn Error + 'static)), |&error| error.source());
