@@ -3,6 +3,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use dml_net_protocol::compile_once;
 use dml_compute::{Engine, Registry};
 use dml_net_client::{Client, link::Link};
 use dml_net_db::{self as db, Db, DbError, LedgerOptions, Network};
@@ -139,6 +140,7 @@ impl ClusterBuilder {
     }
 }
 
+#[compile_once]
 impl Cluster {
     /// Starts a cluster. Call it within a tokio runtime.
     pub fn start(options: Options) -> Result<Self, DbError> {

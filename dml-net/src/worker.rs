@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use dml_net_protocol::compile_once;
 use axum::Router;
 use dml_compute::Engine;
 use dml_net_client::link::Link;
@@ -23,6 +24,7 @@ pub struct Worker {
     routers: Arc<OnceLock<Routers>>,
 }
 
+#[compile_once]
 impl Worker {
     /// Creates a worker that reaches the db nodes through `link` and supports the algorithms of `engine`.
     pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {

@@ -43,7 +43,7 @@ use dml_core::{
     record::DecodeRecordError,
     swim,
 };
-use dml_net_protocol::{random::random, view::Role};
+use dml_net_protocol::{compile_once, random::random, view::Role};
 use dml_net_transport::{
     discovery::{Discover, Discovery},
     identity::{ClusterKey, Identity, IdentityError, Principal},
@@ -211,6 +211,7 @@ struct DbState {
     worker_dialer: Dialer,
 }
 
+#[compile_once]
 impl Db {
     /// Starts a standalone node on a data directory, creating the directory if necessary.
     ///

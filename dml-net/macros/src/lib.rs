@@ -1,8 +1,10 @@
-//! The macros behind `dml_net_protocol::Literal`.
+//! Macros for code that crosses the boundaries between the crates of `dml-net`.
+
+mod compile_once;
 
 use proc_macro::TokenStream;
 use quote::quote;
-use syn::{ExprStruct, ItemStruct, parse_macro_input};
+use syn::{ExprStruct, ItemImpl, ItemStruct, parse_macro_input};
 
 /// Implements `Literal` for a struct with named fields.
 #[proc_macro_derive(Literal)]
@@ -47,4 +49,20 @@ pub fn literal(input: TokenStream) -> TokenStream {
         (#(value.#names,)*) = fields;
         value
     }))
+}
+
+/// Compiles the public async methods of an `impl` block in their own crate, at the cost of one allocation per call.
+///
+/// Otherwise each crate that awaits a method compiles it again, with all the parsers that it instantiates. The signatures
+/// stay the same, and generic methods are left alone.
+#[proc_macro_attribute]
+pub fn compile_once(_: TokenStream, input: TokenStream) -> TokenStream {
+    let mut block: ItemImpl = parse_macro_input!(input);
+    for item in std::mem::take(&mut block.items) {
+        match compile_once::expand(&item) {
+            Some(items) => block.items.extend(items),
+            None => block.items.push(item),
+        }
+    }
+    TokenStream::from(quote!(#block))
 }

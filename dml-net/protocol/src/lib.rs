@@ -53,7 +53,7 @@ pub mod workflows;
 
 #[doc(hidden)]
 pub use {
-    dml_net_macros::{Literal, literal},
+    dml_net_macros::{Literal, compile_once, literal},
     literal::Literal,
 };
 

@@ -6,7 +6,7 @@ use dml_core::{
     node::Request,
     record::Names,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{AnnotationChange, Annotations, Collection},
 };
@@ -62,6 +62,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Annotator<'_> {
     /// Returns a resource's description and tags.
     pub async fn show(

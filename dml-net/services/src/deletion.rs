@@ -8,13 +8,14 @@ use dml_core::{
     node::{Request, Response},
     record::RecordKind,
 };
-use dml_net_protocol::{problem::Problem, view::RetainedResource};
+use dml_net_protocol::{compile_once, problem::Problem, view::RetainedResource};
 
 use crate::{
     Requester, Services,
     lookup::{db_request, fetch_family, resolve_id},
 };
 
+#[compile_once]
 impl Services {
     /// Deletes a dataset, training, study or prediction, or removes one of its names and returns what remains.
     pub async fn delete_record(

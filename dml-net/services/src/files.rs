@@ -6,7 +6,7 @@ use dml_core::{
     node::{self, Route},
     routing::ReplicaState,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     view::{FileQuery, FileReplicas, FileView, HolderView, NameQuery, NamedVersion, Page, StoredFile},
@@ -41,6 +41,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Files<'_> {
     /// Returns a page of files in name order.
     pub async fn list(&self, user: &Requester, query: &NameQuery) -> Result<Page<FileView>, Problem> {

@@ -9,6 +9,7 @@ mod tests;
 
 use std::{io, sync::Arc, time::Duration};
 
+use dml_net_protocol::compile_once;
 use hyper::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::net::TcpStream;
@@ -58,6 +59,7 @@ pub struct DatabaseTls {
     pub is_optional: bool,
 }
 
+#[compile_once]
 impl DatabaseTls {
     /// Returns the roots, or none if nothing is verified.
     pub fn certificates(&self) -> io::Result<Vec<CertificateDer<'static>>> {

@@ -13,7 +13,7 @@ use std::{
 };
 
 use axum::{Router, body::Body};
-use dml_net_protocol::{clock::now, view::Role};
+use dml_net_protocol::{compile_once, clock::now, view::Role};
 use hyper::{
     HeaderMap, Request, Response,
     body::Incoming,
@@ -91,6 +91,7 @@ pub struct Peer {
     service: BoxCloneSyncService<Request<Body>, Response<Body>, PeerError>,
 }
 
+#[compile_once]
 impl Peer {
     /// Creates a peer for an in-process node.
     pub fn router(router: Router) -> Self {

@@ -21,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use dml_core::{Digest, id::Digester};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     routes::MAX_BLOB_BYTES,
     storage::{damaged, misconfigured, unavailable},
@@ -105,6 +105,7 @@ impl fmt::Debug for Storage {
     }
 }
 
+#[compile_once]
 impl Storage {
     /// Uses `s3://BUCKET[/PREFIX]` with the endpoint and the credentials of the standard AWS variables and files. Sends
     /// no request.

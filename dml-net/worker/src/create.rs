@@ -1,5 +1,6 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
+use dml_net_protocol::compile_once;
 use dml_core::{
     Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
     record::Metadata, resources::NEGLIGIBLE_MEMORY,
@@ -8,6 +9,7 @@ use dml_net_client::link::LinkError;
 
 use crate::{WorkerState, compute::UnitError};
 
+#[compile_once]
 impl WorkerState {
     /// Returns the requirements of a resource's jobs on a worker with `threads` threads.
     pub async fn estimate(

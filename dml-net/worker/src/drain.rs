@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use dml_net_protocol::compile_once;
 use crate::WorkerState;
 
 /// The interval at which a draining worker checks for running work units.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+#[compile_once]
 impl WorkerState {
     /// Stops claiming work units and steps, and waits for the running ones.
     pub async fn drain(&self) {

@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, table};
 use dml_core::{Body, Dataset, Digest, dataset::Chunk};
 use dml_net_client::link::{LinkError, pointer_target};
-use dml_net_protocol::storage::is_damaged;
+use dml_net_protocol::{compile_once, storage::is_damaged};
 
 use crate::{WorkerState, interrupt::Interrupt};
 
@@ -20,6 +20,7 @@ pub enum ChunkOwner {
     Prediction(Digest),
 }
 
+#[compile_once]
 impl WorkerState {
     /// Returns a blob from the cache, or fetches it from a db node. A model that is stored in parts is returned
     /// whole.

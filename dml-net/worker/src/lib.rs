@@ -22,7 +22,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use dml_compute::Engine;
 use dml_core::node::Request;
 use dml_net_client::link::{InputCache, Link};
-use dml_net_protocol::random::random_name;
+use dml_net_protocol::{compile_once, random::random_name};
 use dml_net_transport::telemetry::logs::LogBuffer;
 use dml_net_workflows::{Connector, StepRunner};
 use futures_util::future::BoxFuture;
@@ -84,6 +84,7 @@ pub struct WorkerState {
     stop: watch::Sender<bool>,
 }
 
+#[compile_once]
 impl WorkerState {
     /// Completes when the worker is asked to stop. Long polls use it to return early.
     pub async fn stopping(&self) {

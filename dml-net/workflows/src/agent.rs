@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use dml_net_protocol::compile_once;
 use dml_core::{
     ErrorCode, WorkerResources,
     ledger::{Actor, Workflow},
@@ -51,6 +52,7 @@ pub struct StepRunner {
     abandoned: watch::Sender<bool>,
 }
 
+#[compile_once]
 impl StepRunner {
     /// Creates a runner for a worker with these labels, memory and slots for work units.
     pub fn new(worker: String, link: Link, mut options: WorkflowOptions, mut idle: WorkerResources) -> Self {

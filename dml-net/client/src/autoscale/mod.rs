@@ -11,7 +11,7 @@ mod policy;
 mod swarm;
 
 use async_trait::async_trait;
-use dml_net_protocol::view::{BacklogQuery, BacklogView};
+use dml_net_protocol::{compile_once, view::{BacklogQuery, BacklogView}};
 use tokio::time::Instant;
 
 use crate::{Client, ClientError};
@@ -67,6 +67,7 @@ pub struct Autoscaler {
     started: Instant,
 }
 
+#[compile_once]
 impl Autoscaler {
     /// Creates an autoscaler for a pool that `query` describes.
     pub fn new(client: Client, query: BacklogQuery, options: ScalingOptions) -> Self {

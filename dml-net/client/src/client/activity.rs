@@ -1,12 +1,13 @@
 //! The [`Client`] calls that read the resource usage of nodes and the timelines of jobs.
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::{escape, query},
     view::{JobTiming, NodeUsage, Page, Timeline},
 };
 
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Returns the recent resource usage of up to 100 nodes or, if `nodes` is empty, the latest sample of every node.
     /// Nodes without samples are left out.

@@ -1,6 +1,6 @@
 //! Descriptions and tags.
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::{escape, query},
     view::{Annotated, AnnotationChange, Annotations, Collection, Page},
 };
@@ -13,6 +13,7 @@ fn path(collection: Collection, id: &str) -> String {
     format!("/v1/annotations/{collection}/{}", escape(id))
 }
 
+#[compile_once]
 impl Client {
     /// Returns the description and tags of the resource with this ID or name.
     pub async fn annotations(&self, collection: Collection, id: &str) -> Result<Annotations, ClientError> {

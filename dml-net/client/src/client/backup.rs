@@ -5,7 +5,7 @@ use dml_core::{
     Digest, RecordKind,
     ledger::{Key, SavedItem},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     backup::{BACKUP, LEDGER, LedgerExport, ListedResource, RECORDS, RestoredRecord, SavedResource},
     routes::escape,
     view::{Page, Paging},
@@ -21,6 +21,7 @@ fn query(key: Option<&Key>, is_chunk: bool) -> String {
     format!("?chunk={is_chunk}{}", key.unwrap_or_default())
 }
 
+#[compile_once]
 impl Client {
     #[doc(hidden)]
     pub async fn export_ledger(&self, is_stale: bool) -> Result<LedgerExport, ClientError> {

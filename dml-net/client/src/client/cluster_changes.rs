@@ -1,6 +1,6 @@
 //! The [`Client`] calls that check replication, remove db nodes and rebalance.
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
     view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
 };
@@ -8,6 +8,7 @@ use hyper::Method;
 
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Returns the cluster's feature level, and the nodes that hold it back.
     pub async fn feature_level(&self) -> Result<LevelView, ClientError> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::escape,
     view::{
         DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page,
@@ -23,6 +23,7 @@ fn task_path(id: &str) -> String {
     format!("/v1/tasks/{}", escape(id))
 }
 
+#[compile_once]
 impl Client {
     /// Creates a deployment, or starts a rollout to it. Use [`Self::deployment`] to wait for the outcome.
     pub async fn deploy(&self, name: &str, new: &NewDeployment) -> Result<DeploymentView, ClientError> {

@@ -9,7 +9,7 @@ use dml_core::{
     ColumnType, ErrorCode,
     ledger::{Key, Namespace, Reference, Selector},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     view::{DatasetDetails, DatasetView, FileQuery, NameQuery},
@@ -41,6 +41,7 @@ async fn blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| Problem::internal(error.to_string()))?
 }
 
+#[compile_once]
 impl Client {
     /// Stores a query over the table `input` as the next version of a feature set, unless the newest version is the
     /// same. The dataset `example` has raw rows, and `types` overrides the types of outputs.

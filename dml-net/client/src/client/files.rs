@@ -2,7 +2,7 @@
 
 use axum::body::{Body, Bytes};
 use dml_core::Digest;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     routes::{VERSION_HEADER, escape},
     view::{
@@ -41,6 +41,7 @@ fn file_path(name: &str, expect: Option<u64>) -> String {
     )
 }
 
+#[compile_once]
 impl Client {
     /// Stores bytes as the next version of a file. If `expect` is set, the newest version must be that one, or the
     /// file must not exist if it is 0.

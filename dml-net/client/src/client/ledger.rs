@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use dml_core::ledger::{ContentRef, Key, Namespace};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     routes::escape,
     view::{BackupItem, FileQuery, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
@@ -14,6 +14,7 @@ use hyper::Method;
 use super::UploadChunk;
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Returns the state of the ledger.
     pub async fn ledger(&self) -> Result<LedgerView, ClientError> {

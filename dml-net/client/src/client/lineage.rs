@@ -1,12 +1,13 @@
 //! The [`Client`] call for the lineage of a model.
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::query,
     view::{LineageQuery, LineageView},
 };
 
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Returns the workflow steps and queries behind a registered version, or behind the one that a deployment serves.
     pub async fn lineage(&self, of: &LineageQuery) -> Result<LineageView, ClientError> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::ErrorCode;
-use dml_net_protocol::{format::parse_duration, problem::Problem, routes::LOG_SEARCH};
+use dml_net_protocol::{compile_once, format::parse_duration, problem::Problem, routes::LOG_SEARCH};
 use dml_net_transport::telemetry::log_search::{LogQuery, LogResults};
 use hyper::header::{self, HeaderValue};
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Upper estimate of the time that a request takes to reach a node, by which an age is extended.
 const REQUEST_ALLOWANCE: Duration = Duration::from_secs(30);
 
+#[compile_once]
 impl Client {
     /// Searches the logs of all nodes. Requires an administrator if the cluster uses authentication.
     ///
@@ -59,6 +60,7 @@ pub struct LogFollower {
     delay: Duration,
 }
 
+#[compile_once]
 impl LogFollower {
     /// Returns the next batch of lines, which may be empty. After an error, calling it again continues without loss.
     pub async fn next(&mut self) -> Result<LogResults, ClientError> {

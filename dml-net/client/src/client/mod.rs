@@ -28,7 +28,7 @@ use std::time::Duration;
 use axum::body::Bytes;
 use dml_compute::metrics::Report;
 use dml_core::{Digest, RecordKind};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     routes::INTERFACE_HEADER,
@@ -93,6 +93,7 @@ pub struct Client {
 /// A chunk of a table upload.
 pub type UploadChunk = Result<Bytes, std::io::Error>;
 
+#[compile_once]
 impl Client {
     /// Creates a client for the given workers.
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {

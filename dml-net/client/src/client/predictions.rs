@@ -1,7 +1,7 @@
 //! The [`Client`] calls for predictions with a decision threshold or explanations, and for browsing their results.
 
 use dml_compute::table::{ChunkSink, ChunkSpool};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     routes::escape,
     view::{
@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Predicts JSON rows synchronously, optionally with explanations or another decision threshold.
     pub async fn predict_online(

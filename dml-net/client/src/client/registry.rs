@@ -1,7 +1,7 @@
 //! The [`Client`] calls for the model registry. A name may be preceded by `OWNER:`.
 
 use axum::body::Body;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     routes::{escape, query},
     view::{
@@ -30,6 +30,7 @@ fn alias_path(name: &str, alias: &str) -> String {
     format!("{}/aliases/{}", path(name, None), escape(alias))
 }
 
+#[compile_once]
 impl Client {
     /// Registers a model as the next version of `name`.
     pub async fn register(&self, name: &str, new: &NewModelVersion) -> Result<NamedVersion, ClientError> {

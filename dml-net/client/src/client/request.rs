@@ -7,7 +7,7 @@ use std::{
 
 use axum::body::{Body, Bytes};
 use dml_core::{RecordKind, training::State};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     routes::escape,
     view::{Page, Paging},
@@ -21,6 +21,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use super::failover::Candidates;
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Follows a resource's event stream until its state is final, calling `on_update` for each event.
     pub(super) async fn follow_events<V: DeserializeOwned>(

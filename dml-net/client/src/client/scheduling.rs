@@ -1,12 +1,13 @@
 //! The [`Client`] calls that read the resources of workers and their backlog.
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::escape,
     view::{BacklogQuery, BacklogView, NodeDetails, Page, RoutingDetails},
 };
 
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Returns the nodes of the cluster, with the labels and the memory of the workers.
     pub async fn list_nodes(&self) -> Result<Vec<NodeDetails>, ClientError> {

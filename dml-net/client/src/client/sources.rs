@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_net_protocol::view::{DatasetDetails, UploadOptions};
+use dml_net_protocol::{compile_once, view::{DatasetDetails, UploadOptions}};
 use dml_net_transport::rpc::OCTET_STREAM;
 use futures_util::{Stream, TryStreamExt};
 
@@ -30,6 +30,7 @@ pub enum UrlUploadError {
     Cluster(#[from] ClientError),
 }
 
+#[compile_once]
 impl Client {
     /// Creates a dataset from a file or a prefix of parts at an `s3://`, `https://` or `http://` URL. This process
     /// downloads the table, with the credentials and proxies of its environment, and streams it to the cluster.

@@ -1,7 +1,7 @@
 //! The [`Client`] calls that upload and download tables with options, and read their notes.
 
 use axum::body::{Body, Bytes};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     routes::{escape, query},
     view::{DatasetDetails, DownloadOptions, InputFormats, MaxFailed, Note, NoteList, UploadOptions},
@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::{UploadChunk, request::error_for_status};
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Like [`Self::upload`], with options. Also returns notes on how the table was read.
     pub async fn create_dataset(

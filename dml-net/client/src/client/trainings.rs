@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use dml_core::RecordKind;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::escape,
     view::{ModelDetails, Page, Paging, StudyDetails, StudyRequest, TrainingDetails, TrainingRequest},
 };
 
 use crate::{Client, ClientError};
 
+#[compile_once]
 impl Client {
     /// Creates a training, or resumes an identical existing one.
     pub async fn create_training(&self, request: &TrainingRequest) -> Result<TrainingDetails, ClientError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     routes::{escape, query},
     view::{
         AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView,
@@ -29,6 +29,7 @@ fn run_path(id: &str) -> String {
     format!("/v1/runs/{}", escape(id))
 }
 
+#[compile_once]
 impl Client {
     /// Checks a definition without storing it.
     pub async fn check_workflow(&self, new: &NewWorkflow) -> Result<WorkflowCheck, ClientError> {

@@ -1,5 +1,6 @@
 //! Sends a worker's activity to a db node, and queries that of the cluster.
 
+use dml_net_protocol::compile_once;
 use dml_net_transport::{
     rpc::{JSON, RpcRequest},
     telemetry::activity::{
@@ -9,6 +10,7 @@ use dml_net_transport::{
 
 use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
 
+#[compile_once]
 impl Link {
     #[doc(hidden)]
     pub async fn report_activity(&self, report: &ActivityReport) -> Result<(), LinkError> {

@@ -1,6 +1,6 @@
 //! Asks a db node for the cluster's backlog.
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     backlog::CLUSTER_BACKLOG,
     problem::Problem,
     view::{BacklogQuery, BacklogView},
@@ -9,6 +9,7 @@ use dml_net_transport::rpc::{JSON, RpcRequest};
 
 use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
 
+#[compile_once]
 impl Link {
     #[doc(hidden)]
     pub async fn backlog(&self, pool: &BacklogQuery) -> Result<BacklogView, LinkError> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use dml_core::ErrorCode;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     routes::REPLICATION,
     view::{ChangeView, ReplicationView},
@@ -17,6 +17,7 @@ use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
 /// The time that a db node may take for the surveys of one request.
 const SURVEY_TIME: Duration = Duration::from_secs(10);
 
+#[compile_once]
 impl Link {
     #[doc(hidden)]
     pub async fn replication(&self) -> Result<ReplicationView, LinkError> {

@@ -5,7 +5,7 @@ use dml_core::{
     ledger::Stamp,
     node::{Request, Response},
 };
-use dml_net_protocol::{ledger::no_quorum, problem::Problem, random::random};
+use dml_net_protocol::{compile_once, ledger::no_quorum, problem::Problem, random::random};
 
 use super::{Link, LinkError, upload::Upload};
 
@@ -13,6 +13,7 @@ use super::{Link, LinkError, upload::Upload};
 #[doc(hidden)]
 pub const CONTENT_CHUNK_BYTES: usize = 4 << 20;
 
+#[compile_once]
 impl Link {
     /// Returns a record, or `None` if it does not exist.
     #[doc(hidden)]
@@ -31,6 +32,7 @@ impl Link {
     }
 }
 
+#[compile_once]
 impl Upload {
     /// Replicates stored chunks as a new content record. Returns its ID and the number of durable replicas.
     pub async fn create_content(

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use dml_net_protocol::compile_once;
 use axum::body::Bytes;
 use dml_core::Digest;
 use dml_net_transport::rpc::RpcRequest;
@@ -16,6 +17,7 @@ use super::{IDLE_TIMEOUT, Link, LinkError};
 /// fetch.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
+#[compile_once]
 impl Link {
     /// Fetches a blob from the first node that returns it within `timeout`, and verifies its digest.
     #[doc(hidden)]

@@ -9,7 +9,7 @@ use dml_core::{
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     backup::{self, ExportRequest, LedgerExport},
     ledger::{self, Consistency, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, upgrade_incomplete},
     problem::Problem,
@@ -28,6 +28,7 @@ use super::{IDLE_TIMEOUT, INITIAL_BACKOFF, Link, LinkError, RETRY_TIMEOUT};
 /// so a request outlasts the loss of the leader and the detection of that loss.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
+#[compile_once]
 impl Link {
     /// Applies a command. It is safe to retry, because the ledger recognizes its ID.
     #[doc(hidden)]

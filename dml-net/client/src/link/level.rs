@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{Feature, FeatureLevel, node::Request};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     ledger::level_too_low,
     literal,
     problem::Problem,
@@ -22,6 +22,7 @@ use super::Link;
 /// Timeout for a db node to state its level.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[compile_once]
 impl Link {
     /// Fails if an active node is known to lack a feature.
     #[doc(hidden)]

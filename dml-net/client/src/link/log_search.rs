@@ -1,6 +1,6 @@
 //! Forwards a log search to a db node.
 
-use dml_net_protocol::{problem::Problem, routes::CLUSTER_LOG_SEARCH};
+use dml_net_protocol::{compile_once, problem::Problem, routes::CLUSTER_LOG_SEARCH};
 use dml_net_transport::{
     rpc::{JSON, RpcRequest},
     telemetry::log_search::{
@@ -12,6 +12,7 @@ use hyper::header::HeaderValue;
 
 use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
 
+#[compile_once]
 impl Link {
     /// Has a db node search the logs of all nodes, on behalf of the user with this credential.
     #[doc(hidden)]

@@ -54,7 +54,7 @@ pub use self::{
     storage::pointer_target,
     upload::Upload,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     routes::{EXTENDED, MAX_BLOB_BYTES},
     view::{NodeDetails, NodeView, Page},
@@ -116,6 +116,7 @@ const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(24);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
+#[compile_once]
 impl Link {
     /// Creates a link to a fixed set of db nodes.
     pub fn new(peers: impl IntoIterator<Item = Peer>) -> Self {

@@ -5,7 +5,7 @@
 
 use axum::body::Bytes;
 use dml_core::{Digest, ErrorCode};
-use dml_net_protocol::{format::size, problem::Problem, routes::MAX_BLOB_BYTES};
+use dml_net_protocol::{compile_once, format::size, problem::Problem, routes::MAX_BLOB_BYTES};
 use serde::{Deserialize, Serialize};
 
 use super::{Link, LinkError};
@@ -50,6 +50,7 @@ pub struct StoredResult {
     pub parts: Vec<Digest>,
 }
 
+#[compile_once]
 impl Link {
     /// Stores a model, in parts if it is too large for one blob.
     #[doc(hidden)]

@@ -6,12 +6,13 @@ use dml_core::{
     node::{Extended, Extension, Request, Response},
     replication::write_transfer_time,
 };
-use dml_net_protocol::{backup::SavedResource, routes::EXTENDED};
+use dml_net_protocol::{compile_once, backup::SavedResource, routes::EXTENDED};
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use hyper::header::HeaderValue;
 
 use super::{Link, LinkError, RETRY_TIMEOUT, Upload, storage::pointer};
 
+#[compile_once]
 impl Link {
     /// Restores a resource whose chunks are in `upload`, and whose other blobs are on a db node. Together they have `bytes`.
     /// A token or a revocation needs an administrator's `credential`.

@@ -11,7 +11,7 @@ use dml_core::{
     Body, Digest, Feature, Record,
     node::{Extended, Extension, PrefixRef, Request, Response},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     storage::{STATUS, StorageStatus, is_damaged, is_unavailable, misconfigured, unavailable},
 };
@@ -54,6 +54,7 @@ pub(super) struct UploadTarget {
     pub(super) max_pause: Duration,
 }
 
+#[compile_once]
 impl Link {
     /// Sets the bucket. Only the first call has an effect.
     #[doc(hidden)]

@@ -11,7 +11,7 @@ use dml_core::{
     Body, Chunk, Digest,
     node::{PrefixRef, Request, Response},
 };
-use dml_net_protocol::{clock::now, format::span, problem::Problem, random::random};
+use dml_net_protocol::{compile_once, clock::now, format::span, problem::Problem, random::random};
 use dml_net_transport::storage::{SEALED, Storage};
 use object_store::ObjectMeta;
 use tokio::runtime::Handle;
@@ -46,6 +46,7 @@ struct PrefixState {
     is_submitted: bool,
 }
 
+#[compile_once]
 impl Link {
     /// Starts an upload to the bucket, or to the db nodes if this worker has no bucket.
     #[doc(hidden)]
@@ -65,6 +66,7 @@ impl Link {
     }
 }
 
+#[compile_once]
 impl Upload {
     /// Returns the bucket, or `None` if the chunks go to the db nodes.
     pub(super) fn storage(&self) -> Option<&Storage> {

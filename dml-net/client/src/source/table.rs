@@ -5,6 +5,7 @@ use std::{
     task::{Context, Poll},
 };
 
+use dml_net_protocol::compile_once;
 use bytes::Bytes;
 use dml_compute::table::ReadOptions;
 use dml_net_transport::{
@@ -27,6 +28,7 @@ use super::{
 /// on the table's size.
 pub struct TableSource(Content);
 
+#[compile_once]
 impl TableSource {
     /// Opens a table with the credentials and proxies of the environment. For a prefix, `options` choose the files.
     pub async fn open(url: &TableUrl, options: &ReadOptions) -> Result<Self, SourceError> {

@@ -27,7 +27,7 @@ use dml_core::{
     member::{Member, NodeId},
     swim::{Event, Health, MemberStatus, Settings, sender},
 };
-use dml_net_protocol::{json::Json, problem::Problem, routes::SWIM};
+use dml_net_protocol::{compile_once, json::Json, problem::Problem, routes::SWIM};
 use dml_net_transport::{
     discovery::{Discovered, Discovery},
     handshake::{self, ClusterId, Hello},
@@ -104,6 +104,7 @@ pub struct Membership {
 impl UnwindSafe for Membership {}
 impl RefUnwindSafe for Membership {}
 
+#[compile_once]
 impl Membership {
     /// Starts the protocol on a dedicated thread. `known` lists the members that earlier incarnations saw,
     /// including this node. The receiver closes when this node has left.

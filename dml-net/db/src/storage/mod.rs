@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use self::collector::Collector;
 pub(super) use self::directories::Directories;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     json::Json,
     problem::Problem,
     storage::{REFERENCES, STATUS, StorageStatus, unavailable},
@@ -30,6 +30,7 @@ const CREATION_WAIT: Duration = Duration::from_secs(1);
 /// The delay between attempts to create the directory.
 const CREATION_RETRY_DELAY: Duration = Duration::from_secs(2);
 
+#[compile_once]
 impl Db {
     /// Makes the node keep the chunks of new tables and files in a bucket. Call it within a tokio runtime, before the
     /// node serves requests. Only the first call has an effect.

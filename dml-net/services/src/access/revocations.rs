@@ -6,7 +6,7 @@ use dml_core::{
     Body, ErrorCode, RecordKind, Revocation, Scope,
     node::{RecordEntry, Request},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{NewRevocation, Page, Paging, RevocationView, Role},
 };
@@ -15,6 +15,7 @@ use dml_net_transport::identity::{Principal, admin_proof::Credential};
 use super::{Credentials, tokens::require_authentication};
 use crate::{Requester, lookup::db_request_as, pagination::fetch_page};
 
+#[compile_once]
 impl Credentials<'_> {
     /// Revokes a certificate. The db node verifies the user's `credential` itself.
     pub async fn revoke(

@@ -11,7 +11,7 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     record::Metadata,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     clock::now,
     format::parse_duration,
     problem::Problem,
@@ -28,6 +28,7 @@ use crate::{
     pagination::fetch_page,
 };
 
+#[compile_once]
 impl Credentials<'_> {
     /// Creates a token. The db node verifies the user's `credential` itself.
     pub async fn create_token(

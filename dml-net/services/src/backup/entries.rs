@@ -4,7 +4,7 @@ use dml_core::{
     ErrorCode, Scope,
     ledger::{ContentRef, Key, ListFilter, Namespace, Operation},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{BackupItem, NameQuery, NamedVersion, Page},
 };
@@ -18,6 +18,7 @@ use crate::{
     registry::versions::version_view,
 };
 
+#[compile_once]
 impl Backup<'_> {
     /// Lists every version of the user's own names, or of all names for an administrator.
     pub async fn entries(&self, user: &Requester, query: &NameQuery) -> Result<Page<BackupItem>, Problem> {

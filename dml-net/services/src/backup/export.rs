@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dml_core::{Body, Digest, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
 use dml_net_client::link::{LinkError, pointer_target};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
     problem::Problem,
     routes::parse_digest,
@@ -19,6 +19,7 @@ use crate::{
     pagination::fetch_page,
 };
 
+#[compile_once]
 impl Backup<'_> {
     /// Exports the items of the ledger.
     pub async fn ledger(&self, user: &Requester, stale: bool) -> Result<LedgerExport, Problem> {

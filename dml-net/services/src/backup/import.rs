@@ -7,7 +7,7 @@ use dml_core::{
     Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     backup::{RecordQuery, RestoredRecord, SavedResource},
     format::size,
     problem::Problem,
@@ -24,6 +24,7 @@ use crate::{
     idempotency::IdempotencyKey,
 };
 
+#[compile_once]
 impl Backup<'_> {
     /// Restores an item of the ledger.
     pub async fn restore_item(

@@ -5,7 +5,7 @@ use dml_core::{
     node::{Request, Response},
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     view::{BacklogQuery, BacklogView, JobTiming, NodeUsage, Page, Timeline},
@@ -22,6 +22,7 @@ use crate::{
 /// Maximum number of nodes whose history one request can ask for.
 const MAX_NODES: usize = 100;
 
+#[compile_once]
 impl Cluster<'_> {
     /// Returns the history of the named nodes, or else the latest sample of every node.
     pub async fn usage(&self, user: &Requester, nodes: Vec<String>) -> Result<Page<NodeUsage>, Problem> {

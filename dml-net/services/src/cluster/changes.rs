@@ -1,7 +1,7 @@
 //! The state of replication and of the ledger, the feature level, and changes to the set of db nodes.
 
 use dml_core::Scope;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     routes::{REBALANCE, REMOVE_NODE},
     view::{ChangeView, LedgerView, LevelView, NewRebalance, NewRecovery, NewRemoval, ReplicationView},
@@ -11,6 +11,7 @@ use dml_net_transport::identity::admin_proof::Credential;
 use super::Cluster;
 use crate::Requester;
 
+#[compile_once]
 impl Cluster<'_> {
     /// Reports whether anything is under-replicated.
     pub async fn replication(&self, user: &Requester) -> Result<ReplicationView, Problem> {

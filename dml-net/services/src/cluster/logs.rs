@@ -1,7 +1,7 @@
 //! This worker's recent log entries, and the search of all nodes' logs.
 
 use dml_core::{ErrorCode, Scope};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{Page, Role},
 };
@@ -19,6 +19,7 @@ use dml_net_transport::{
 use super::Cluster;
 use crate::Requester;
 
+#[compile_once]
 impl Cluster<'_> {
     /// Returns this worker's recent log entries, newest first.
     pub fn logs(

@@ -11,7 +11,7 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     swim::Health,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
@@ -26,6 +26,7 @@ use crate::{
     },
 };
 
+#[compile_once]
 impl Cluster<'_> {
     /// Lists the nodes as reported by a db node or, if none responds, the db nodes that this worker knows.
     pub async fn nodes(&self, user: &Requester) -> Result<Page<NodeDetails>, Problem> {

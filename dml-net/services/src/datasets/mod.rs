@@ -10,7 +10,7 @@ pub mod upload;
 
 use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_core::{Dataset, ErrorCode, Scope, record::RecordKind};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     json::CachedJson,
     literal,
     problem::Problem,
@@ -66,6 +66,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Datasets<'_> {
     /// Creates a dataset. Once the upload is admitted, `unpack` finds the table in `bytes`, which may be a form.
     pub async fn create<F: Future<Output = Result<TableUpload, Problem>>>(

@@ -6,7 +6,7 @@ use dml_core::{
     ledger::{Key, Namespace},
     serving::{BinCounts, ModelFile},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     serving::StatusQuery,
@@ -22,6 +22,7 @@ use crate::{Requester, ledger::UserLedger};
 /// The smallest sample for which drift is reported. With ten bins, chance alone gives an index of about 9 / rows.
 const MIN_QUERIES: u64 = 200;
 
+#[compile_once]
 impl Deployments<'_> {
     /// Returns the drift of the serving version, and of the canary.
     pub async fn drift(&self, user: &Requester, name: &str) -> Result<Page<DriftView>, Problem> {

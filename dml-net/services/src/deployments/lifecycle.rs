@@ -7,7 +7,7 @@ use dml_core::{
     ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     routes::FILE_PREFIX,
@@ -35,6 +35,7 @@ use crate::{
 /// confirmed it by then counts as dead.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(4);
 
+#[compile_once]
 impl Deployments<'_> {
     /// Creates a deployment, or starts a rollout.
     pub async fn deploy(

@@ -4,7 +4,7 @@ use dml_core::{
     ErrorCode, Scope,
     ledger::{Item, Namespace},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     routes::FILE_PREFIX,
@@ -24,6 +24,7 @@ use crate::{
 /// The maximum number of versions in a chain of copies that are followed.
 const MAX_COPIES: usize = 8;
 
+#[compile_once]
 impl Deployments<'_> {
     /// Returns a version, and the runs that led to it.
     pub async fn lineage(&self, user: &Requester, query: LineageQuery) -> Result<LineageView, Problem> {

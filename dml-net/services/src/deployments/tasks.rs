@@ -8,7 +8,7 @@ use dml_core::{
     ledger::{Key, Namespace, Operation, TaskChange, TaskEnd},
     serving::TaskStatus,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     serving::StatusQuery,
@@ -29,6 +29,7 @@ use crate::{
 /// The number of hexadecimal digits in a task's ID.
 const ID_DIGITS: usize = 16;
 
+#[compile_once]
 impl Deployments<'_> {
     /// Submits a batch of queries to the version that is serving now.
     pub async fn submit_task(

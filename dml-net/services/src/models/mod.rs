@@ -21,7 +21,7 @@ use dml_compute::{
     table::{InputColumn, InputSignature},
 };
 use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     json::CachedJson,
     problem::Problem,
     routes::escape,
@@ -69,6 +69,7 @@ pub struct ExportedModel {
     pub notes: Vec<dml_core::Note>,
 }
 
+#[compile_once]
 impl Models<'_> {
     /// Returns the algorithms and their hyperparameters.
     pub fn algorithms(&self, user: &Requester) -> Result<Page<Algorithm>, Problem> {

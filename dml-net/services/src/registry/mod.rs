@@ -9,7 +9,7 @@ use dml_core::{
     Scope,
     ledger::{Alias, Item, Key, ListFilter, Namespace::Model, Operation},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     problem::Problem,
     view::{
@@ -36,6 +36,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Registry<'_> {
     /// Returns a page of registered models in name order.
     pub async fn list(

@@ -7,7 +7,7 @@ use dml_core::{
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     ledger::Consistency,
     literal,
     problem::Problem,
@@ -50,6 +50,7 @@ const MAX_DETAILS_BYTES: usize = 48 << 10;
 /// Limits the number of uploaded models that are loaded at once, because each is held in memory whole.
 pub(super) static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
 
+#[compile_once]
 impl Registry<'_> {
     /// Registers an uploaded model file, or else the model that `new` names.
     pub async fn register(

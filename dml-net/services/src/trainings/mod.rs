@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
 use dml_core::{Body, Dataset, Digest, Recipe, Scope, Training};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     json::CachedJson,
     problem::Problem,
     view::{Annotated, Created, FitOptions, Note, Page, Paging, TrainingDetails, TrainingRequest},
@@ -41,6 +41,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Trainings<'_> {
     /// Creates a training, or resumes an identical one.
     pub async fn create(

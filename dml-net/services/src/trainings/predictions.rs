@@ -8,7 +8,7 @@ use dml_core::{
     record::{Metadata, RecordKind},
     training::State,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     json::CachedJson,
     literal,
     problem::Problem,
@@ -52,6 +52,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Predictions<'_> {
     /// Creates a prediction. Also returns the version that predicts, if the request names a registered model.
     pub async fn create(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_compute::plan::internal::warnings_first;
 use dml_core::{Body, Recipe, RecordKind, Scope, Study};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     json::CachedJson,
     problem::Problem,
     view::{Annotated, Created, Page, Paging, StudyDetails, StudyRequest, TrialsView},
@@ -33,6 +33,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Studies<'_> {
     /// Creates a study, or resumes an identical one.
     pub async fn create(

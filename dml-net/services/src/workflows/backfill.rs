@@ -7,7 +7,7 @@ use dml_core::{
     ledger::{Key, MAX_QUEUED_RUNS, Namespace, Operation, Workflow, WorkflowChange},
     workflow::{Coverage, Interval, RunState, Schedule},
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     calendar::{CronCalendar, format_time, parse_time},
     clock::now,
     format::counted,
@@ -31,6 +31,7 @@ use crate::{
 /// The longest wait for a new or just upgraded ledger to reach the level at which it records finished intervals.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(5);
 
+#[compile_once]
 impl Workflows<'_> {
     /// Queues runs for past scheduled times.
     pub async fn backfill(

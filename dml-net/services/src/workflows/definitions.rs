@@ -5,7 +5,7 @@ use dml_core::{
     ledger::{Key, Namespace, Operation, WorkflowChange},
     workflow::Definition,
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{NameQuery, NewWorkflow, Page, WorkflowCheck, WorkflowVersionView, WorkflowView},
     workflows::WorkflowQuery,
@@ -42,6 +42,7 @@ pub(super) async fn compile(ledger: &UserLedger, source: String) -> Result<(Key,
     Ok((ledger.key(Namespace::Workflow, &name)?, definition))
 }
 
+#[compile_once]
 impl Workflows<'_> {
     /// Checks a definition without storing it.
     pub async fn check(&self, user: &Requester, new: NewWorkflow) -> Result<WorkflowCheck, Problem> {

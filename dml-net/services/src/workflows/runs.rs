@@ -7,7 +7,7 @@ use dml_core::{
     ledger::{Namespace, Operation, RunChange},
 };
 use dml_net_client::link::Link;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{AttemptLog, Page, Paging, RunQuery, RunView},
     workflows::WorkflowQuery,
@@ -25,6 +25,7 @@ use crate::{
 /// The size of the logs in one response, above which further ones must be requested by step and item.
 const MAX_LOG_BYTES: usize = 16 << 20;
 
+#[compile_once]
 impl Workflows<'_> {
     /// Returns a page of runs, newest first.
     pub async fn runs(&self, user: &Requester, runs: &RunQuery) -> Result<Page<RunView>, Problem> {

@@ -9,7 +9,7 @@ use dml_core::{
         Cause, Interval, MAX_INPUT_BYTES, MAX_NESTING, Parameter, RunRequest, nesting, resolve_parameters,
     },
 };
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     calendar::CronCalendar,
     clock::now,
     problem::Problem,
@@ -56,6 +56,7 @@ pub(super) async fn inputs(
     response.inputs.ok_or_else(|| no_version(&workflow.name, version.unwrap_or_default()))
 }
 
+#[compile_once]
 impl Workflows<'_> {
     /// Starts a run of a stored workflow, or of the definition in the request.
     pub async fn start_run(

@@ -18,6 +18,7 @@ use std::{
     time::Duration,
 };
 
+use dml_net_protocol::compile_once;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -244,6 +245,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// Time for which this node's own address is skipped. It is then tried again, because it may have been reassigned.
 const OWN_ADDRESS_TTL: Duration = Duration::from_secs(60);
 
+#[compile_once]
 impl Discovery {
     /// Creates a discovery whose cache is kept only in memory.
     pub fn new(sources: Vec<Box<dyn Discover>>) -> Self {

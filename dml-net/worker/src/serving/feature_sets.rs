@@ -11,7 +11,7 @@ use dml_core::{
     ledger::{Actor, Query, Selector},
 };
 use dml_net_client::link::Link;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     ledger::{Consistency, ReadRequest},
     problem::Problem,
 };
@@ -28,6 +28,7 @@ pub struct FeatureSets {
     cache: Mutex<BTreeMap<Digest, Arc<FeatureTransform>>>,
 }
 
+#[compile_once]
 impl FeatureSets {
     pub(super) fn new(link: Link) -> Self {
         Self { link, cache: Mutex::default() }

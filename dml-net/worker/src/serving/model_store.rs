@@ -14,7 +14,7 @@ use dml_core::{
     serving::{LoadState, ModelFile},
 };
 use dml_net_client::link::Link;
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     format::size,
     ledger::{Consistency, ReadRequest},
     problem::Problem,
@@ -204,6 +204,7 @@ impl ModelStore {
     }
 }
 
+#[compile_once]
 impl ModelSlot {
     fn lock(&self) -> MutexGuard<'_, SlotState> {
         self.state.lock().expect("lock poisoned")

@@ -19,7 +19,7 @@ use dml_compute::{
     table::OutputFormat,
 };
 use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, Scope, record::RecordKind};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     problem::Problem,
     view::{
         DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, Note,
@@ -62,6 +62,7 @@ impl Services {
     }
 }
 
+#[compile_once]
 impl Ensembles<'_> {
     /// Fits an ensemble and waits for it. Identical requests map to one training, so a client can retry on any
     /// worker.

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     literal,
     view::{DiskUsage, NodeUsage, UsageSample},
 };
@@ -35,6 +35,7 @@ pub struct Sampler {
     disk_reading: Option<JoinHandle<Option<DiskSpace>>>,
 }
 
+#[compile_once]
 impl Sampler {
     /// Creates the sampler of a node. `read_disk` may block.
     pub fn new(node: String, read_disk: impl Fn() -> Option<DiskSpace> + Send + Sync + 'static) -> Self {

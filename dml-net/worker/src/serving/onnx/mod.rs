@@ -32,7 +32,7 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{model::CategoryReport, table::InputSignature};
 use dml_core::{ErrorCode, Note, Task};
-use dml_net_protocol::{
+use dml_net_protocol::{compile_once, 
     format::size,
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},
@@ -82,6 +82,7 @@ pub struct OnnxModel {
     pool: Arc<Pool>,
 }
 
+#[compile_once]
 impl OnnxModel {
     /// Loads a model in its first host. Under load, the hosts use up to `slots` threads together.
     pub async fn load(options: &OnnxOptions, slots: usize, bytes: Bytes) -> Result<Self, LoadError> {
