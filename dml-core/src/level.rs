@@ -77,6 +77,8 @@ pub enum Feature {
     Reruns,
     /// The local dates of a run's interval.
     LocalDates,
+    /// Feature sets of format 2, which has revised SQL functions.
+    FeatureSet2,
 }
 
 impl Feature {
@@ -92,6 +94,7 @@ impl Feature {
             | Self::CheckAndCompare
             | Self::Reruns
             | Self::LocalDates
+            | Self::FeatureSet2
             | Self::TaskInput2 => FeatureLevel(3),
         }
     }
@@ -108,6 +111,7 @@ impl fmt::Display for Feature {
             Self::StrictInputs => "strict inputs",
             Self::Reruns => "reruns",
             Self::LocalDates => "local dates of runs",
+            Self::FeatureSet2 => "feature sets with the current SQL functions",
             Self::StoredNotes => "notes of tasks and steps",
             Self::CheckAndCompare => "check and compare steps",
             Self::EmptyTables => "tables without rows",
