@@ -21,10 +21,14 @@ use self::{arguments::has_null, memory::Budget};
 
 pub(super) const PURE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DETERMINISTIC);
 
+/// Starts the message of a function that exceeds a limit. Only the text of an error passes through SQLite.
+const OVER_LIMIT: &str = "limit exceeded";
+
 /// The version of the functions whose results have changed. A model needs the one that it was trained with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// For feature sets of format 1: SQLite's own `lower`, `upper` and `round`, and comparisons that ignore UTC offsets.
+    /// For feature sets of format 1: SQLite's own `lower` and `upper`, null for an unknown date modifier, and
+    /// comparisons that ignore UTC offsets.
     Original,
     Current,
 }
@@ -36,8 +40,7 @@ type Outcome<T = Value> = Result<T, String>;
 type Scalar = (&'static str, &'static [i32], fn(&Context<'_>) -> Outcome);
 
 /// The functions that replace SQLite's own in [`Dialect::Current`].
-const REPLACEMENTS: &[Scalar] =
-    &[("lower", &[1], text::lower), ("upper", &[1], text::upper), ("round", &[2], math::round)];
+const REPLACEMENTS: &[Scalar] = &[("lower", &[1], text::lower), ("upper", &[1], text::upper)];
 
 pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::Result<()> {
     let replacements: &[Scalar] = if dialect == Dialect::Current { REPLACEMENTS } else { &[] };
@@ -69,6 +72,11 @@ fn register_scalar(
         }
         function(call).map_err(|message| failure(name, &message))
     })
+}
+
+/// Returns `true` if a statement failed because one of these functions exceeded a limit.
+pub(super) fn is_over_limit(error: &rusqlite::Error) -> bool {
+    error.to_string().split_once("(): ").is_some_and(|(_, message)| message.starts_with(OVER_LIMIT))
 }
 
 fn failure(function: &str, message: &str) -> rusqlite::Error {

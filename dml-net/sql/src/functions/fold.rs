@@ -12,7 +12,7 @@ use rusqlite::{
 };
 
 use super::{
-    Outcome, PURE, failure,
+    OVER_LIMIT, Outcome, PURE, failure,
     memory::{Budget, Reservation, row_bytes},
 };
 
@@ -106,7 +106,7 @@ impl<S: Summary> WindowAggregate<Frame<S>, Value> for Fold<S> {
         let Some(memory) = &mut frame.memory else {
             let limit = MAX_FRAME_BYTES >> 20;
             let message = format!(
-                "the window frames take more than {limit} MiB: narrow them, or use the engine duckdb"
+                "{OVER_LIMIT}: the window frames take more than {limit} MiB: narrow them, or use the engine duckdb"
             );
             return Err(failure(self.name, &message));
         };

@@ -1,12 +1,8 @@
 //! Mathematical functions. They use `libm`, so their results are bit-identical on every platform.
 
-use rusqlite::{
-    Connection,
-    functions::Context,
-    types::{Value, ValueRef},
-};
+use rusqlite::{Connection, functions::Context, types::ValueRef};
 
-use super::{Outcome, PURE, arguments::float};
+use super::PURE;
 
 type Unary = fn(f64) -> f64;
 type Binary = fn(f64, f64) -> f64;
@@ -69,15 +65,4 @@ pub(super) fn number(call: &Context<'_>, index: usize) -> Option<f64> {
 
 pub(super) fn finite(value: Option<f64>) -> Option<f64> {
     value.filter(|value| value.is_finite())
-}
-
-/// Rounds half away from zero. SQLite's own `round` ignores a negative number of digits.
-pub(super) fn round(call: &Context<'_>) -> Outcome {
-    let value = float(call, 0)?;
-    let digits = libm::trunc(float(call, 1)?).clamp(-308.0, 308.0);
-    let scale = libm::pow(10.0, digits.abs());
-    let rounded =
-        if digits < 0.0 { libm::round(value / scale) * scale } else { libm::round(value * scale) / scale };
-    // Adding zero removes the sign of a negative zero.
-    Ok(Value::Real(if rounded.is_finite() { rounded + 0.0 } else { value }))
 }

@@ -7,6 +7,10 @@ use std::sync::{
 
 use rusqlite::functions::Context;
 
+/// A reservation leaves one byte free for this many of its own, so the largest is refused first. Otherwise a
+/// cumulative window, which does not need its rows, could starve a small sliding one, which does.
+const HEADROOM_RATIO: usize = 64;
+
 /// The free bytes that the aggregates of one query share.
 #[derive(Clone)]
 pub(super) struct Budget(Arc<AtomicUsize>);
@@ -32,6 +36,9 @@ impl Reservation {
     pub(super) fn grow(&mut self, bytes: usize) -> bool {
         // A query runs on one thread, so nothing can intervene between the load and the store.
         let Some(rest) = self.free.load(Relaxed).checked_sub(bytes) else { return false };
+        if rest < self.bytes / HEADROOM_RATIO {
+            return false;
+        }
         self.free.store(rest, Relaxed);
         self.bytes += bytes;
         true
@@ -54,4 +61,20 @@ impl Drop for Reservation {
 pub(super) fn row_bytes(call: &Context<'_>, fixed: usize) -> usize {
     let strings = (0..call.len()).filter_map(|index| call.get_raw(index).as_bytes().ok());
     fixed + strings.map(<[u8]>::len).sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Budget;
+
+    #[test]
+    fn a_large_reservation_does_not_starve_a_small_one() {
+        let budget = Budget::new(1 << 16);
+        let mut large = budget.reservation();
+        while large.grow(24) {}
+        let mut small = budget.reservation();
+        assert!((0..30).all(|_| small.grow(24)));
+        drop((large, small));
+        assert!(budget.reservation().grow(1 << 16));
+    }
 }

@@ -6,7 +6,7 @@ use regex::{Captures, Regex, RegexBuilder};
 use rusqlite::{functions::Context, types::Value};
 
 use super::{
-    Outcome, Scalar,
+    OVER_LIMIT, Outcome, Scalar,
     arguments::{integer, text, unexpected},
     text::check_size,
 };
@@ -45,7 +45,10 @@ fn compile(call: &Context<'_>, options_at: usize, extent: Extent) -> Outcome<Arc
     }
     let written = text(call, 1);
     if written.len() > MAX_PATTERN_BYTES {
-        return Err(format!("the pattern is longer than {} KiB: split it", MAX_PATTERN_BYTES >> 10));
+        return Err(format!(
+            "{OVER_LIMIT}: the pattern is longer than {} KiB: split it",
+            MAX_PATTERN_BYTES >> 10
+        ));
     }
     let source = if options.contains('l') { regex::escape(&written) } else { from_re2(&written) };
     let source = if extent == Extent::Whole { format!(r"\A(?:{source})\z") } else { source };
@@ -55,6 +58,12 @@ fn compile(call: &Context<'_>, options_at: usize, extent: Extent) -> Outcome<Arc
         .size_limit(MAX_COMPILED_BYTES)
         .build()
         .map_err(|error| {
+            if matches!(error, regex::Error::CompiledTooBig(_)) {
+                let limit = MAX_COMPILED_BYTES >> 20;
+                return format!(
+                    "{OVER_LIMIT}: the compiled pattern takes more than {limit} MiB: simplify it"
+                );
+            }
             let message = error.to_string();
             let reason = message.lines().next_back().unwrap_or_default().trim_start_matches("error: ");
             unexpected(call, 1, &format!("a valid pattern ({reason})"))

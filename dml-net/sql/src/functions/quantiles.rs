@@ -7,7 +7,7 @@ use rusqlite::{
 };
 
 use super::{
-    Outcome, PURE,
+    OVER_LIMIT, Outcome, PURE,
     arguments::{compare, is_null, owned, unexpected},
     dates::epoch_ms,
     failure,
@@ -168,7 +168,9 @@ impl Sample {
         }
         if !self.memory.grow(row_bytes(call, size_of::<Value>())) {
             let limit = MAX_BYTES >> 20;
-            return Err(format!("the values of a group take more than {limit} MiB: use the engine duckdb"));
+            return Err(format!(
+                "{OVER_LIMIT}: the values of a group take more than {limit} MiB: use the engine duckdb"
+            ));
         }
         self.values.push(owned(call, 0)?);
         self.result = None;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rusqlite::{functions::Context, types::Value};
 
 use super::{
-    Outcome, Scalar,
+    OVER_LIMIT, Outcome, Scalar,
     arguments::{integer, text, unexpected},
 };
 use crate::limits::MAX_VALUE_BYTES;
@@ -49,7 +49,10 @@ fn capital(letter: char) -> Option<char> {
 /// Fails before a string that SQLite would reject is allocated.
 pub(super) fn check_size(bytes: usize) -> Outcome<()> {
     if bytes as u64 > MAX_VALUE_BYTES {
-        return Err(format!("the result is larger than {} MiB: shorten it", MAX_VALUE_BYTES >> 20));
+        return Err(format!(
+            "{OVER_LIMIT}: the result is larger than {} MiB: shorten it",
+            MAX_VALUE_BYTES >> 20
+        ));
     }
     Ok(())
 }

@@ -28,6 +28,8 @@ struct Case {
     expectation: Expectation,
     sqlite: &'static str,
     duckdb: &'static str,
+    /// Whether the order of the rows is compared.
+    is_ordered: bool,
 }
 
 #[test]
@@ -66,8 +68,13 @@ fn cases() -> Vec<Case> {
             };
         } else if let Some(spelling) = text.strip_prefix("-- duckdb: ") {
             cases.last_mut().unwrap().duckdb = spelling;
+        } else if text == "-- compare: rows in any order" {
+            cases.last_mut().unwrap().is_ordered = false;
         } else if !text.is_empty() && !text.starts_with("--") {
-            cases.push(Case { line, expectation, sqlite: text, duckdb: text });
+            let last_order = text.rsplit_once("order by");
+            let is_ordered =
+                last_order.is_some_and(|(_, rest)| rest.matches('(').count() == rest.matches(')').count());
+            cases.push(Case { line, expectation, sqlite: text, duckdb: text, is_ordered });
         }
     }
     cases
@@ -101,9 +108,6 @@ impl Case {
         if rows.len() != expected.len() {
             return Some(format!("SQLite has {} rows, and DuckDB has {}", rows.len(), expected.len()));
         }
-        let last_order = self.sqlite.rsplit_once("order by");
-        let is_ordered =
-            last_order.is_some_and(|(_, rest)| rest.matches('(').count() == rest.matches(')').count());
         for wanted in expected {
             let shared = |row: &Row| {
                 wanted
@@ -111,7 +115,7 @@ impl Case {
                     .filter(|&(name, value)| row.get(name).is_some_and(|own| is_equal(own, value)))
                     .count()
             };
-            let candidates = &rows[..if is_ordered { 1 } else { rows.len() }];
+            let candidates = &rows[..if self.is_ordered { 1 } else { rows.len() }];
             let Some(at) =
                 candidates.iter().position(|row| row.len() == wanted.len() && shared(row) == row.len())
             else {

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{ArrayRef, Date32Array, Int64Array, RecordBatch, StringArray};
 use dml_compute::table::{InputFormats, to_json_rows};
+use dml_core::ErrorCode;
 use dml_net_sql::{FeatureSet, FeatureSetVersion, FeatureTransform};
 use serde_json::{Value, json};
 
@@ -26,6 +27,7 @@ fn functions_have_known_answers() {
         ("sum(greatest(n, 3))", json!([33])),
         ("count(distinct date_trunc('month', day))", json!([2])),
         ("max(split_part(mail, '@', 2))", json!(["y.org"])),
+        ("max(round(2.675, 2))", json!([2.67])),
         ("mode(n)", json!([1])),
         ("arg_max(n, 0)", json!([25])),
         (
@@ -55,19 +57,47 @@ fn times_compare_as_instants() {
 }
 
 #[test]
-fn bad_arguments_and_large_results_are_errors() {
+fn bad_arguments_are_errors() {
     for (expression, expected) in [
         ("date(day, n || ' weeks')", "weeks"),
         ("quantile_cont(n, n / 100)", "a constant from 0 to 1"),
         ("to_timestamp(n * 1e12)", "seconds since 1970"),
-        ("repeat(mail, 1000000000000)", "4 MiB"),
-        ("lpad(mail, 1000000000000, ' ')", "4 MiB"),
-        ("regexp_matches(mail, repeat('a', 20000))", "16 KiB"),
         (r"regexp_replace(mail, '@', '\1')", "the number of a group"),
     ] {
         let problem = run(&tables(), &format!("select {expression} as x from t")).expect_err(expression);
         assert!(problem.detail.contains(expected), "{expression}: {}", problem.detail);
+        assert!(problem.is(ErrorCode::BadSql), "{expression}");
     }
+}
+
+/// Returns a query over 110 rows, numbered by `i`.
+fn over_series(expression: &str) -> String {
+    format!(
+        "with recursive series(i) as (select 1 union all select i + 1 from series where i < 110)
+         select {expression} as x from series"
+    )
+}
+
+#[test]
+fn functions_report_their_limits() {
+    for (expression, expected) in [
+        ("repeat('a', 1000000000000)", "4 MiB"),
+        ("lpad('a', 1000000000000, ' ')", "4 MiB"),
+        ("regexp_matches('a', repeat('a', 20000))", "16 KiB"),
+        ("regexp_matches('a', '(a{1000}){1000}')", "2 MiB"),
+        ("length(mode(repeat('a', 4000000 + i)))", "384 MiB"),
+        ("length(first(repeat('a', 4000000 + i)) over (order by i rows 35 preceding))", "128 MiB"),
+    ] {
+        let problem = run(&tables(), &over_series(expression)).expect_err(expression);
+        assert!(problem.detail.contains(expected), "{expression}: {}", problem.detail);
+        assert!(problem.is(ErrorCode::SqlLimit), "{expression}");
+    }
+}
+
+#[test]
+fn the_limit_on_frames_does_not_apply_to_groups() {
+    let query = over_series("length(last(repeat('a', 1500000 + i)))");
+    assert_eq!(values(&tables(), &query), json!([1_500_110]));
 }
 
 #[test]
@@ -80,7 +110,7 @@ fn a_feature_set_of_format_1_computes_what_it_was_trained_on() {
     file["format"] = json!(1);
     let stored = FeatureSet::from_bytes(file.to_string().as_bytes()).unwrap();
     for (set, expected) in
-        [(stored, json!(["É@x.org", 25.0, false])), (current, json!(["é@x.org", 30.0, true]))]
+        [(stored, json!(["É@x.org", 25.0, false])), (current, json!(["é@x.org", 25.0, true]))]
     {
         let version =
             FeatureSetVersion::find(["feature_set:ana:mail@1#0123456789abcdef0123456789abcdef"]).unwrap();

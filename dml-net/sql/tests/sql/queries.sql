@@ -4,7 +4,8 @@
 --   no surprise SQLite gives DuckDB's result, refuses the query, or warns.
 --   objection   DuckDB refuses the query, and SQLite refuses it or warns.
 --
--- `-- duckdb:` gives DuckDB's spelling of the query above it. The order of rows counts if a query ends in ORDER BY.
+-- `-- duckdb:` gives DuckDB's spelling of the query above it. The order of rows counts if a query ends in ORDER BY,
+-- unless `-- compare: rows in any order` follows it.
 
 -- expect: agreement
 
@@ -39,7 +40,8 @@ with recursive n(i) as (select 0 union all select i + 1 from n where i < 5) sele
 select id, ln(price + 1) as x, sqrt(price) as y, pow(price, 2) as z, log(price + 1) as w from orders;
 select id, floor(score) as x, ceil(score) as y, sign(score) as z, cbrt(score) as w from customers;
 select id, round(score) as x, round(score, 1) as y, round(score, 2) as z from customers;
-select id, round(score, -2) as x, round(age, -1) as y from customers;
+select id, round(score / 100) * 100 as x, round(age / 10) * 10 as y from customers;
+-- duckdb: select id, round(score, -2) as x, round(age, -1) as y from customers;
 select id, mod(score, 2) as x, mod(age, 3) as y from customers;
 select id, greatest(age, score) as x, least(age, score, 10) as y from customers;
 select id, least(greatest(amount, 0), 10) as x from orders;
@@ -240,6 +242,10 @@ select cast('c4ca4238-a0b9-2382-0dcc-509a6f75849b' as uuid) as x;
 select id, try_cast(note as integer) as x from customers;
 select id, score::integer as x from customers;
 
+-- Rounding
+select id, round(score, -2) as x, round(age, -1) as y from customers;
+select id, round(price + 0.05, 2) as x from orders;
+
 -- Operators and mixed types
 select id, score % 2 as x from customers;
 select id, (items / 2) % 1 as x from orders;
@@ -262,6 +268,11 @@ select sum(serial * 100) as x from orders;
 select id from customers union select items from orders intersect select customer from tickets;
 
 -- The order of missing values
+-- A known difference without a warning: a final ORDER BY puts nulls first in SQLite, and last in DuckDB.
+select id, score from customers order by score;
+-- compare: rows in any order
+select id, score from customers order by score;
+-- duckdb: select id, score from customers order by score nulls first;
 select id from customers order by score limit 3;
 select id, rank() over (order by amount) as x from orders;
 select id, lag(id) over (order by shipped, id) as x from orders;
