@@ -35,6 +35,13 @@ impl TableQuery {
         }
     }
 
+    /// Returns a boolean parameter, which defaults to `false`.
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        self.get(name)?.unwrap_or("false").parse::<bool>().map_err(|_| {
+            Problem::of(ErrorCode::BadQuery, format!("the parameter '{name}' must be true or false"))
+        })
+    }
+
     /// Returns all values of a parameter.
     pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())

@@ -75,6 +75,8 @@ pub struct UploadOptions {
     pub dataset: Option<String>,
     /// With `model`, the share of rows that may fail. By default, an invalid row fails the upload.
     pub max_failed: Option<MaxFailed>,
+    /// Refuse a table without rows, so that the name keeps its dataset.
+    pub require_rows: bool,
 }
 
 impl UploadOptions {
@@ -102,6 +104,7 @@ impl UploadOptions {
             names
                 .into_iter()
                 .filter_map(|(key, value)| Some((key, value.as_deref()?)))
+                .chain(self.require_rows.then_some(("require_rows", "true")))
                 .chain(self.read.pairs()),
         )
     }

@@ -53,17 +53,19 @@ pub(crate) async fn resolve_dataset(
     };
     // This creates a dataset, even on a route that otherwise only reads.
     cx.user.require(Scope::Write)?;
-    let import = TableImport { name: None, options: ReadOptions::default(), model: model.cloned() };
+    let import = TableImport { model: model.cloned(), ..TableImport::default() };
     import.of_file(cx, file, &IdempotencyKey::default()).await
 }
 
 /// The parameters of a dataset's creation.
+#[derive(Default)]
 pub(crate) struct TableImport {
     /// The dataset's name. Defaults to the stem of the file's name.
     pub(crate) name: Option<String>,
     pub(crate) options: ReadOptions,
     /// The model that will predict the rows.
     pub(crate) model: Option<ModelReader>,
+    pub(crate) require_rows: bool,
 }
 
 impl TableImport {
@@ -130,6 +132,9 @@ impl TableImport {
         });
         let import = tokio::task::spawn_blocking(import);
         let (dataset, mut notes, mut formats) = import.await.map_err(internal_error)??;
+        if self.require_rows && dataset.rows == 0 {
+            return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
+        }
         if let Some(model) = &self.model {
             model.check_failures(&dataset)?;
             let names = dataset.columns.iter().map(|column| column.name.as_str());

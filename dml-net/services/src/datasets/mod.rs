@@ -54,6 +54,8 @@ pub struct NewDataset<'a> {
     pub file: Option<&'a str>,
     /// With `model`, the share of rows that may fail.
     pub max_failed: Option<MaxFailed>,
+    /// Refuse a table without rows.
+    pub require_rows: bool,
 }
 
 /// Uploads, shows and downloads tables.
@@ -83,7 +85,7 @@ impl Datasets<'_> {
             Some(model) => Some(reader_of(&cx, model, request.max_failed).await?),
             None => None,
         };
-        let import = TableImport { name, options: request.options, model };
+        let import = TableImport { name, options: request.options, model, require_rows: request.require_rows };
         match request.file {
             Some(file) => import.of_file(&cx, file, key).await,
             None => import.of_upload(&cx, bytes, unpack, key).await,

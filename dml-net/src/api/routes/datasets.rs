@@ -42,6 +42,7 @@ pub(super) fn declare(api: &mut Operations) {
         .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
         .query("model", text(), "A model that will predict the rows. Its features are read as in training.")
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
+        .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
         .read_options()
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
@@ -78,6 +79,7 @@ pub(super) fn declare_model_inputs(api: &mut Operations) {
         )
         .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
+        .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
         .query("dataset", text(), "A dataset to read instead of the body. Only `max_failed` applies to it.")
         .read_options()
         .max_failed_option()
@@ -134,7 +136,7 @@ async fn create(
     key: Idempotent,
     request: Request,
 ) -> Result<Response, Problem> {
-    query.deny_unknown(&["name", "model", "file"])?;
+    query.deny_unknown(&["name", "model", "file", "require_rows"])?;
     let view = upload(call, query.get("model")?, &query, key, request).await?;
     let location = format!("datasets/{}", view.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
@@ -152,7 +154,7 @@ async fn create_inputs(
         let Call(services, user) = call;
         services.datasets().prepare(&user, &model, dataset, query.max_failed()?).await?
     } else {
-        query.deny_unknown(&["name", "file", "max_failed"])?;
+        query.deny_unknown(&["name", "file", "max_failed", "require_rows"])?;
         upload(call, Some(&model), &query, key, request).await?
     };
     Ok((StatusCode::CREATED, Json(view)).into_response())
@@ -171,6 +173,7 @@ async fn upload(
         model,
         file: query.get("file")?,
         max_failed: query.max_failed()?,
+        require_rows: query.flag("require_rows")?,
     };
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);

@@ -61,7 +61,7 @@ pub(crate) struct ExportArguments {
     /// Let `replace` delete or change other rows through foreign keys, instead of failing.
     #[serde(default)]
     cascade: bool,
-    /// Let the database round numbers and times to the precision of the table's columns, instead of failing.
+    /// Let the database round numbers and times to the precision of the table's columns, without a warning or an error.
     #[serde(default)]
     allow_rounding: bool,
     /// `csv`, `tsv`, `json`, `ndjson`, `parquet`, `arrow` or `arrows`, optionally followed by `.gz`. Defaults to the

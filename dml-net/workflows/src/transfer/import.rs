@@ -160,6 +160,7 @@ impl Step for ImportStep {
             read: read_options(&arguments.read).map_err(StepError::permanent)?,
             model: arguments.model.clone(),
             max_failed: arguments.model.as_ref().map(|_| MaxFailed::ANY),
+            require_rows: !arguments.allow_empty,
             ..UploadOptions::default()
         });
         let mut version = None;
@@ -172,7 +173,7 @@ impl Step for ImportStep {
                 format!("{}@{number}", file.rsplit_once('@').map_or(file.as_str(), |(name, _)| name));
             version = Some(number);
             context.log(format!("reading the file {pinned}"));
-            context.client().import_file(&pinned, &options).await?
+            context.client().import_file(&pinned, &options).await.map_err(upload::failed)?
         } else if arguments.is_from_database() {
             let source = Source::of(arguments.connection.as_deref(), context)?;
             let query = match (&arguments.query, &arguments.table) {
@@ -180,7 +181,7 @@ impl Step for ImportStep {
                 (None, table) => source.select_all(table.as_deref().unwrap_or_default())?,
             };
             context.log(format!("querying the connection '{}'", source.name));
-            upload::from_query(source, &query, arguments.allow_empty, &options, context).await?
+            upload::from_query(source, &query, &options, context).await?
         } else {
             match arguments.address().resolve(context)? {
                 Remote::Object(object) => {
@@ -195,9 +196,6 @@ impl Step for ImportStep {
         };
         context.add_notes(&dataset.notes);
         let DatasetView { id, rows, columns, .. } = dataset.view;
-        if rows == 0 && !arguments.allow_empty && arguments.dataset.is_none() {
-            return Err(upload::no_rows("the source"));
-        }
         context.log(format!("dataset {} has {}", id.short(), counted(rows, "row")));
         Ok(ImportOutputs { dataset: id.to_string(), rows, columns: columns.len(), version })
     }

@@ -9,6 +9,8 @@ use std::{
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::table::{OutputFormat, TableWriter};
+use dml_core::ErrorCode;
+use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::{counted, size},
     view::{DatasetDetails, UploadOptions},
@@ -45,18 +47,17 @@ pub(super) async fn from_chunks(
         Some(why) => {
             Err(StepError::new(format!("the source was interrupted, and nothing was stored: {why}")))
         }
-        None => Ok(uploaded?),
+        None => uploaded.map_err(failed),
     }
 }
 
-/// Uploads the result of a query. Fails if it has no rows, unless `allow_empty` is set.
+/// Uploads the result of a query.
 ///
 /// The rows go to a temporary file first. A query may be silent for longer than an upload may, and the database can
 /// release its snapshot sooner.
 pub(super) async fn from_query(
     source: Source<'_>,
     query: &Query,
-    allow_empty: bool,
     options: &UploadOptions,
     context: &StepContext,
 ) -> Result<DatasetDetails, StepError> {
@@ -68,14 +69,22 @@ pub(super) async fn from_query(
     // If the file cannot be written, the reader only learns that nobody listens.
     let (file, rows) = file?;
     context.add_notes(&read?);
-    if rows == 0 && !allow_empty {
-        return Err(no_rows("the query"));
+    if rows == 0 && options.require_rows {
+        return Err(StepError::new(
+            "the query returned no rows: check it, or set allow_empty = true (--allow-empty)",
+        ));
     }
     from_chunks(read_chunks(file), OutputFormat::Arrow.media_type(), options, context).await
 }
 
-pub(super) fn no_rows(source: &str) -> StepError {
-    StepError::new(format!("{source} returned no rows: check it, or set allow_empty = true (--allow-empty)"))
+/// Returns the error for a failed upload.
+pub(super) fn failed(error: ClientError) -> StepError {
+    if matches!(&error, ClientError::Problem(problem) if problem.is(ErrorCode::HeaderOnly)) {
+        return StepError::permanent(format!(
+            "{error}; a file without rows must be Arrow or Parquet, and needs allow_empty = true (--allow-empty)"
+        ));
+    }
+    error.into()
 }
 
 /// Writes the batches as an Arrow stream. Returns the file and the number of rows.

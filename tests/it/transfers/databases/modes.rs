@@ -2,6 +2,7 @@
 
 use dml::{
     Client,
+    compute::table::OutputFormat,
     view::{NewBackfill, NewWorkflow},
 };
 use serde_json::json;
@@ -9,6 +10,7 @@ use serde_json::json;
 use super::{SERVERS, Server, export, export_with, import, setting, warnings};
 use crate::{
     common::upload,
+    empty_tables::{store, without_rows},
     workflow_http::{cluster_with, error, one_step, outputs},
     workflow_support::{run, succeed, wait},
 };
@@ -90,7 +92,7 @@ fn arguments_of_another_mode_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the servers of tests/transfers/run.sh"]
-async fn replacing_cascades_and_rounds_only_on_request() {
+async fn replacing_cascades_only_on_request() {
     for server in SERVERS {
         let cluster = server.cluster().await;
         let client = &cluster.client();
@@ -141,7 +143,7 @@ async fn a_watermark_keeps_its_microseconds_and_digits() {
 async fn a_restricted_account_exports_or_learns_why_not() {
     for server in SERVERS {
         server.admin(&format!(
-            "create user clerk {} '{}'; create schema inbox; create table inbox.t (id int, n int); \
+            "create user clerk {} '{}'; create schema inbox; create table inbox.t (id int primary key, n int); \
              grant insert on inbox.t to clerk; {}",
             server.pick("password", "identified by"),
             setting("PASSWORD"),
@@ -197,4 +199,55 @@ async fn a_rerun_warns_that_it_appends_again() {
         let run = wait(client, &started.runs[0].id).await;
         assert_eq!(run.steps["s"].status.notes.iter().any(|note| note.code == "rerun-appends"), is_rerun);
     }
+    assert_eq!(Server::Postgres.sql("select count(*) from appended"), "2");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn predictions_are_rounded_with_a_warning_but_never_to_integers() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        server.sql("create table rounded (a float4, b decimal(6, 4), n int, k decimal(6, 4) unique)");
+        let csv = "a,b\n0.123456789,0.123456789\n0.5,1e-200\n";
+        let notes = warnings(client, &exporting(client, csv, "rounded", "mode = 'append'").await).await;
+        assert!(notes.len() == 2 && notes.iter().all(|note| note.code == "rounded-on-export"), "{notes:?}");
+        assert_eq!(server.sql("select b from rounded order by b"), "0.0000\n0.1235");
+
+        let allowed = "allow_rounding = true";
+        assert!(warnings(client, &export_with("rows", "rounded", allowed)).await.is_empty());
+        assert_refused(client, &exporting(client, "a,n\n1,0.37\n", "rounded", allowed).await, "fraction").await;
+        let by_key = exporting(client, "a,k\n1,0.12345\n", "rounded", "mode = 'upsert', key = ['k']").await;
+        assert_refused(client, &by_key, "would be rounded").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn mysql_warns_of_foreign_keys_in_hidden_schemas() {
+    let cluster = Server::Mysql.cluster().await;
+    let client = &cluster.client();
+    Server::Mysql.admin(
+        "create table referenced (id int primary key, n int); create schema hidden; \
+         create table hidden.t (id int, foreign key (id) references dml.referenced (id) on delete cascade)",
+    );
+    let replace = exporting(client, "id,n\n1,2\n", "referenced", "mode = 'replace'").await;
+    assert_eq!(warnings(client, &replace).await[0].code, "hidden-foreign-keys");
+    assert!(warnings(client, &export("rows", "unindexed", "replace")).await.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_empty_file_does_not_take_the_name() {
+    let cluster = cluster_with("").await;
+    let client = &cluster.client();
+    let csv = "id,n\n1,2\n";
+    upload(client, "kept", csv.into()).await;
+    store(client, "none", without_rows(csv, OutputFormat::Arrow)).await.unwrap();
+    for file in ["none.parquet", "none.arrow"] {
+        outputs(client, &format!("export = {{ dataset = 'none', file = '{file}' }}")).await;
+        assert_refused(client, &format!("import = {{ file = '{file}', name = 'kept' }}"), "allow_empty").await;
+        assert_eq!(client.dataset("kept").await.unwrap().rows, 1);
+    }
+    outputs(client, "import = { file = 'none.parquet', name = 'kept', allow_empty = true }").await;
+    assert_eq!(client.dataset("kept").await.unwrap().rows, 0);
 }

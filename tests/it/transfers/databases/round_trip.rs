@@ -9,10 +9,7 @@ use std::{
 use dml::Client;
 
 use super::{Server, export, export_with, import, setting, warnings};
-use crate::{
-    workflow_http::{cluster_with, error, one_step, outputs},
-    workflow_support::run,
-};
+use crate::workflow_http::{cluster_with, error, outputs};
 
 const ROWS: usize = 40;
 
@@ -100,17 +97,17 @@ const MYSQL_LOSSES: &[Case] =
 const COMMON_CHANGES: &[(&str, &str)] = &[
     ("0.37", "bigint"),
     ("'1.005'", "decimal(5,2)"),
-    ("0.123456789", "float4"),
+    ("16777217", "float4"),
     ("9007199254740993", "float8"),
     ("timestamp '2026-01-31 23:10:00'", "date"),
-    ("timestamp '2026-01-31 23:10:00.5'", "timestamp(0)"),
+    ("'2026-01-31 23:10:00.5'", "timestamp(0)"),
     ("timestamp '2026-01-31 23:10:00'", "time"),
     ("'ab '", "varchar(2)"),
 ];
 
 const POSTGRES_CHANGES: &[(&str, &str)] = &[
-    ("0.125", "PREFIX_price"),
-    ("0.125", "money"),
+    ("'0.125'", "PREFIX_price"),
+    ("'0.125'", "money"),
     ("'{0.125}'", "PREFIX_price[]"),
     ("'2026-01-31 23:10:00+02'", "timestamp"),
 ];
@@ -248,21 +245,22 @@ impl RoundTrip {
         }
     }
 
-    /// An export succeeds exactly if the server's own cast keeps the value.
+    /// An export warns or fails exactly if the server's own cast changes the value.
     async fn random_scales(&mut self) {
         let pairs = ["#.#", "-##.###", "0.#####", "#.#######"]
             .map(|pattern| (self.digits.fill(pattern), self.digits.fill("decimal(20,#)")));
         let cases: Vec<_> = pairs.iter().map(|(value, r#type)| (value.as_str(), r#type.as_str())).collect();
         for (n, table) in self.narrow_tables("scaled", &cases).await.iter().enumerate() {
             let (value, r#type) = cases[n];
-            let run = run(&self.client, &one_step(&export("test.s", table, "append"))).await;
-            let written = u8::from(run.steps["s"].status.error.is_none());
-            let found = self.sql(&format!(
-                "select case when cast({value} as {}) = {value} then 1 else 0 end, count(*), \
-                 count(case when c{n} = {value} then 1 end) from {table}",
-                r#type
-            ));
-            assert_eq!(found, format!("{written}\t{written}\t{written}"), "{:?}", cases[n]);
+            let cast = format!("cast({value} as {})", r#type);
+            let is_changed = self.sql(&format!("select case when {cast} = {value} then 0 else 1 end")) == "1";
+            let step = export("test.s", table, "append");
+            if is_changed && r#type.ends_with(",0)") {
+                assert!(error(&self.client, &step).await.contains("would lose its fraction"), "{cast}");
+                continue;
+            }
+            assert_eq!(warnings(&self.client, &step).await.len(), usize::from(is_changed), "{cast}");
+            assert_eq!(self.sql(&format!("select count(*) from {table} where c{n} = {cast}")), "1");
         }
     }
 }

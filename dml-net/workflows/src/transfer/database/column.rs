@@ -3,7 +3,8 @@
 //! Both servers round and truncate many values without an error, so an export checks each value before it sends it.
 //! What the servers reject themselves, such as an integer out of range, is left to them.
 
-use dml_core::Truncated;
+use dml_core::{Note, Truncated};
+use dml_net_protocol::format::counted;
 
 use super::{decimal::Decimal, value::SqlValue};
 
@@ -64,6 +65,15 @@ pub(super) enum Storage {
     Unpredictable,
     /// A type that stores a value or rejects it.
     Other,
+}
+
+/// The losses of precision that an export accepts.
+#[derive(Clone, Copy)]
+pub(super) enum Rounding {
+    Never,
+    /// The last digits of a float, and fractions of a second. Few predictions fit a `real` column exactly.
+    Fractions,
+    Any,
 }
 
 /// The reason why a value cannot be stored as it is.
@@ -167,8 +177,18 @@ impl TableColumn {
         Self { name, declared, storage, replaces_null }
     }
 
-    /// Explains how the column would change a value, if it would.
-    pub(super) fn check(&self, value: SqlValue<'_>, allow_rounding: bool) -> Result<(), String> {
+    /// Returns the warning for this number of rounded values.
+    pub(super) fn rounding_note(&self, count: u64) -> Note {
+        let message = format!(
+            "{} rounded to fit the type {}; widen the column, or set allow_rounding = true to accept that",
+            counted(count, "value"),
+            Truncated(&self.declared)
+        );
+        Note::warning("rounded-on-export", message).in_column(&self.name)
+    }
+
+    /// Returns `true` if the column would round a value as `rounding` permits. Explains any other change.
+    pub(super) fn check(&self, value: SqlValue<'_>, rounding: Rounding) -> Result<bool, String> {
         if value == SqlValue::Null && self.replaces_null {
             return Err(
                 "the server would replace a missing value with a generated one: fill it in, or leave the \
@@ -176,11 +196,18 @@ impl TableColumn {
                     .into(),
             );
         }
-        let (problem, remedy) = match self.storage.check(value) {
-            Ok(()) => return Ok(()),
-            Err(Change::Rounding(_)) if allow_rounding => return Ok(()),
-            Err(Change::Rounding(problem)) => (problem, ", or set allow_rounding = true (--allow-rounding)"),
-            Err(Change::Invalid(problem)) => (problem, ""),
+        let is_fraction = matches!(
+            (&self.storage, value),
+            (Storage::Fixed { scale: 1.. } | Storage::Float { scale: None | Some(1..), .. }, SqlValue::Float(_))
+                | (Storage::Timestamp { .. } | Storage::Time { .. }, SqlValue::DateTime(_))
+        );
+        let Err(change) = self.storage.check(value) else { return Ok(false) };
+        let (problem, remedy) = match (change, rounding) {
+            (Change::Invalid(problem), _) | (Change::Rounding(problem), Rounding::Never) => (problem, ""),
+            (Change::Rounding(problem), Rounding::Fractions) if !is_fraction => {
+                (problem, ", or set allow_rounding = true (--allow-rounding)")
+            }
+            (Change::Rounding(_), Rounding::Fractions | Rounding::Any) => return Ok(true),
         };
         Err(format!(
             "'{}' {problem} in a column of type {}: change the value or the column's type{remedy}",
@@ -216,7 +243,9 @@ impl Storage {
             Self::Fixed { scale } => {
                 // PostgreSQL accepts these characters in amounts of money and in long numbers.
                 let number = Decimal::parse(&text.replace(['$', ',', '_', '(', ')'], ""));
-                require(number.is_none_or(|number| number.fits_scale(*scale)), ROUNDED)
+                let Some(number) = number else { return Ok(()) };
+                require(*scale > 0 || number.fits_scale(0), Change::Invalid("would lose its fraction"))?;
+                require(number.fits_scale(*scale), ROUNDED)
             }
             Self::Float { is_single, scale } => {
                 let (Some(number), Ok(float)) = (Decimal::parse(text), text.trim().parse::<f64>()) else {
@@ -342,8 +371,8 @@ mod tests {
             (postgres("character varying(2)"), Text("é "), Text("ab ")),
             (TableColumn::postgres("c".into(), "numeric(3,1)", true), Text("{1.5,NULL}"), Text("{1,1.25}")),
         ] {
-            assert_eq!(column.check(kept, false), Ok(()));
-            assert!(column.check(changed, false).is_err(), "{column:?} {changed:?}");
+            assert_eq!(column.check(kept, Rounding::Never), Ok(false));
+            assert!(column.check(changed, Rounding::Never).is_err(), "{column:?} {changed:?}");
         }
     }
 }

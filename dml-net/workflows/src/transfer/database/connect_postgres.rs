@@ -1,8 +1,9 @@
 //! Connects to PostgreSQL.
 
-use std::sync::{Arc, OnceLock};
+use std::{sync::Arc, time::Duration};
 
 use dml_net_transport::{database_tls::DatabaseTls, external::tls_config};
+use tokio::sync::watch;
 use tokio_postgres::{
     Client, Config, Error,
     config::{SslMode, SslNegotiation},
@@ -19,11 +20,15 @@ const TRANSACTION: &str = "SELECT pg_backend_pid() || '@' || extract(epoch FROM 
 const CANCEL: &str = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity \
                       WHERE state = 'active' AND pid || '@' || extract(epoch FROM xact_start) = $1";
 
+/// Maximum time to cancel a statement. A pooler may have no session for that until the cancelled one is closed.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A connection to the server.
 pub(super) struct Session {
-    pub(super) client: Client,
-    transaction: Arc<OnceLock<String>>,
-    /// Stops the running statement and closes the socket, unless the session ends with [`Self::close`].
+    pub(super) client: Arc<Client>,
+    /// The open transaction.
+    transaction: watch::Sender<Option<String>>,
+    /// Stops the running statement and closes the socket, unless the session ends with [`Self::end`].
     guard: CleanupGuard,
 }
 
@@ -46,14 +51,18 @@ impl Session {
         let connected = source.connecting(config.connect(tls.clone())).await?;
         let (client, connection) = connected.map_err(|error| failed(source, &error))?;
         let socket = tokio::spawn(connection);
-        let transaction = Arc::new(OnceLock::<String>::new());
-        let started = Arc::clone(&transaction);
+        let client = Arc::new(client);
+        let held_client = Arc::clone(&client);
+        let (transaction, current) = watch::channel(None::<String>);
         let guard = CleanupGuard::new(async move {
-            socket.abort();
             // The server would notice the closed socket only when it next writes to it.
-            if let Some(transaction) = started.get() {
-                let _ = cancel(config, tls, transaction).await;
+            let transaction = current.borrow().clone();
+            if let Some(transaction) = transaction {
+                let _ = tokio::time::timeout(CANCEL_TIMEOUT, cancel(config, tls, &transaction)).await;
             }
+            // Disconnect last: while the transaction is open, a pooler cannot give its process to another client.
+            socket.abort();
+            drop(held_client);
         });
         Ok(Self { client, transaction, guard })
     }
@@ -62,12 +71,16 @@ impl Session {
     pub(super) async fn begin(&self, statements: &str) -> Result<(), Error> {
         self.client.batch_execute(statements).await?;
         let row = self.client.query_typed_one(TRANSACTION, &[]).await?;
-        let _ = self.transaction.set(row.try_get(0)?);
+        self.transaction.send_replace(Some(row.try_get(0)?));
         Ok(())
     }
 
-    pub(super) fn close(mut self) {
+    /// Runs `COMMIT` or `ROLLBACK`. It is never cancelled, because it releases the process to a pooler's other clients.
+    pub(super) async fn end(mut self, statement: &str) -> Result<(), Error> {
+        self.transaction.send_replace(None);
+        self.client.batch_execute(statement).await?;
         self.guard.disarm();
+        Ok(())
     }
 }
 

@@ -1,12 +1,15 @@
 //! Checks the rows of an export against its table, its key and its partition.
 
-use std::hash::{BuildHasher, RandomState};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, RandomState},
+};
 
 use arrow_array::RecordBatch;
 use dml_core::Truncated;
 
 use super::{
-    column::{Storage, TableColumn},
+    column::{Rounding, Storage, TableColumn},
     decimal::Decimal,
     export::TableExport,
     value::SqlValue,
@@ -25,6 +28,8 @@ pub(super) struct CheckedRows<'a> {
     rows: DatasetRows,
     unchecked: Option<RecordBatch>,
     checked: u64,
+    /// The number of rounded values, by the position of their column.
+    rounded: BTreeMap<usize, u64>,
     /// For each row of an upsert, a 96-bit hash of its key, and its number.
     keys: Vec<(u64, u32, u32)>,
     hashers: [RandomState; 2],
@@ -47,7 +52,7 @@ impl<'a> CheckedRows<'a> {
             targets.push(target.clone());
         }
         let keys = Vec::with_capacity(if export.is_upsert() { export.rows as usize } else { 0 });
-        Ok(Self { export, targets, rows, unchecked: None, checked: 0, keys, hashers: Default::default() })
+        Ok(Self { export, targets, rows, unchecked: None, checked: 0, rounded: BTreeMap::new(), keys, hashers: Default::default() })
     }
 
     /// Returns the quoted name, the storage and the value of each column of the partition.
@@ -59,7 +64,7 @@ impl<'a> CheckedRows<'a> {
             // A rounded value would select another partition.
             let invalid =
                 |why: String| StepError::permanent(format!("the partition '{}': {why}", column.name));
-            target.check(value, false).map_err(invalid)?;
+            target.check(value, Rounding::Never).map_err(invalid)?;
             partition.push((column.quoted.as_str(), &target.storage, value));
         }
         Ok(partition)
@@ -71,7 +76,10 @@ impl<'a> CheckedRows<'a> {
             if let Some(batch) = self.unchecked.take().filter(|batch| batch.num_rows() > 0) {
                 break batch;
             }
-            let Some(batch) = self.rows.next().await? else { return Ok(None) };
+            let Some(batch) = self.rows.next().await? else {
+                self.warn_of_rounding();
+                return Ok(None);
+            };
             self.unchecked = Some(batch);
         };
         let mut rows = 0;
@@ -85,6 +93,19 @@ impl<'a> CheckedRows<'a> {
         }
         self.unchecked = Some(batch.slice(rows, batch.num_rows() - rows));
         Ok(Some(batch.slice(0, rows)))
+    }
+
+    pub(super) fn has_rounded(&self) -> bool {
+        !self.rounded.is_empty()
+    }
+
+    fn warn_of_rounding(&self) {
+        if self.export.options.allow_rounding {
+            return;
+        }
+        for (&position, &count) in &self.rounded {
+            self.export.context.add_notes(&[self.targets[position].rounding_note(count)]);
+        }
     }
 
     /// Returns the values of a batch, row by row, each with the storage of its column.
@@ -105,7 +126,7 @@ impl<'a> CheckedRows<'a> {
         let (SqlValue::Boolean(flag), Dialect::Mysql) = (value, self.export.source.database.dialect) else {
             return value;
         };
-        let is_label = matches!(target.storage, Storage::Labels { .. }) && target.check(value, false).is_ok();
+        let is_label = matches!(target.storage, Storage::Labels { .. }) && target.check(value, Rounding::Never).is_ok();
         if is_label { value } else { SqlValue::Integer(flag.into()) }
     }
 
@@ -115,7 +136,8 @@ impl<'a> CheckedRows<'a> {
         let number = self.checked;
         let mut key = Vec::new();
         let mut bytes = 0;
-        for ((array, column), target) in batch.columns().iter().zip(&self.export.columns).zip(&self.targets) {
+        for (position, (array, column)) in batch.columns().iter().zip(&self.export.columns).enumerate() {
+            let target = &self.targets[position];
             let invalid =
                 |why: &str| StepError::permanent(format!("row {number}, column '{}': {why}", column.name));
             let value = SqlValue::of(array, column.r#type, row);
@@ -126,9 +148,15 @@ impl<'a> CheckedRows<'a> {
                     Truncated(&expected.text())
                 )));
             }
-            // Rounding could merge two keys.
-            let allow_rounding = self.export.options.allow_rounding && !column.is_key;
-            target.check(self.adapt(value, target), allow_rounding).map_err(|why| invalid(&why))?;
+            let rounding = match (column.is_key, self.export.options.allow_rounding) {
+                // Rounding could merge two keys.
+                (true, _) => Rounding::Never,
+                (false, false) => Rounding::Fractions,
+                (false, true) => Rounding::Any,
+            };
+            if target.check(self.adapt(value, target), rounding).map_err(|why| invalid(&why))? {
+                *self.rounded.entry(position).or_default() += 1;
+            }
             if column.is_key {
                 if value == SqlValue::Null {
                     return Err(invalid("the key of an upsert is missing: filter the rows in a sql step"));

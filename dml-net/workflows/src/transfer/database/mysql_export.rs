@@ -19,6 +19,7 @@ const DUPLICATE_KEY: u16 = 1062;
 const TABLE_ACCESS_DENIED: u16 = 1142;
 const INCOMPLETE_ROLLBACK: u16 = 1196;
 const SUBQUERY_ROWS: u16 = 1242;
+const NOT_FOUND: [u16; 2] = [1049, 1146];
 const PRIMARY_KEY_REQUIRED: [u16; 2] = [1173, 3750];
 const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
 
@@ -47,6 +48,10 @@ const COLUMNS: &str = "
 const UNIQUE_INDEXES: &str = "
     SELECT index_name, COALESCE(column_name, '') FROM information_schema.statistics
     WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND non_unique = 0";
+
+const ANY_INDEX: &str = "
+    SELECT index_name FROM information_schema.statistics
+    WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? LIMIT 1";
 
 /// The tables whose foreign keys act on a deletion from a table, and whether each is that table itself.
 const CASCADES: &str = "
@@ -93,15 +98,14 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
             // TRUNCATE is DDL.
             let (delete, values) = delete_statement(&export.table, &rows)?;
             connection.exec_drop(delete, values).await.map_err(failed)?;
-            refuse_changed_values(connection, export).await?;
+            refuse_changed_values(connection, export, false).await?;
         }
         while let Some(batch) = rows.next().await? {
             let values: Vec<_> =
                 rows.values(&batch).into_iter().map(|(value, storage)| encode(value, storage)).collect();
             connection.exec_drop(insert_statement(export, batch.num_rows()), values).await.map_err(failed)?;
-            if !export.options.allow_rounding {
-                refuse_changed_values(connection, export).await?;
-            }
+            let expects_rounding = rows.has_rounded();
+            refuse_changed_values(connection, export, expects_rounding).await?;
         }
         if relation == Relation::View && !can_roll_back(connection).await.map_err(failed)? {
             export.context.add_notes(&[Note::warning("no-transaction", no_transactions(export.name))]);
@@ -240,12 +244,16 @@ async fn check_cascades(connection: &mut Conn, export: &TableExport<'_>) -> Resu
     let tables: Vec<_> = rows.into_iter().map(|(table, _)| table).collect();
     export.refuse_cascade(&tables)?;
 
-    // An account sees only the foreign keys of its own tables. Unless its privileges cover the schema, perhaps through
+    // A foreign key can refer only to a table with an index.
+    let index = connection.exec_first(ANY_INDEX, (export.schema, export.name)).await;
+    let index: Option<String> = index.map_err(|error| failed(export, &error))?;
+    if index.is_none() {
+        return Ok(());
+    }
+    // An account sees only the foreign keys of its own tables. Unless its privileges cover every schema, perhaps through
     // a role, a missing table is reported as denied. The statement is only prepared.
-    let probe =
-        format!("DELETE FROM {} WHERE FALSE", export.source.qualify(export.schema, "dml_missing_table")?);
-    let prepared = connection.prep(probe).await;
-    if matches!(prepared, Err(Error::Server(report)) if report.code == TABLE_ACCESS_DENIED) {
+    let prepared = connection.prep("DELETE FROM `missing schema`.`missing table` WHERE FALSE").await;
+    if !matches!(prepared, Err(Error::Server(report)) if NOT_FOUND.contains(&report.code)) {
         let message = format!(
             "the account may not see all foreign keys that refer to '{}', and replacing its rows carries out their \
              ON DELETE actions; check them, and then set cascade = true",
@@ -257,8 +265,13 @@ async fn check_cascades(connection: &mut Conn, export: &TableExport<'_>) -> Resu
 }
 
 /// Fails if the server reports that the last statement changed a value, which even strict mode sometimes permits.
-async fn refuse_changed_values(connection: &mut Conn, export: &TableExport<'_>) -> Result<(), StepError> {
-    let warnings = warnings(connection).await.map_err(|error| failed(export, &error))?;
+async fn refuse_changed_values(
+    connection: &mut Conn,
+    export: &TableExport<'_>,
+    expects_rounding: bool,
+) -> Result<(), StepError> {
+    let mut warnings = warnings(connection).await.map_err(|error| failed(export, &error))?;
+    warnings.retain(|(level, ..)| !(expects_rounding && level == "Note"));
     match warnings.iter().find(|(_, code, _)| CHANGED_VALUE.contains(code)) {
         Some((.., message)) => Err(export
             .source
@@ -332,7 +345,9 @@ fn encode(value: SqlValue<'_>, storage: &Storage) -> Value {
     match (value, storage) {
         (SqlValue::Null, _) => Value::NULL,
         (SqlValue::Integer(value), Storage::Fixed { .. }) => Value::Int(value),
-        (SqlValue::Float(value), Storage::Float { is_single: false, .. }) => Value::Double(value),
+        (SqlValue::Float(value), Storage::Float { is_single: false, .. } | Storage::Fixed { scale: 1.. }) => {
+            Value::Double(value)
+        }
         (_, Storage::Float { is_single: true, .. }) => {
             let single = value.text().parse::<f32>().ok().filter(|single| single.is_finite());
             single.map_or_else(|| value.to_string().into(), |single| Value::Double(single.into()))

@@ -213,8 +213,7 @@ pub(super) async fn read(source: Source<'_>, query: &Query, sink: &mut RowSink) 
     // If rows remain, dropping the session cancels the query.
     if read_rows(source, client, &sql, &values, &types, sink).await? {
         deallocate_statements(client).await.map_err(failed)?;
-        client.batch_execute("ROLLBACK").await.map_err(failed)?;
-        session.close();
+        session.end("ROLLBACK").await.map_err(failed)?;
     }
     Ok(())
 }

@@ -90,8 +90,7 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
     if is_new {
         write_rows(client, export, rows).await?;
     }
-    client.batch_execute("COMMIT").await.map_err(failed)?;
-    session.close();
+    session.end("COMMIT").await.map_err(failed)?;
     Ok(is_new)
 }
 
