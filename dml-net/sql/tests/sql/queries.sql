@@ -42,6 +42,7 @@ select id, floor(score) as x, ceil(score) as y, sign(score) as z, cbrt(score) as
 select id, round(score) as x, round(score, 1) as y, round(score, 2) as z from customers;
 select id, round(score / 100) * 100 as x, round(age / 10) * 10 as y from customers;
 -- duckdb: select id, round(score, -2) as x, round(age, -1) as y from customers;
+select id, round(price + 0.05, 2) as x from orders;
 select id, mod(score, 2) as x, mod(age, 3) as y from customers;
 select id, greatest(age, score) as x, least(age, score, 10) as y from customers;
 select id, least(greatest(amount, 0), 10) as x from orders;
@@ -244,7 +245,6 @@ select id, score::integer as x from customers;
 
 -- Rounding
 select id, round(score, -2) as x, round(age, -1) as y from customers;
-select id, round(price + 0.05, 2) as x from orders;
 
 -- Operators and mixed types
 select id, score % 2 as x from customers;
