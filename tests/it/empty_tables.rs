@@ -14,13 +14,14 @@ use dml::{
     Client, ClientError, Peer,
     compute::table::{Limits, OutputFormat, read_rows},
     snapshot::{RestoreOptions, SaveOptions, Snapshot},
-    view::DatasetView,
+    view::{DatasetView, StepState},
 };
 use futures_util::stream;
 
 use crate::{
     common::upload,
     workflow_http::{cluster_with, error, outputs},
+    workflow_support::succeed,
 };
 
 const ALL_TYPES: &str = "i,f,b,t,d,at\n7,0.5,true,a,2026-01-31,2026-01-31T10:00:00\n";
@@ -126,9 +127,55 @@ async fn predictions_have_their_columns_and_training_is_refused() {
         }
     }
 
+    let members = "models = [{ kind = 'logistic' }, { kind = 'decision_tree' }], ensemble.method = 'averaging'";
+    let blend = outputs(&client, &format!("train = {{ dataset = 'some', target = 'y', {members} }}")).await;
+    for dataset in ["some", "none"] {
+        let step = format!("predict = {{ model = {}, dataset = '{dataset}', name = 'of-{dataset}' }}", blend["model"]);
+        outputs(&client, &step).await;
+    }
+    let empty = client.dataset("of-none").await.unwrap();
+    assert_eq!((empty.rows, schema(&empty)), (0, schema(&client.dataset("of-some").await.unwrap())));
+
     let query = "select count(*) as n from a left join b on a.x = b.x where b.y is null";
     let joined =
         outputs(&client, &format!("sql = {{ query = '{query}', tables = {{ a = 'some', b = 'none' }} }}"))
             .await;
     assert_eq!(download(&client, joined["dataset"].as_str().unwrap(), OutputFormat::Csv).await, b"n\n60\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_file_never_takes_a_name_silently() {
+    let cluster = cluster_with("").await;
+    let client = cluster.client();
+    let full = upload(&client, "orders", ALL_TYPES.into()).await;
+    let file = without_rows(ALL_TYPES, OutputFormat::Parquet);
+    client.put_file("quiet.parquet", file.clone(), None).await.unwrap();
+    let refusal = error(&client, "import = { file = 'quiet.parquet', name = 'orders' }").await;
+    assert!(refusal.contains("allow_empty"), "{refusal}");
+    assert_eq!(client.dataset("orders").await.unwrap().id, full.id);
+
+    for (name, warns) in [("new", false), ("orders", true)] {
+        store(&client, name, file.clone()).await.unwrap();
+        let notes = client.get_dataset(name).await.unwrap().notes;
+        assert_eq!(notes.iter().any(|note| note.warning && note.code == "replaced-by-empty"), warns, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn guards_and_fallbacks_for_an_empty_result_still_apply() {
+    let cluster = cluster_with("").await;
+    let client = cluster.client();
+    upload(&client, "orders", ALL_TYPES.into()).await;
+    let start = "name = 'guarded'
+        [steps.fetch]
+        sql = { query = 'select * from o where i < 0', tables.o = 'orders', allow_empty = true }
+        [steps.next]";
+    for (guard, is_null) in [("fetch.rows > 0", false), ("fetch.dataset != null", true)] {
+        let run = succeed(&client, &format!("{start}\nwhen = '{guard}'\nset.x = 1")).await;
+        assert_eq!(run.steps["next"].status.state, StepState::Skipped, "{guard}");
+        assert_eq!(run.steps["fetch"].status.outputs["dataset"].is_null(), is_null, "{guard}");
+    }
+    let fallback = r#"set.table = "${fetch.dataset ?? 'orders'}""#;
+    let run = succeed(&client, &format!("{start}\n{fallback}")).await;
+    assert_eq!(run.steps["next"].status.outputs["table"], "orders");
 }

@@ -1,13 +1,19 @@
 //! The steps that keep bad data and worse models out: `check` and `compare`.
 
-use dml::{compute::table::OutputFormat, net::workflows::check};
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use dml::{
+    compute::table::OutputFormat,
+    net::workflows::{Step, StepContext, StepError, WorkflowOptions, check},
+};
 use serde_json::json;
 
 use crate::{
     common::upload,
     empty_tables::{store, without_rows},
     workflow_http::{cluster_with, error, one_step, outputs},
-    workflow_support::{run, succeed},
+    workflow_support::{cluster, run, succeed},
 };
 
 const ORDERS: &str = "id,shop,amount,day,serial\n\
@@ -76,6 +82,28 @@ fn invalid_rules_are_errors_in_the_definition() {
         let errors = check(&one_step(step)).errors;
         assert!(errors.iter().any(|error| error.message.contains(expected)), "{step}: {errors:?}");
     }
+}
+
+/// A custom kind that returns its arguments.
+struct CustomCheck;
+
+#[async_trait]
+impl Step for CustomCheck {
+    const NAME: &'static str = "check";
+    type Arguments = BTreeMap<String, u64>;
+    type Outputs = BTreeMap<String, u64>;
+
+    async fn run(&self, arguments: Self::Arguments, _: &StepContext) -> Result<Self::Outputs, StepError> {
+        Ok(arguments)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_custom_kind_may_have_the_name_of_a_built_in_one() {
+    let mut options = WorkflowOptions::default();
+    options.add_step(CustomCheck);
+    let cluster = cluster(options).await;
+    assert_eq!(outputs(&cluster.client(), "custom = { kind = 'check', with.n = 1 }").await, json!({"n": 1}));
 }
 
 /// Returns a table in which `y` is `x + offset`.

@@ -2,8 +2,7 @@
 # Run by run.sh, with `dml` on the PATH: `dml dataset import` and `dml dataset export`.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-export DML_DATA=$TRANSFERS_DIRECTORY/dml DML_CONNECTIONS=$TRANSFERS_DIRECTORY/warehouse.toml
-printf '%s\n' '[warehouse]' 'url = { env = "WAREHOUSE_URL" }' 'password = { env = "WAREHOUSE_PASSWORD" }' >"$DML_CONNECTIONS"
+export DML_DATA=$TRANSFERS_DIRECTORY/dml DML_CONNECTIONS=$PWD/examples/workflows/connections.toml
 export WAREHOUSE_URL=postgres://dml@127.0.0.1:$TRANSFERS_POSTGRES_PORT/dml WAREHOUSE_PASSWORD=$TRANSFERS_PASSWORD
 
 # expect EXPRESSION COMMAND...: the Python expression must hold for the command's JSON output, `out`.

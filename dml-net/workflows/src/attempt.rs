@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use crate::{
-    connection::Connections, context::StepContext, definition::CUSTOM, kinds::built_in, log::printable,
+    connection::Connections, context::StepContext, definition::CUSTOM, empty_result, kinds::built_in, log::printable,
     step::StepError, template,
 };
 
@@ -120,11 +120,12 @@ async fn execute(context: &StepContext) -> Result<Value, StepError> {
         .ok_or_else(|| StepError::new(format!("this worker does not know the step '{name}'")))?;
     let arguments = template::render(arguments, kind, &grant.scope).map_err(StepError::permanent)?;
     let result = AssertUnwindSafe(kind.step.run_json(arguments, context)).catch_unwind().await;
-    result.unwrap_or_else(|panic| {
+    let outputs = result.unwrap_or_else(|panic| {
         let message =
             panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         Err(StepError::new(format!("the step panicked: {}", message.unwrap_or("no message"))))
-    })
+    })?;
+    empty_result::hide_if_tested(context, outputs).await
 }
 
 /// Converts a step's result to what the ledger stores, without secrets and within its limits.

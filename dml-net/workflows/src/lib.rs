@@ -10,6 +10,7 @@ mod connection;
 mod context;
 mod definition;
 mod drift;
+mod empty_result;
 mod kinds;
 mod log;
 pub(crate) mod models;

@@ -122,9 +122,37 @@ impl Expression {
         }
         references
     }
+
+    /// Returns `true` if the expression compares a step's output with `null`, or gives it a fallback with `??`.
+    #[doc(hidden)]
+    pub fn tests_for_null(&self, step: &str, output: &str) -> bool {
+        self.root.tests_for_null(step, output, false)
+    }
 }
 
 impl Node {
+    /// `is_tested` is set if an enclosing node tests this node's value.
+    fn tests_for_null(&self, step: &str, output: &str, is_tested: bool) -> bool {
+        let search = |node: &Node, is_tested: bool| node.tests_for_null(step, output, is_tested);
+        let is_null = |node: &Node| matches!(node.kind, NodeKind::Literal(Value::Null));
+        match &self.kind {
+            NodeKind::Literal(_) => false,
+            NodeKind::Name(name) => is_tested && name == step,
+            NodeKind::Field(base, field) => search(base, is_tested && field == output),
+            NodeKind::List(items) => items.iter().any(|item| search(item, is_tested)),
+            NodeKind::Not(operand) | NodeKind::Call(_, operand) => search(operand, false),
+            NodeKind::Binary(Operator::Coalesce, left, right) => search(left, true) || search(right, is_tested),
+            NodeKind::Binary(Operator::Equal | Operator::NotEqual, left, right) => {
+                search(left, is_null(right)) || search(right, is_null(left))
+            }
+            NodeKind::Binary(Operator::Index, base, index) => {
+                let is_other = matches!(&index.kind, NodeKind::Literal(Value::String(field)) if field != output);
+                search(base, is_tested && !is_other) || search(index, false)
+            }
+            NodeKind::Binary(_, left, right) => search(left, false) || search(right, false),
+        }
+    }
+
     /// Returns a chain of names and fields as it was written, for messages.
     fn path(&self) -> String {
         if let NodeKind::Field(base, field) = &self.kind {

@@ -77,3 +77,17 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn null_tests_of_an_output_are_found() {
+    for (source, expected) in [
+        ("a.dataset != null", true),
+        ("b.ok and not (null == a['dataset'])", true),
+        ("b.dataset ?? a.dataset[0] ?? 'old'", true),
+        ("b.dataset ?? a.dataset", false),
+        ("a.dataset != b.dataset", false),
+        ("(a.rows ?? 0) > 0 and a['error'] == null", false),
+    ] {
+        assert_eq!(source.parse::<Expression>().unwrap().tests_for_null("a", "dataset"), expected, "{source}");
+    }
+}

@@ -16,6 +16,7 @@ use dml_core::{
 };
 use dml_net_client::link::{LinkError, Upload};
 use dml_net_protocol::{
+    format::counted,
     ledger::Consistency,
     problem::Problem,
     routes::FILE_PREFIX,
@@ -135,6 +136,12 @@ impl TableImport {
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
         }
+        if dataset.rows == 0
+            && let Some(name) = &name
+            && let Some(warning) = replacement_warning(cx, name).await?
+        {
+            notes.insert(0, warning);
+        }
         if let Some(model) = &self.model {
             model.check_failures(&dataset)?;
             let names = dataset.columns.iter().map(|column| column.name.as_str());
@@ -184,6 +191,22 @@ impl TableImport {
         details.formats = formats;
         Ok(details)
     }
+}
+
+/// Returns the warning for a table without rows that is about to take `name` from a dataset that has rows.
+async fn replacement_warning(cx: &Context, name: &str) -> Result<Option<Note>, Problem> {
+    let id = match resolve_id(cx, RecordKind::Dataset, name).await {
+        Ok(id) => id,
+        Err(problem) if problem.status < 500 => return Ok(None),
+        Err(problem) => return Err(problem),
+    };
+    let rows = fetch(cx, id).await?.view.rows;
+    let message = format!(
+        "the table has no rows, and takes the name '{name}' from the dataset {}, which has {}",
+        id.short(),
+        counted(rows, "row")
+    );
+    Ok((rows > 0).then(|| Note::warning("replaced-by-empty", message)))
 }
 
 /// Creates the record of a dataset whose chunks went to `destination`.
