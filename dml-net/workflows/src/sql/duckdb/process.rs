@@ -71,11 +71,15 @@ impl<'a> Process<'a> {
         let threads = self.limits.threads;
         let buffers = self.limits.buffer_bytes();
         let disk = self.limits.query.disk;
+        // By default, the allocator keeps hundreds of megabytes of freed memory, which would count toward the limit.
+        let retained = self.limits.memory / 16;
         // The directories cannot be set once external access is off.
         let settings = format!(
             "set autoinstall_known_extensions = false; set autoload_known_extensions = false;
              set allow_community_extensions = false; set allow_persistent_secrets = false;
              set TimeZone = 'UTC'; set threads = {threads}; set memory_limit = '{buffers}B';
+             set allocator_flush_threshold = '{retained}B';
+             set allocator_bulk_deallocation_flush_threshold = '{retained}B';
              set temp_directory = 'spill'; set max_temp_directory_size = '{disk}B';
              set enable_external_file_cache = false; set allowed_directories = [{directory}];
              set enable_external_access = false; set lock_configuration = true;
@@ -101,7 +105,8 @@ impl<'a> Process<'a> {
 
     pub(super) async fn rows<T: DeserializeOwned>(&mut self, select: &str) -> Result<Vec<T>, StepError> {
         let response = self.execute(select).await?;
-        let rows: Result<Vec<T>, _> = serde_json::Deserializer::from_str(&response).into_iter().collect();
+        let rows: Result<Vec<T>, _> =
+            serde_json::Deserializer::from_str(&response).into_iter::<T>().collect();
         rows.map_err(|error| unusable(self.program, &error.to_string()))
     }
 

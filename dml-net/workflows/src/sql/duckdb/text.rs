@@ -144,7 +144,9 @@ impl<'a> QueryText<'a> {
         if first_key.is_any(&["all"]) {
             return Some(self.text.into());
         }
-        Some(self.insert_keys(self.limit().unwrap_or(self.text.len()), ",", columns))
+        let end = self.limit().unwrap_or(self.text.len());
+        let last = self.lexemes.iter().rfind(|lexeme| lexeme.bytes.end <= end)?;
+        Some(self.insert_keys(end, if last.text == "," { "" } else { "," }, columns))
     }
 
     /// Returns the query with a sort by all columns before its `LIMIT`, which would otherwise keep arbitrary rows.
@@ -165,7 +167,7 @@ impl<'a> QueryText<'a> {
 pub fn duckdb_tables(query: &str) -> Vec<String> {
     let Ok(QueryText { lexemes, .. }) = QueryText::check(query) else { return Vec::new() };
     let mut tables = Vec::<String>::new();
-    let mut defined = Vec::new();
+    let mut defined = Vec::<&str>::new();
     // The depths at which a FROM clause is open.
     let mut from_depths = BTreeSet::<usize>::new();
     let mut expects_table = false;
