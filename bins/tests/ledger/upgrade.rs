@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use super::{Acknowledged, TIMEOUT, request, wait_for_voters};
 use crate::support::{
     checks::{ask, nodes, routing, until},
-    cluster::{DB, DbCluster, Process, WORKER, read_back, responds_ok, table, upload},
+    cluster::{DB, DML, DbCluster, Process, WORKER, program, read_back, responds_ok, table, upload},
     http,
 };
 
@@ -45,6 +45,14 @@ fn request_effort(worker: SocketAddr) -> u16 {
     http::send(worker, "POST", "/v1/trainings", "application/json", training.to_string().as_bytes(), TIMEOUT)
         .unwrap()
         .0
+}
+
+/// Stores a feature set with the current CLI, or returns its error message.
+fn put_feature_set(worker: SocketAddr, query: &str) -> Result<(), String> {
+    let url = format!("http://{worker}");
+    let arguments = ["--cluster", url.as_str(), "features", "put", "f", query, "--example", "t0"];
+    let output = program(DML).args(arguments).output().unwrap();
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
 }
 
 fn predict(worker: SocketAddr, model: &str, number: usize) -> Vec<u8> {
@@ -113,6 +121,9 @@ fn from_0_2_0() {
         for api in [*old_api, *new_api] {
             acknowledged.put(api, format!("through {api} with {upgraded} nodes upgraded")).unwrap();
             acknowledged.verify(api);
+            put_feature_set(api, "select ln(x + 1) as x from input").unwrap();
+            let refusal = put_feature_set(api, "select lower(class) as x from input").unwrap_err();
+            assert!(refusal.contains("feature level 3"), "{refusal}");
             let rows = json!({"rows": [{"x": 3, "n": 0}]});
             let served = send(api, "POST", "/v1/deployments/early/predict", &rows);
             assert_eq!(
@@ -195,6 +206,7 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
         wait_for_load();
     });
     assert_eq!(request_effort(new_api), 202);
+    until(TIMEOUT, "format 2 is accepted", || put_feature_set(new_api, "select lower(class) as x from input"));
     let selected: Value =
         serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
             .unwrap();
