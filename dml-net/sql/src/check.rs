@@ -2,6 +2,7 @@
 //!
 //! It runs after SQLite has accepted the query. Types follow from the query, the tables' types and the parameters alone.
 //! Many traps matter only for some values, so the checker probes the loaded tables before it warns of them.
+//! The later rows of a feature set are unknown, so its example can confirm a trap but never rule one out.
 
 #![allow(clippy::wildcard_enum_match_arm, reason = "the syntax tree has the variants of every SQL dialect")]
 
@@ -10,6 +11,7 @@ mod comparisons;
 mod conversions;
 mod dates;
 mod expressions;
+mod hazards;
 mod probes;
 mod queries;
 mod scope;
@@ -28,6 +30,7 @@ use dml_compute::table::Note;
 use dml_core::ColumnType;
 use dml_net_protocol::problem::Problem;
 use serde_json::Value as Json;
+use sqlparser::ast::Expr;
 
 pub(super) use self::comparisons::{INSTANT_COLLATION, compare_instants};
 use self::{
@@ -37,6 +40,8 @@ use self::{
 use crate::{
     bad_sql,
     database::Database,
+    functions::Dialect,
+    monitor::{Hazard, Monitor},
     syntax::{Token, parse, tokenize},
 };
 
@@ -45,7 +50,7 @@ const MAX_DEPTH: usize = 1_000;
 const MAX_STEPS: usize = 500_000;
 
 /// The number of warnings, and of refusals, that are kept.
-const MAX_FINDINGS: usize = 20;
+pub(super) const MAX_FINDINGS: usize = 20;
 
 /// The number of characters of an expression that a message quotes.
 const EXCERPT_CHARS: usize = 100;
@@ -59,6 +64,9 @@ pub(super) struct Analysis {
     pub(super) warnings: Vec<Note>,
     /// The offsets of the ends of the operands that need [`INSTANT_COLLATION`].
     pub(super) collations: BTreeSet<usize>,
+    pub(super) monitor: Monitor,
+    /// True if the dialect can change the result.
+    pub(super) depends_on_dialect: bool,
     /// True if a column of months or times of day is used as text.
     pub(super) has_partial_dates: bool,
     /// True if some of the query was not checked.
@@ -99,6 +107,10 @@ struct Checker<'a> {
     /// True once a condition was seen, which may keep a table's values from reaching an expression.
     has_conditions: bool,
     probes: BTreeMap<String, Option<String>>,
+    /// The number of rows that probes may still read.
+    probe_budget: usize,
+    /// The expressions to monitor, by their addresses.
+    hazards: BTreeMap<(*const Expr, Hazard), &'a Expr>,
     /// The limit or the cancellation that stopped a probe.
     failure: Option<Problem>,
     depth: usize,
@@ -119,6 +131,8 @@ pub(super) fn analyze(database: &Database, query: &str, purpose: Purpose<'_>) ->
         common_tables: Vec::new(),
         has_conditions: false,
         probes: BTreeMap::new(),
+        probe_budget: probes::budget(database),
+        hazards: BTreeMap::new(),
         failure: None,
         depth: 0,
         steps: 0,
@@ -127,6 +141,9 @@ pub(super) fn analyze(database: &Database, query: &str, purpose: Purpose<'_>) ->
     };
     let result = tree.as_deref().map(|tree| checker.query(tree, false));
     let is_complete = !checker.is_exhausted() && !checker.analysis.is_incomplete;
+    if is_complete {
+        checker.monitor_hazards();
+    }
     let mut analysis = checker.analysis;
     if let Some(result) = result.filter(|_| is_complete) {
         analysis.types = result.columns.iter().map(|column| column.value.r#type.column_type()).collect();
@@ -159,8 +176,20 @@ impl Checker<'_> {
     }
 
     fn add_warning(&mut self, warning: Note) {
-        if !self.analysis.warnings.contains(&warning) {
+        if self.analysis.warnings.len() < MAX_FINDINGS && !self.analysis.warnings.contains(&warning) {
             self.analysis.warnings.push(warning);
+        }
+    }
+
+    fn is_feature_set(&self) -> bool {
+        matches!(self.purpose, Purpose::FeatureSet)
+    }
+
+    /// Records an expression that only the current dialect gets right, and warns of it in the original one.
+    fn require_current_dialect(&mut self, code: &str, place: &dyn Display, fault: &str) {
+        self.analysis.depends_on_dialect = true;
+        if self.database.dialect == Dialect::Original {
+            self.warn(code, place, &format!("{fault} in this version of the feature set: store it again"));
         }
     }
 

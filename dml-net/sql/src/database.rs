@@ -207,6 +207,7 @@ impl Database {
             Some(SqliteCode::CannotOpen | SqliteCode::SystemIoFailure) => Problem::unavailable(format!(
                 "cannot write a temporary file for the query ({error}): set TMPDIR to a writable directory"
             )),
+            Some(_) if functions::is_over_limit(&error) => over_limit(error.to_string()),
             Some(_) | None => bad_sql(error.to_string()),
         }
     }

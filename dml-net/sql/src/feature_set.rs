@@ -8,7 +8,7 @@ use std::{
 use arrow_array::{ArrayRef, RecordBatch, new_null_array};
 use arrow_schema::DataType;
 use dml_compute::table::{InputColumn, Note};
-use dml_core::{ColumnType, ErrorCode};
+use dml_core::{ColumnType, ErrorCode, Feature};
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
@@ -37,8 +37,9 @@ pub const MAX_FEATURE_SET_BYTES: u64 = 1 << 20;
 const ORIGINAL_FORMAT: u32 = 1;
 const FORMAT: u32 = 2;
 
-/// The functions whose results depend on the dialect. A query without them keeps the format that older nodes can read.
-const REVISED_FUNCTIONS: [&str; 3] = ["lower", "upper", "round"];
+/// The registered functions that every reader of the original format has.
+const ORIGINAL_FUNCTIONS: &str = "pi ln log log10 log2 log1p exp sqrt floor ceil ceiling trunc sin cos tan asin acos atan \
+    tanh radians degrees pow power mod atan2 lower upper date time datetime julianday unixepoch strftime timediff";
 
 /// The table that the query reads.
 const TABLE: &str = "input";
@@ -107,18 +108,16 @@ impl FeatureSet {
                 .ok_or_else(|| bad_feature_set(format!("the column '{name}' has an unsupported type")))
         });
         let inputs = inputs.collect::<Result<_, _>>()?;
-        let is_revised = |name: String| REVISED_FUNCTIONS.contains(&name.as_str());
-        let calls_revised =
-            tokenize(query).windows(2).any(|pair| pair[1].is("(") && pair[0].name().is_some_and(is_revised));
-        let format = if calls_revised { FORMAT } else { ORIGINAL_FORMAT };
-        let mut set = Self { format, query: query.into(), inputs, outputs: Vec::new() };
+        let mut set = Self { format: FORMAT, query: query.into(), inputs, outputs: Vec::new() };
         let (columns, analysis, rows) = on_query_thread(|| {
             let (columns, analysis) = set.analyze(example, types)?;
-            Ok((
-                columns,
-                analysis.accepted()?,
-                set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?,
-            ))
+            let analysis = analysis.accepted()?;
+            // Where possible, keep the format that older nodes can read.
+            if !(analysis.depends_on_dialect || analysis.is_incomplete || set.calls_added_function()?) {
+                set.format = ORIGINAL_FORMAT;
+            }
+            let rows = set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?;
+            Ok((columns, analysis, rows))
         })?;
         for (position, (column, values)) in columns.iter().zip(rows.columns()).enumerate() {
             let mut evidence = TypeEvidence::default();
@@ -135,7 +134,26 @@ impl FeatureSet {
         Ok(set)
     }
 
-    /// Returns the warnings for the query, given some raw rows. This blocks.
+    fn calls_added_function(&self) -> Result<bool, Problem> {
+        let database = self.database(0)?;
+        let mut list = database.prepare("select name from pragma_function_list where not builtin")?;
+        let names = list.query_map([], |row| row.get::<_, String>(0));
+        let mut added: BTreeSet<String> =
+            names.and_then(Iterator::collect).map_err(|error| database.problem(error))?;
+        added.retain(|name| !ORIGINAL_FUNCTIONS.split(' ').any(|original| original == name.as_str()));
+        let tokens = tokenize(&self.query);
+        Ok(tokens
+            .windows(2)
+            .any(|pair| pair[1].is("(") && pair[0].name().is_some_and(|name| added.contains(&name))))
+    }
+
+    /// Returns what every node must support before the definition is stored.
+    #[doc(hidden)]
+    pub fn required_feature(&self) -> Option<Feature> {
+        (self.format > ORIGINAL_FORMAT).then_some(Feature::FeatureSet2)
+    }
+
+    /// Returns the warnings for the query. The raw `rows` can add to them, but cannot rule one out. This blocks.
     ///
     /// A stored query that [`Self::define`] would refuse gets a warning too, because its models depend on what it computes.
     pub fn warnings(&self, rows: &RecordBatch) -> Result<Vec<Note>, Problem> {

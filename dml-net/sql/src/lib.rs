@@ -10,6 +10,7 @@ mod formats;
 mod functions;
 mod limits;
 mod marker;
+mod monitor;
 mod query;
 mod result;
 mod subqueries;

@@ -5,7 +5,8 @@ use std::{
     time::Duration,
 };
 
-use dml_core::ColumnType;
+use dml_compute::table::Note;
+use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::problem::Problem;
 use rusqlite::Statement;
 use serde_json::Value as Json;
@@ -73,7 +74,7 @@ pub fn placeholders(query: &str) -> BTreeSet<&str> {
 /// Reports the errors that can be found without knowing the columns of the `tables`.
 #[doc(hidden)]
 pub fn check_query(query: &str, tables: &[String]) -> Result<(), Problem> {
-    let sql = rewrite(query, &check_text(query)?, &BTreeSet::new());
+    let sql = rewrite(query, &check_text(query)?, BTreeMap::new());
     let is_certain = |problem: &Problem| SCHEMA_FREE_ERRORS.iter().any(|part| problem.detail.contains(part));
     let compiled = on_query_thread(|| {
         let mut database =
@@ -161,21 +162,18 @@ fn check_text(query: &str) -> Result<Vec<Token<'_>>, Problem> {
 /// Makes `/` divide exactly, where SQLite would truncate the quotient of two integers. `*` has the same precedence
 /// and associativity, so the extra factor changes nothing else. A trailing `;` or comment is dropped.
 ///
-/// The tokens that end at the offsets in `collations` get [`INSTANT_COLLATION`].
-fn rewrite(query: &str, tokens: &[Token<'_>], collations: &BTreeSet<usize>) -> String {
+/// `insertions` has further text to insert, by its offset in the query.
+fn rewrite(query: &str, tokens: &[Token<'_>], mut insertions: BTreeMap<usize, String>) -> String {
+    for token in tokens.iter().filter(|token| token.is("/")) {
+        insertions.entry(token.offset).or_default().push_str(" * 1.0 ");
+    }
     let mut sql = String::new();
     let mut copied = 0;
-    for token in tokens {
-        sql.push_str(&query[copied..token.offset]);
-        if token.is("/") {
-            sql.push_str(" * 1.0 ");
-        }
-        sql.push_str(token.text);
-        copied = token.end();
-        if collations.contains(&copied) {
-            sql.extend([" collate ", INSTANT_COLLATION, " "]);
-        }
+    for (offset, text) in insertions {
+        sql.extend([&query[copied..offset], text.as_str()]);
+        copied = offset;
     }
+    sql.push_str(&query[copied..tokens.last().map_or(copied, Token::end)]);
     sql
 }
 
@@ -187,15 +185,35 @@ impl Database {
         bindings: &BTreeMap<String, Json>,
     ) -> Result<(PreparedQuery<'_>, Analysis), Problem> {
         let mut prepared = self.prepare_query(query)?;
-        let analysis = analyze(self, query, Purpose::Step(bindings))?.accepted()?;
+        let mut analysis = analyze(self, query, Purpose::Step(bindings))?.accepted()?;
         if analysis.has_partial_dates {
             // The query may have been written when uploads kept months and times of day as text.
             self.set_collation(time::COLLATION, time::compare_partial)?;
         }
+        let tokens = check_text(query)?;
+        let mut insertions: BTreeMap<usize, String> =
+            analysis.collations.iter().map(|end| (*end, format!(" collate {INSTANT_COLLATION} "))).collect();
         if analysis.has_partial_dates || !analysis.collations.is_empty() {
             self.set_collation(INSTANT_COLLATION, compare_instants)?;
-            prepared.sql = rewrite(query, &check_text(query)?, &analysis.collations);
+            prepared.sql = rewrite(query, &tokens, insertions.clone());
             prepared.statement = self.prepare(&prepared.sql)?;
+        }
+        if !analysis.monitor.is_empty() {
+            analysis.monitor.register(&self.connection).map_err(|error| self.problem(error))?;
+            analysis.monitor.instrument(&mut insertions);
+            let sql = rewrite(query, &tokens, insertions);
+            match self.prepare(&sql) {
+                Ok(statement) => {
+                    prepared.statement = statement;
+                    prepared.sql = sql;
+                }
+                // The query may refer to a column by the text of its expression.
+                Err(problem) if problem.is(ErrorCode::BadSql) => analysis.warnings.push(Note::warning(
+                    "sql-unchecked",
+                    "the query cannot be checked for division by zero and overflow: name its computed columns with AS",
+                )),
+                Err(problem) => return Err(problem),
+            }
         }
         if let Some(sql) = self.index_subqueries(&prepared.sql)? {
             prepared.statement = self.prepare(&sql)?;
@@ -227,7 +245,7 @@ impl Database {
                 declared_type: declared,
             });
         }
-        let sql = rewrite(query, &tokens, &BTreeSet::new());
+        let sql = rewrite(query, &tokens, BTreeMap::new());
         let statement = if tokens.iter().any(|token| token.is("/")) { self.prepare(&sql)? } else { original };
         Ok(PreparedQuery { statement, sql, columns })
     }

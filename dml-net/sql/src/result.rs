@@ -12,7 +12,10 @@ use dml_net_protocol::{format::count, problem::Problem};
 use rusqlite::types::ValueRef;
 use serde_json::Value as Json;
 
-use crate::{database::Database, limits::QueryLimits, over_limit, time::temporal_type, values::RowBuffer};
+use crate::{
+    check::MAX_FINDINGS, database::Database, limits::QueryLimits, over_limit, time::temporal_type,
+    values::RowBuffer,
+};
 
 /// The size of the buffered values at which a batch ends.
 const BATCH_BYTES: usize = 4 << 20;
@@ -73,6 +76,8 @@ impl Database {
             }
         }
         drop(insert);
+        let remaining = MAX_FINDINGS.saturating_sub(analysis.warnings.len());
+        analysis.warnings.extend(analysis.monitor.warnings().take(remaining));
         let mut columns = Vec::new();
         for (position, (column, evidence)) in prepared.columns.iter().zip(evidence).enumerate() {
             let inferred = analysis.column_type(position).or(column.declared_type);

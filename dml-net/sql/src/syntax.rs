@@ -1,5 +1,6 @@
 //! The tokens and the syntax tree of a query, from `sqlparser`.
 
+mod extent;
 mod grammar;
 
 use sqlparser::{
@@ -10,6 +11,7 @@ use sqlparser::{
     tokenizer::{Location, Token as Lexeme, TokenWithSpan, Tokenizer},
 };
 
+pub(super) use self::extent::extent;
 use self::grammar::{Grammar, KEYWORDS};
 
 /// The depth of nesting at which the parser gives up.

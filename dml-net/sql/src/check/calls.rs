@@ -9,7 +9,6 @@ use super::{
     tables::unqualified,
     types::{Case, Type, Typed},
 };
-use crate::functions::Dialect;
 
 /// What a function converts its arguments to.
 #[derive(Clone, Copy)]
@@ -115,6 +114,9 @@ impl<'a> Checker<'a> {
         self.has_conditions |= call.filter.is_some() || is_among(&name, "iif if");
         let filter = call.filter.as_deref().map(|condition| self.condition(condition));
         let (operands, arguments) = self.arguments(&list.args);
+        if name == "mod" && arguments.len() == 2 {
+            self.check_divisor(operands[1], &arguments[1]);
+        }
         for clause in &list.clauses {
             if let FunctionArgumentClause::OrderBy(order) = clause {
                 self.sort_keys(order);
@@ -125,8 +127,9 @@ impl<'a> Checker<'a> {
             None => self.scope.group_keys.is_empty() && self.has_conditions,
         };
         let mut value = match self.aggregate(call, &name, &arguments) {
-            Some(mut value) => {
-                value.is_nullable |= may_be_empty || filter.is_some();
+            Some(value) => {
+                let is_shifted = is_among(&name, "lag lead") && arguments.len() < 3;
+                let value = value.padded(may_be_empty || filter.is_some() || is_shifted);
                 if call.over.is_none() {
                     self.scope.has_aggregate = true;
                     self.scope.uses.truncate(uses);
@@ -141,10 +144,7 @@ impl<'a> Checker<'a> {
         if is_among(&name, NEVER_NULL) {
             value.is_nullable = false;
         } else if !value.is_nullable && is_among(&name, PARTIAL) {
-            let is_null = Typed::derive(Type::Boolean, std::slice::from_ref(&value), |sql| {
-                format!("{} is null", sql[0])
-            });
-            value.is_nullable = call.over.is_some() || self.may_have(&is_null, "v");
+            value.is_nullable = call.over.is_some() || self.may_be_null(&value);
         }
         if is_among(&name, FORMATTERS) { self.narrow_text(value) } else { value }
     }
@@ -180,9 +180,8 @@ impl<'a> Checker<'a> {
                 self.common_type(call, &[value.clone(), default.clone()])
             }
             (_, [value, ..]) if is_among(name, SELECTORS) => {
-                let is_nullable = result.is_nullable || matches!(name, "lag" | "lead");
                 return Some(Typed {
-                    is_nullable,
+                    is_nullable: result.is_nullable,
                     has_affinity: false,
                     collation: None,
                     ..value.clone().within(result.id)
@@ -223,7 +222,12 @@ impl<'a> Checker<'a> {
                     // The function takes the collation of the first argument that has one.
                     self.compare(call, &BinaryOperator::Eq, &left, &right, &operands[..1]);
                 }
-                return Typed { is_nullable: true, ..Typed::call(value.r#type, name, arguments) };
+                let is_never_zero = other.is_constant() && self.probe(other, "v = 0") == Some(true);
+                return Typed {
+                    is_nullable: true,
+                    is_never_zero,
+                    ..Typed::call(value.r#type, name, arguments)
+                };
             }
             ("lower" | "upper", [value]) => return self.change_case(call, name, value),
             ("likely" | "unlikely" | "likelihood", [value, ..]) => value.r#type,
@@ -259,12 +263,8 @@ impl<'a> Checker<'a> {
 
     fn change_case(&mut self, call: &Function, name: &str, value: &Typed) -> Typed {
         self.use_as_text(call, value);
-        if self.database.dialect == Dialect::Original && self.has(value, "length(v) <> octet_length(v)") {
-            self.warn(
-                "sql-case",
-                call,
-                "changes only ASCII letters in this version of the feature set: store it again",
-            );
+        if self.is_feature_set() {
+            self.require_current_dialect("sql-case", call, "changes only ASCII letters");
         }
         let case = if name == "lower" { Case::Lower } else { Case::Upper };
         Typed { case: Some(case), ..Typed::call(Type::Text, name, std::slice::from_ref(value)) }
@@ -273,11 +273,11 @@ impl<'a> Checker<'a> {
     fn round(&mut self, call: &Function, value: &Typed, digits: Option<&Typed>) -> Type {
         self.use_as_number(call, value);
         let Some(digits) = digits else { return Type::Whole };
-        if self.database.dialect == Dialect::Original && self.has(digits, "v < 0") {
+        if self.may_have(digits, "v < 0") {
             self.warn(
                 "sql-conversion",
                 call,
-                "ignores negative digits in this version of the feature set: store it again",
+                "ignores negative digits: for hundreds, write round(x / 100) * 100",
             );
         }
         if digits.is_constant() && !self.may_have(digits, "v > 0") { Type::Whole } else { Type::Float }

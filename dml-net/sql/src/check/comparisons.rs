@@ -5,11 +5,11 @@ use std::{borrow::Cow, cmp::Ordering, fmt::Display};
 use sqlparser::ast::{BinaryOperator, Expr, InTarget};
 
 use super::{
-    Checker, Purpose,
+    Checker,
     probes::IS_NO_NUMBER,
     types::{Case, Collation, Type, Typed, quote},
 };
-use crate::{functions::Dialect, syntax::Token, time::parse_instant};
+use crate::{syntax::extent, time::parse_instant};
 
 /// The collation that is added to comparisons of computed dates.
 pub(crate) const INSTANT_COLLATION: &str = "instant";
@@ -122,7 +122,7 @@ impl<'a> Checker<'a> {
             for (value, other) in [(left, right), (right, left)] {
                 if value.r#type == Type::Unknown
                     && other.r#type.is_text()
-                    && self.has(value, "typeof(v) <> 'text'")
+                    && self.suspects(value, "typeof(v) <> 'text'")
                 {
                     self.compare_with_number(place, op, value, other);
                 }
@@ -148,7 +148,7 @@ impl<'a> Checker<'a> {
             BinaryOperator::Eq | BinaryOperator::NotEq | BinaryOperator::Is | BinaryOperator::IsNot
         );
         let is_wrong = if other.r#type == Type::Unknown {
-            self.has(other, "typeof(v) = 'text'")
+            self.suspects(other, "typeof(v) = 'text'")
         } else if number.has_affinity {
             other.r#type != Type::Digits && self.may_have(other, IS_NO_NUMBER)
         } else if other.has_affinity && is_equality && number.r#type == Type::Integer {
@@ -189,13 +189,13 @@ impl<'a> Checker<'a> {
             if !self.check_compared_string(place, time, other, allows_prefix) {
                 return;
             }
-            if self.database.dialect == Dialect::Original
+            if self.is_feature_set()
                 && self.may_have(other, "substr(v, 11) glob '*[+-]*' or v glob '*.[0-9][0-9][0-9][0-9]*'")
             {
-                self.warn(
+                self.require_current_dialect(
                     "sql-dates",
                     place,
-                    "misreads a time with an offset or microseconds: put the string in datetime(x)",
+                    "misreads a time with an offset or microseconds",
                 );
             }
         }
@@ -204,10 +204,12 @@ impl<'a> Checker<'a> {
         if is_chronological || is_plain(left) && is_plain(right) {
             return;
         }
-        if matches!(self.purpose, Purpose::Step(_))
-            && let Some(end) = operands.iter().rev().find_map(|operand| end_of(operand, &self.tokens))
+        // A subquery may be a row value, which takes no collation.
+        let mut scalars = operands.iter().rev().filter(|operand| !matches!(operand, Expr::Subquery(_)));
+        if !self.is_feature_set()
+            && let Some(bytes) = scalars.find_map(|operand| extent(operand, &self.tokens))
         {
-            self.analysis.collations.insert(end);
+            self.analysis.collations.insert(bytes.end);
         } else {
             self.warn(
                 "sql-dates",
@@ -275,30 +277,4 @@ fn predicate(operands: &[Typed], has_sample: bool, render: impl Fn(&[String]) ->
         value.sample = None;
     }
     value
-}
-
-/// Returns the offset in the query at which `COLLATE` applies to an operand. The syntax tree has exact positions only
-/// for single tokens.
-fn end_of(operand: &Expr, tokens: &[Token<'_>]) -> Option<usize> {
-    let span = match operand {
-        Expr::Nested(inner) | Expr::BinaryOp { right: inner, .. } => return end_of(inner, tokens),
-        Expr::Value(literal) => literal.span,
-        Expr::Identifier(name) => name.span,
-        Expr::CompoundIdentifier(parts) => parts.last()?.span,
-        Expr::Case { end_token, .. } => end_token.0.span,
-        Expr::Function(call) if call.filter.is_none() && call.over.is_none() => {
-            call.name.0.last()?.as_ident()?.span
-        }
-        _ => return None,
-    };
-    let at = tokens.binary_search_by_key(&span.start, |token| token.location).ok()?;
-    if !matches!(operand, Expr::Function(_)) {
-        return Some(tokens[at].end());
-    }
-    let mut depth = 0;
-    let closing = tokens[at + 1..].iter().find(|token| {
-        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
-        depth == 0
-    });
-    closing.map(|token| token.end())
 }

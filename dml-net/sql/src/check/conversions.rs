@@ -24,10 +24,12 @@ impl Checker<'_> {
             match self.probe(value, IS_NO_NUMBER) {
                 Some(false) => {}
                 // A condition that the probe lacks may select just the numbers, if there are any.
-                Some(true) if !self.has_conditions || !self.has(value, &format!("not {IS_NO_NUMBER}")) => {
+                Some(true)
+                    if !self.has_conditions || !self.may_have(value, &format!("not {IS_NO_NUMBER}")) =>
+                {
                     self.refuse(place, TEXT_AS_NUMBER)
                 }
-                None if value.r#type == Type::Unknown => {}
+                None if value.r#type == Type::Unknown && value.rows().is_none() => {}
                 Some(true) | None => self.warn("sql-conversion", place, TEXT_AS_NUMBER),
             }
         }
@@ -83,11 +85,15 @@ impl Checker<'_> {
         arguments: &[Typed],
         results: &[Typed],
     ) -> Typed {
+        let value = Typed::call(self.common_type(place, results), name, arguments);
+        // A probe would miss the branch that the added nulls take.
+        let is_padded = arguments.iter().filter_map(Typed::rows).any(|rows| rows.is_padded);
         Typed {
+            sample: value.sample.clone().filter(|_| !is_padded),
             is_nullable: results.iter().any(|value| value.is_nullable),
             origin: results.first().and_then(|value| value.origin.clone()),
             example: None,
-            ..Typed::call(self.common_type(place, results), name, arguments)
+            ..value
         }
     }
 
@@ -132,7 +138,7 @@ impl Checker<'_> {
         if value.r#type.is_temporal() {
             self.refuse(place, DATE_AS_NUMBER);
         } else if matches!(value.r#type, Type::Text | Type::Unknown)
-            && self.probe(value, IS_NO_NUMBER).unwrap_or(value.r#type == Type::Text)
+            && self.probe(value, IS_NO_NUMBER).unwrap_or(value.r#type == Type::Text || value.rows().is_some())
         {
             let message = "turns text that is not a number into 0 or its leading digits: clean it with replace() or nullif() first";
             self.warn("sql-conversion", place, message);
@@ -156,9 +162,12 @@ impl Checker<'_> {
     }
 
     fn check_boolean_cast(&mut self, place: &dyn Display, value: &Typed) {
-        if value.r#type != Type::Boolean && self.may_have(value, "v not in (0, 1, '0', '1')") {
+        let is_no_boolean = "v not in (0, 1, '0', '1')";
+        if value.r#type != Type::Boolean && self.may_have(value, is_no_boolean) {
             let message = "keeps a number as it is, and reads 'true' as 0: write x <> 0 or x = 'true'";
-            if value.r#type.is_text() || value.r#type.is_temporal() {
+            if value.r#type.is_text() && self.probe(value, is_no_boolean).is_some()
+                || value.r#type.is_temporal()
+            {
                 self.refuse(place, message);
             } else {
                 self.warn("sql-conversion", place, message);

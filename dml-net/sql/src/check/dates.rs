@@ -8,11 +8,10 @@ use super::{
     Checker,
     types::{Type, Typed},
 };
-use crate::functions::Dialect;
 
 /// SQLite reads a numeric string as a Julian day, and moves February 30 into March.
 const IS_NO_TIME: &str = "julianday(v) is null or cast(v as numeric) = v \
-    or v glob '????-*' and date(substr(v, 1, 10), '+0 days') <> substr(v, 1, 10)";
+    or v glob '????-*' and substr(v, 9, 2) > '28' and date(substr(v, 1, 10), '+0 days') <> substr(v, 1, 10)";
 
 /// The modifiers that say how to read a number.
 const NUMBER_MODIFIERS: [&str; 3] = ["unixepoch", "julianday", "auto"];
@@ -81,8 +80,8 @@ impl Checker<'_> {
             if self.may_have(argument, is_invalid) {
                 self.refuse(place, message);
             }
-        } else if self.database.dialect == Dialect::Original && self.may_have(argument, is_invalid) {
-            self.warn("sql-dates", place, message);
+        } else {
+            self.require_current_dialect("sql-dates", place, "is null for an unknown format or modifier");
         }
     }
 
@@ -97,8 +96,9 @@ impl Checker<'_> {
                 self.use_as_number(place, time);
             }
         } else if time.r#type.is_number() {
+            let is_suspect = time.r#type == Type::Integer || time.origin.is_some();
             // These are the Julian days of the years 0 to 9999.
-            if self.probe(time, "v not between 1721059 and 5373485").unwrap_or(time.r#type == Type::Integer) {
+            if self.probe(time, "v not between 1721059 and 5373485").unwrap_or(is_suspect) {
                 let message = "reads a number as a Julian day: add the modifier 'unixepoch' for seconds since 1970, or \
                                write make_date(year, month, day)";
                 self.warn("sql-dates", place, message);
@@ -142,7 +142,13 @@ impl Checker<'_> {
         let mut arguments = vec![time.clone()];
         arguments.extend_from_slice(&modifiers[..=position]);
         let overflows = Typed::derive(Type::Boolean, &arguments, |sql| {
-            format!("date({0}) <> date({0}, 'floor')", sql.join(", "))
+            let differs = format!("date({0}) <> date({0}, 'floor')", sql.join(", "));
+            if position == 0 && time.r#type.is_temporal() {
+                // Date functions are slow, and only the last days of a month can overflow.
+                format!("iif(substr({}, 9, 2) > '28', {differs}, 0)", sql[0])
+            } else {
+                differs
+            }
         });
         if self.may_have(&overflows, "v") {
             let message = "overflows a shorter month, so that a month after January 31 is in March: add the modifier \

@@ -134,9 +134,8 @@ impl<'a> Checker<'a> {
         }
         let context = self.new_id();
         let values = relation.columns.iter().map(|column| Typed {
-            is_nullable: column.value.is_nullable || !relation.is_never_empty,
             collation: None,
-            ..column.value.clone().within(context)
+            ..column.value.clone().within(context).padded(!relation.is_never_empty)
         });
         values.collect()
     }
@@ -155,9 +154,11 @@ impl<'a> Checker<'a> {
         Typed::derive(r#type, &[value], |sql| format!("{op} {}", sql[0]))
     }
 
-    fn operation(&mut self, place: &Expr, op: &BinaryOperator, left: &'a Expr, right: &'a Expr) -> Typed {
+    fn operation(&mut self, place: &'a Expr, op: &BinaryOperator, left: &'a Expr, right: &'a Expr) -> Typed {
         let values = [self.expr(left), self.expr(right)];
-        self.binary(place, op, [left, right], &values)
+        let mut result = self.binary(place, op, [left, right], &values);
+        self.check_hazards(place, &values, &mut result);
+        result
     }
 
     pub(super) fn binary(
@@ -202,7 +203,6 @@ impl<'a> Checker<'a> {
         let mut value = Typed::derive(r#type, values, |sql| format!("{} {factor} {op} {}", sql[0], sql[1]));
         match op {
             Op::StringConcat => return self.narrow_text(value),
-            Op::Divide | Op::Modulo if !value.is_nullable => value.is_nullable = self.has(right, "v = 0"),
             Op::Arrow | Op::LongArrow => value.is_nullable = true,
             _ => {}
         }

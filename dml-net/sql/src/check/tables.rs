@@ -79,12 +79,17 @@ impl<'a> Checker<'a> {
             return Some(relation.clone());
         }
         let table = self.database.tables.get(name)?;
-        let rows = Rows { id: 0, clauses: format!("from {} where 1", quote_name(name)).into() };
+        let rows = Rows {
+            id: 0,
+            clauses: format!("from {} where 1", quote_name(name)).into(),
+            count: table.rows,
+            is_padded: false,
+        };
         let columns = table.columns.iter().enumerate().map(|(position, (name, r#type))| {
             let r#type = Type::from(*r#type);
             let value = Typed {
                 r#type,
-                is_nullable: table.nullable.contains(&position),
+                is_nullable: self.is_feature_set() || table.nullable.contains(&position),
                 has_affinity: true,
                 collation: r#type.is_temporal().then_some(Collation::Chronological),
                 origin: Some(name.clone()),
@@ -95,7 +100,7 @@ impl<'a> Checker<'a> {
         });
         Some(Relation {
             columns: columns.collect(),
-            key: (table.rows <= 1).then(Vec::new),
+            key: (self.is_feature_set() || table.rows <= 1).then(Vec::new),
             rows: Some(rows.id),
             is_never_empty: false,
         })
@@ -138,7 +143,7 @@ impl<'a> Checker<'a> {
         for column in
             columns_mut(left).filter(|_| keeps_right).chain(columns_mut(right).filter(|_| keeps_left))
         {
-            column.value.is_nullable = true;
+            column.value = column.value.clone().padded(true);
             self.scope.not_null.remove(&column.value.id);
         }
     }
@@ -173,7 +178,12 @@ fn json_table(function: &str, arguments: &[Typed]) -> Relation {
         key.r#type = Type::Integer;
         item.r#type = items.iter().map(|item| parameter(item).r#type).fold(Type::Null, Type::union);
         item.is_nullable = items.contains(&Json::Null);
-        let rows = Rows { id: 0, clauses: format!("from json_each({}) where 1", list.sql).into() };
+        let rows = Rows {
+            id: 0,
+            clauses: format!("from json_each({}) where 1", list.sql).into(),
+            count: items.len(),
+            is_padded: false,
+        };
         item.sample = Some(Sample { sql: "value".into(), rows: Some(rows) });
     }
     let columns = vec![

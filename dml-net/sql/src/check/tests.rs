@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use arrow_array::{ArrayRef, RecordBatch, StringArray};
+use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use dml_compute::table::{InputFormats, cast, to_json_rows};
 use dml_core::ColumnType::{self, Boolean, Date, DateTime, Float, Integer, Text};
 use dml_net_protocol::problem::Problem;
@@ -109,6 +109,7 @@ fn traps_get_a_warning() {
         ("select cast(id / 2 as integer) from t", "sql-conversion"),
         ("select cast(amount as decimal(5, 0)) from t", "sql-conversion"),
         ("select cast(name as real) from t", "sql-conversion"),
+        ("select round(id, -1) from t", "sql-conversion"),
         ("select zip > 8 from t", "sql-conversion"),
         ("select strftime('%w', day) in (0, 6) from t", "sql-conversion"),
         ("select paid = 'true' from t", "sql-conversion"),
@@ -125,7 +126,15 @@ fn traps_get_a_warning() {
         ("select 1 union select 2 intersect select 2", "sql-syntax"),
         ("select name[1] from t", "sql-syntax"),
         ("select u.id from t anti join t u using (id)", "sql-syntax"),
-        ("select id * 9223372036854775807 from t", "sql-result-type"),
+        ("select id * 9223372036854775807 from t", "sql-arithmetic sql-result-type"),
+        ("select id*9223372036854775807/2 from t", "sql-arithmetic"),
+        ("select (sum(id) * 9223372036854775807 + 1) % 10 > 3 from t", "sql-arithmetic"),
+        ("select 1/(id-1) from t", "sql-arithmetic"),
+        ("select mod(5, id - 1) from t", "sql-arithmetic"),
+        ("select 5 % count(*) filter (where id > 3) over w from t window w as ()", "sql-arithmetic"),
+        ("select 1 / (select count(*) from t where id > 3)", "sql-arithmetic"),
+        ("select id + 1 from t union select 0 order by id + 1", "sql-unchecked"),
+        ("select coalesce(u.id, 0.5) % 2 from t left join t u on u.id = t.id + 1", "sql-conversion"),
         ("select '[1]' ->> 0", "sql-result-type"),
     ] {
         assert_eq!(run(query).1, code, "{query}");
@@ -149,6 +158,8 @@ fn ordinary_queries_are_right_and_get_no_warning() {
         ("select id x from t where name like 'b%' or lower(name) like 'an%'", json!([1, 3])),
         ("select id x from t where amount is not null order by amount limit 1", json!([3])),
         ("select id x from t where amount isnull and name not glob 'b*'", json!([2])),
+        ("select iif(id > 1, 2 / (id - 1), 0) x from t", json!([0.0, 2.0, 1.0])),
+        ("select ~id * 2 + (amount is null) - cast(paid as integer) x from t", json!([-5, -5, -9])),
         ("select max(id, 2) x from t", json!([2, 2, 3])),
         ("select sum(zip) x from t", json!([26.0])),
         ("select value x from json_each(:ids)", json!([1, 3])),
@@ -240,4 +251,70 @@ fn a_stored_feature_set_keeps_computing_what_a_new_one_may_not() {
     let version = FeatureSetVersion::find(["feature_set:ana:f@1#0123456789abcdef0123456789abcdef"]).unwrap();
     let transform = FeatureTransform::new(stored, version, None, &InputFormats::default()).unwrap();
     assert_eq!(to_json_rows(&transform.apply(&rows, 0).unwrap())[0]["x"], 7.0);
+}
+
+#[test]
+fn a_harmless_example_hides_no_trap_of_a_feature_set() {
+    let rows = table().slice(2, 1);
+    for (expression, expected) in [
+        ("amount % 2", "sql-conversion"),
+        ("zip + 1", "sql-conversion"),
+        ("max(id, 0)", "sql-nulls"),
+        ("name like 'b%'", "sql-case"),
+        ("date(day, '+1 month')", "sql-dates"),
+        ("amount / id", "sql-arithmetic"),
+        ("(id * 2654435761 + 1) % 100", "sql-arithmetic"),
+        ("id * id / nullif(amount, 0) / 2", ""),
+        ("date(day, id || ' days')", ""),
+    ] {
+        let query = format!("select {expression} as x from input");
+        let warnings = FeatureSet::define(&query, &rows, &BTreeMap::new()).unwrap().warnings(&rows).unwrap();
+        let codes: Vec<&str> = warnings.iter().map(|note| note.code.as_str()).collect();
+        assert_eq!(codes.join(" "), expected, "{expression}");
+    }
+}
+
+#[test]
+fn a_feature_set_has_format_2_only_if_it_needs_it() {
+    for (expression, expected) in [
+        ("round(ln(id), 2)", false),
+        ("date(day, '-7 days')", false),
+        ("lower(name)", true),
+        ("year(day)", true),
+        ("date(day, id || ' days')", true),
+        ("at > '2026-02-01T00:00:00+02:00'", true),
+    ] {
+        let query = format!("select {expression} as x from input");
+        let set = FeatureSet::define(&query, &table(), &BTreeMap::new()).unwrap();
+        assert_eq!(set.required_feature().is_some(), expected, "{expression}");
+    }
+}
+
+#[test]
+fn each_stored_format_keeps_its_results() {
+    for (file, expected) in
+        [(include_str!("feature-set-1.json"), "ANNé"), (include_str!("feature-set-2.json"), "ANNÉ")]
+    {
+        let set = FeatureSet::from_bytes(file.as_bytes()).unwrap();
+        let version =
+            FeatureSetVersion::find(["feature_set:ana:f@1#0123456789abcdef0123456789abcdef"]).unwrap();
+        let transform = FeatureTransform::new(set, version, None, &InputFormats::default()).unwrap();
+        assert_eq!(to_json_rows(&transform.apply(&table(), 0).unwrap())[0]["x"], expected);
+    }
+}
+
+#[test]
+fn traps_beyond_the_probe_budget_get_a_warning() {
+    let values: ArrayRef = Arc::new(Float64Array::from(vec![1.0; 50_000]));
+    let rows = RecordBatch::try_from_iter([("x", values)]).unwrap();
+    let casts: Vec<String> = (0..15).map(|n| format!("cast(x + {n} as integer)")).collect();
+    let query = format!("select {} from t limit 1", casts.join(", "));
+    let result = on_query_thread(|| {
+        let mut database = Database::new(QueryLimits::default(), || false)?;
+        database.create_table("t", &[("x".into(), Float)])?;
+        database.insert("t", &rows)?;
+        database.run(&query, &BTreeMap::new(), &BTreeMap::new(), |_| {})
+    });
+    // The budget of 650,000 rows pays for 12 probes.
+    assert_eq!(result.unwrap().warnings.len(), 3);
 }

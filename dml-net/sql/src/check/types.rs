@@ -112,6 +112,10 @@ pub(super) struct Rows {
     pub(super) id: u64,
     /// The `FROM` and `WHERE` clauses that select them, and possibly more.
     pub(super) clauses: Rc<str>,
+    /// The number of rows that a probe reads.
+    pub(super) count: usize,
+    /// True if the query adds nulls that a probe does not see, as an outer join does.
+    pub(super) is_padded: bool,
 }
 
 /// SQL that computes the values of an expression without running the query.
@@ -140,6 +144,10 @@ pub(super) struct Typed {
     /// Equal for equal expressions, however their columns are spelled.
     pub(super) id: u64,
     pub(super) is_nullable: bool,
+    /// True for `nullif(x, 0)`.
+    pub(super) is_never_zero: bool,
+    /// True for integer arithmetic that multiplies an input of a feature set.
+    pub(super) is_product: bool,
     /// True for a column or a cast, to whose type SQLite converts the other side of a comparison.
     pub(super) has_affinity: bool,
     /// The collation of a column. Other expressions have none.
@@ -201,6 +209,15 @@ impl Typed {
         self.id = hash((self.id, context));
         if let Some(rows) = self.rows_mut() {
             rows.id = hash((rows.id, context));
+        }
+        self
+    }
+
+    /// Returns the same values, and also null if `has_nulls`.
+    pub(super) fn padded(mut self, has_nulls: bool) -> Self {
+        self.is_nullable |= has_nulls;
+        if let Some(rows) = self.rows_mut() {
+            rows.is_padded |= has_nulls;
         }
         self
     }

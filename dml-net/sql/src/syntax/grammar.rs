@@ -65,10 +65,13 @@ impl Dialect for Grammar {
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
-        if !parser.consume_token(&Token::Minus) {
-            return None;
-        }
-        Some(parser.parse_subexpr(SIGN_PRECEDENCE).map(|operand| unary(UnaryOperator::Minus, operand)))
+        let signs = [
+            (Token::Minus, UnaryOperator::Minus),
+            (Token::Plus, UnaryOperator::Plus),
+            (Token::Tilde, UnaryOperator::BitwiseNot),
+        ];
+        let (_, op) = signs.into_iter().find(|(token, _)| parser.consume_token(token))?;
+        Some(parser.parse_subexpr(SIGN_PRECEDENCE).map(|operand| unary(op, operand)))
     }
 
     fn parse_infix(

@@ -1,0 +1,85 @@
+//! Finding the arithmetic that may divide by zero or overflow. A step monitors it, and a feature set is warned of it.
+
+use std::{mem, ptr};
+
+use dml_compute::table::Note;
+use sqlparser::ast::{BinaryOperator, Expr};
+
+use super::{
+    Checker, describe,
+    types::{Type, Typed},
+};
+use crate::{monitor::Hazard, syntax::extent};
+
+const CODE: &str = "sql-arithmetic";
+
+fn message(hazard: Hazard) -> &'static str {
+    match hazard {
+        Hazard::ZeroDivisor => {
+            "is a divisor that can be zero, which gives null where DuckDB gives infinity, NaN or an error: write \
+             nullif(x, 0) if null is intended"
+        }
+        Hazard::Overflow => {
+            "can overflow 64-bit integers, and then loses digits as a float: reduce the operands, or write \
+             CAST(x AS REAL) if that is intended"
+        }
+    }
+}
+
+impl<'a> Checker<'a> {
+    pub(super) fn check_divisor(&mut self, divisor: &'a Expr, value: &Typed) {
+        if value.is_never_zero || value.is_constant() && !self.may_have(value, "v + 0 = 0") {
+            return;
+        }
+        if self.is_feature_set() {
+            self.warn(CODE, divisor, message(Hazard::ZeroDivisor));
+        } else {
+            self.hazards.insert((ptr::from_ref(divisor), Hazard::ZeroDivisor), divisor);
+        }
+    }
+
+    /// Checks a binary operation, given its operands and its result.
+    pub(super) fn check_hazards(&mut self, expr: &'a Expr, operands: &[Typed; 2], result: &mut Typed) {
+        use BinaryOperator::{BitwiseAnd, Divide, Minus, Modulo, Multiply, Plus};
+        let Expr::BinaryOp { left, op, right } = expr else { return };
+        if matches!(op, Divide | Modulo) {
+            self.check_divisor(right, &operands[1]);
+        }
+        let can_overflow = matches!(op, Plus | Minus | Multiply) && result.r#type == Type::Integer;
+        if self.is_feature_set() {
+            // Computed features are floats, so an overflow matters only where the low digits are used, as in a hash.
+            if matches!(op, Modulo | BitwiseAnd) && operands[0].is_product {
+                self.warn(CODE, left, message(Hazard::Overflow));
+            }
+            result.is_product = can_overflow
+                && operands.iter().any(|value| value.is_product || *op == Multiply && value.origin.is_some());
+        } else if can_overflow {
+            // A float propagates, so one check covers a chain of operations.
+            for operand in [&**left, &**right] {
+                self.hazards.remove(&(ptr::from_ref(operand), Hazard::Overflow));
+            }
+            self.hazards.insert((ptr::from_ref(expr), Hazard::Overflow), expr);
+        } else {
+            // An earlier pass over a recursive query may have taken it for an integer.
+            self.hazards.remove(&(ptr::from_ref(expr), Hazard::Overflow));
+        }
+    }
+
+    /// Passes the hazards to the monitor, and warns of those that it cannot observe.
+    pub(super) fn monitor_hazards(&mut self) {
+        let mut found = Vec::new();
+        for ((_, hazard), expr) in mem::take(&mut self.hazards) {
+            let bytes = extent(expr, &self.tokens).map(|bytes| (bytes.start, bytes.end));
+            found.push((bytes, hazard, describe(expr, message(hazard))));
+        }
+        // Addresses have no reproducible order.
+        found.sort();
+        for (bytes, hazard, text) in found {
+            let warning = Note::warning(CODE, text);
+            match bytes {
+                Some((start, end)) => self.analysis.monitor.add(start..end, hazard, warning),
+                None => self.add_warning(warning),
+            }
+        }
+    }
+}
