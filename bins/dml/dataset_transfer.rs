@@ -30,7 +30,8 @@ pub(crate) async fn import(
         "read": args.read.to_object()?,
     });
     let params = args.params.into_iter().collect();
-    let (outputs, mut notes) = one_step::execute(session, "dataset-import", "import", arguments, params).await?;
+    let (outputs, mut notes) =
+        one_step::execute(session, "dataset-import", "import", arguments, params).await?;
     let id = outputs.get("dataset").and_then(Value::as_str).unwrap_or_default();
     let mut dataset = session.client.get_dataset(id).await?;
     // The step has the dataset's notes in other words, and also those on its source.

@@ -25,7 +25,8 @@ pub(crate) async fn run(session: &Session<'_>, command: FeaturesCommand) -> Resu
             let types = options.query.result_types.into_iter().collect();
             let (version, set) =
                 session.client.put_feature_set(&options.name, &query, &example.id.to_string(), types).await?;
-            let warnings = session.client.feature_set_warnings(&options.name, &example.id.to_string()).await?;
+            let warnings =
+                session.client.feature_set_warnings(&options.name, &example.id.to_string()).await?;
             session.console.notes(&warnings);
             show(session.console, &version, &set)
         }

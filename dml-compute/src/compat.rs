@@ -637,11 +637,20 @@ impl<R: Read> CsvTable<R> {
 impl crate::Engine {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `plan_prediction`")]
-pub fn plan_predict_with(&self, dataset: &dml_core::Dataset, model: &crate::Model) -> dml_core::Plan { self.plan_prediction(dataset, model) }
+    pub fn plan_predict_with(&self, dataset: &dml_core::Dataset, model: &crate::Model) -> dml_core::Plan {
+        self.plan_prediction(dataset, model)
+    }
 }
 
 impl<M: std::ops::Deref<Target = crate::Model> + Sync> crate::model::Predictor<M> {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `output`")]
-pub fn output_with(&self, batch: &arrow_array::RecordBatch, scores: &crate::Scores, options: crate::model::OutputOptions) -> Result<arrow_array::RecordBatch, crate::model::PredictError> { self.output(batch, scores, options) }
+    pub fn output_with(
+        &self,
+        batch: &arrow_array::RecordBatch,
+        scores: &crate::Scores,
+        options: crate::model::OutputOptions,
+    ) -> Result<arrow_array::RecordBatch, crate::model::PredictError> {
+        self.output(batch, scores, options)
+    }
 }

@@ -3,10 +3,10 @@
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use dml_net_protocol::compile_once;
 use dml_compute::{Engine, Registry};
 use dml_net_client::{Client, link::Link};
 use dml_net_db::{self as db, Db, DbError, LedgerOptions, Network};
+use dml_net_protocol::compile_once;
 use dml_net_transport::{
     discovery::{Discover, Discovery, StaticAddresses},
     peer::{InProcess, Peer},

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use dml_net_protocol::compile_once;
 use axum::Router;
 use dml_compute::Engine;
 use dml_net_client::link::Link;
+use dml_net_protocol::compile_once;
 use dml_net_worker::WorkerState;
 
 use crate::api::Routers;

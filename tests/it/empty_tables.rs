@@ -127,10 +127,14 @@ async fn predictions_have_their_columns_and_training_is_refused() {
         }
     }
 
-    let members = "models = [{ kind = 'logistic' }, { kind = 'decision_tree' }], ensemble.method = 'averaging'";
+    let members =
+        "models = [{ kind = 'logistic' }, { kind = 'decision_tree' }], ensemble.method = 'averaging'";
     let blend = outputs(&client, &format!("train = {{ dataset = 'some', target = 'y', {members} }}")).await;
     for dataset in ["some", "none"] {
-        let step = format!("predict = {{ model = {}, dataset = '{dataset}', name = 'of-{dataset}' }}", blend["model"]);
+        let step = format!(
+            "predict = {{ model = {}, dataset = '{dataset}', name = 'of-{dataset}' }}",
+            blend["model"]
+        );
         outputs(&client, &step).await;
     }
     let empty = client.dataset("of-none").await.unwrap();
@@ -157,7 +161,11 @@ async fn an_empty_file_never_takes_a_name_silently() {
     for (name, warns) in [("new", false), ("orders", true)] {
         store(&client, name, file.clone()).await.unwrap();
         let notes = client.get_dataset(name).await.unwrap().notes;
-        assert_eq!(notes.iter().any(|note| note.warning && note.code == "replaced-by-empty"), warns, "{name}");
+        assert_eq!(
+            notes.iter().any(|note| note.warning && note.code == "replaced-by-empty"),
+            warns,
+            "{name}"
+        );
     }
 }
 

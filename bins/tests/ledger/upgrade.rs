@@ -206,7 +206,9 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
         wait_for_load();
     });
     assert_eq!(request_effort(new_api), 202);
-    until(TIMEOUT, "format 2 is accepted", || put_feature_set(new_api, "select lower(class) as x from input"));
+    until(TIMEOUT, "format 2 is accepted", || {
+        put_feature_set(new_api, "select lower(class) as x from input")
+    });
     let selected: Value =
         serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
             .unwrap();

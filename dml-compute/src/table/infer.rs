@@ -244,7 +244,8 @@ impl TypeInference {
         let formats =
             formats::found_formats(&plan, &self.evidence, &self.rules, self.header_reader.delimiter());
         let floats = plan.iter().filter(|column| column.format.r#type == ColumnType::Float);
-        let irregular_floats = floats.map(|column| column.source).filter(|field| self.is_irregular(*field)).collect();
+        let irregular_floats =
+            floats.map(|column| column.source).filter(|field| self.is_irregular(*field)).collect();
         let chunks = match self.speculation {
             SpeculativeChunks::Active(_, chunks) => Some(*chunks),
             SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,

@@ -192,7 +192,8 @@ impl Digits {
         let mut padding = ZeroPadding::default();
         for at in 0..count {
             let scale = self.scale[at];
-            padding.observe_scale(if self.value[at].is_nan() { 1.0 } else { scale }, self.lanes[at] >> 56 == 0);
+            padding
+                .observe_scale(if self.value[at].is_nan() { 1.0 } else { scale }, self.lanes[at] >> 56 == 0);
         }
         padding
     }

@@ -221,7 +221,8 @@ impl Scheduler {
         let is_taken = |other: &Run, step: usize| {
             other.steps[step].items.iter().enumerate().any(|(item, stored)| {
                 let next = other.attempt_id(step, item, 1);
-                let is_granted = self.leases.contains_key(&next) || grants.iter().any(|grant| grant.id == next);
+                let is_granted =
+                    self.leases.contains_key(&next) || grants.iter().any(|grant| grant.id == next);
                 // An attempt that an earlier leader granted may have no lease yet.
                 stored.state == StepState::Running || stored.needs_attempt() && is_granted
             })
@@ -230,7 +231,9 @@ impl Scheduler {
             other.number != run.number
                 && other.workflow == run.workflow
                 && other.key.owner() == run.key.owner()
-                && other.running_steps().any(|step| definition.steps[step].replaces_model() && is_taken(other, step))
+                && other
+                    .running_steps()
+                    .any(|step| definition.steps[step].replaces_model() && is_taken(other, step))
         })
     }
 

@@ -6,7 +6,10 @@ use std::time::Duration;
 use dml_net_protocol::view::*;
 use futures_util::Stream;
 
-use crate::{client::{Body, Client, ClientError, UploadChunk}, source::{SourceError, TableSource, TableUrl}};
+use crate::{
+    client::{Body, Client, ClientError, UploadChunk},
+    source::{SourceError, TableSource, TableUrl},
+};
 
 pub(crate) mod client {
     #[doc(hidden)]
@@ -241,5 +244,11 @@ fn set_options(options: &mut FitOptions, recipe: RecipeOptions, requires: NewReq
 impl TableSource {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `from_variables`")]
-pub async fn open_with(url: &TableUrl, options: &ReadOptions, variable: impl Fn(&str) -> Option<String>) -> Result<Self, SourceError> { Self::from_variables(url, options, variable).await }
+    pub async fn open_with(
+        url: &TableUrl,
+        options: &ReadOptions,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, SourceError> {
+        Self::from_variables(url, options, variable).await
+    }
 }

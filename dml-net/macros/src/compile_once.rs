@@ -51,7 +51,7 @@ pub(crate) fn expand(item: &ImplItem) -> Option<[ImplItem; 3]> {
         parse_quote!(#(#attrs)* pub #public { Self::#boxed(#(#names),*).await }),
         parse_quote! {
             #[inline(never)]
-            #[allow(clippy::type_complexity)]
+            #[allow(clippy::needless_arbitrary_self_type, clippy::type_complexity)]
             fn #boxed<'call>(#(#names: #types),*) -> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + 'call>>
             where
                 Self: 'call,

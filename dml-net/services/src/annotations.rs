@@ -6,7 +6,8 @@ use dml_core::{
     node::Request,
     record::Names,
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     view::{AnnotationChange, Annotations, Collection},
 };

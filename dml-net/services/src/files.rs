@@ -6,8 +6,8 @@ use dml_core::{
     node::{self, Route},
     routing::ReplicaState,
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     view::{FileQuery, FileReplicas, FileView, HolderView, NameQuery, NamedVersion, Page, StoredFile},
 };

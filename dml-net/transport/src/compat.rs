@@ -5,14 +5,14 @@
 use std::net::SocketAddr;
 
 use axum::Router;
-use tokio::net::TcpListener;
 use hyper::header::{HeaderValue, IntoHeaderName};
+use tokio::net::TcpListener;
 
 use crate::{
     discovery::Discovery,
     identity::{CertificateOptions, ClusterKey, Identity, IdentityError, Principal},
-    server::{ProxyOptions, Server},
     peer::Peer,
+    server::{ProxyOptions, Server},
 };
 
 pub(crate) mod address_cache {
@@ -55,7 +55,11 @@ pub(crate) mod identity {
 
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "use `JoinToken::redeem`")]
-    pub async fn join_with(token: &JoinToken, at: &str, options: &CertificateOptions) -> Result<Identity, JoinError> {
+    pub async fn join_with(
+        token: &JoinToken,
+        at: &str,
+        options: &CertificateOptions,
+    ) -> Result<Identity, JoinError> {
         token.redeem(at, options).await
     }
 
@@ -132,11 +136,25 @@ impl Peer {
 impl ClusterKey {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "renamed to `issue`")]
-pub fn certify_with(&self, principal: Principal, options: &CertificateOptions) -> Result<Identity, IdentityError> { self.issue(principal, options) }
+    pub fn certify_with(
+        &self,
+        principal: Principal,
+        options: &CertificateOptions,
+    ) -> Result<Identity, IdentityError> {
+        self.issue(principal, options)
+    }
 }
 
 impl Server {
     #[doc(hidden)]
     #[deprecated(since = "0.3.0", note = "use `behind(proxy).serve(…)`")]
-pub async fn serve_with(self, proxy: ProxyOptions, listener: TcpListener, router: Router, end: impl Future<Output = ()>) { self.behind(proxy).serve(listener, router, end).await; }
+    pub async fn serve_with(
+        self,
+        proxy: ProxyOptions,
+        listener: TcpListener,
+        router: Router,
+        end: impl Future<Output = ()>,
+    ) {
+        self.behind(proxy).serve(listener, router, end).await;
+    }
 }

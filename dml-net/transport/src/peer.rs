@@ -13,7 +13,7 @@ use std::{
 };
 
 use axum::{Router, body::Body};
-use dml_net_protocol::{compile_once, clock::now, view::Role};
+use dml_net_protocol::{clock::now, compile_once, view::Role};
 use hyper::{
     HeaderMap, Request, Response,
     body::Incoming,

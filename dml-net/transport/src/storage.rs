@@ -21,7 +21,8 @@ use std::{
 
 use bytes::Bytes;
 use dml_core::{Digest, id::Digester};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     routes::MAX_BLOB_BYTES,
     storage::{damaged, misconfigured, unavailable},

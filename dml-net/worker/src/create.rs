@@ -1,11 +1,11 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
-use dml_net_protocol::compile_once;
 use dml_core::{
     Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
     record::Metadata, resources::NEGLIGIBLE_MEMORY,
 };
 use dml_net_client::link::LinkError;
+use dml_net_protocol::compile_once;
 
 use crate::{WorkerState, compute::UnitError};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use dml_net_protocol::compile_once;
 use crate::WorkerState;
+use dml_net_protocol::compile_once;
 
 /// The interval at which a draining worker checks for running work units.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-use dml_net_protocol::compile_once;
 use dml_core::{
     ErrorCode, WorkerResources,
     ledger::{Actor, Workflow},
     workflow::{Assignment, AttemptId, Claim, DriftWatch, StopReason},
 };
 use dml_net_client::{Client, link::Link};
+use dml_net_protocol::compile_once;
 use tokio::{
     sync::{Notify, watch},
     task::{Id, JoinSet},

@@ -24,8 +24,8 @@ use tokio::{
 };
 
 use crate::{
-    connection::Connections, context::StepContext, definition::CUSTOM, empty_result, kinds::built_in, log::printable,
-    step::StepError, template,
+    connection::Connections, context::StepContext, definition::CUSTOM, empty_result, kinds::built_in,
+    log::printable, step::StepError, template,
 };
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);

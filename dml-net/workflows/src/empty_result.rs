@@ -23,7 +23,10 @@ pub(super) async fn hide_if_tested(context: &StepContext, mut outputs: Value) ->
     }
     let version = context.client().workflow_version(context.workflow(), context.workflow_version()).await?;
     if let Some(reader) = version.definition.steps.iter().find(|node| tests_dataset(node, context.step())) {
-        context.log(format!("there are no rows, and the step '{}' tests dataset for null, so it is null", reader.name));
+        context.log(format!(
+            "there are no rows, and the step '{}' tests dataset for null, so it is null",
+            reader.name
+        ));
         outputs["dataset"] = Value::Null;
     }
     Ok(outputs)
@@ -31,7 +34,9 @@ pub(super) async fn hide_if_tested(context: &StepContext, mut outputs: Value) ->
 
 /// Returns `true` if an expression of `reader` tests the dataset of `step` for null.
 fn tests_dataset(reader: &StepNode, step: &str) -> bool {
-    let tests = |source: &str| source.parse::<Expression>().is_ok_and(|parsed| parsed.tests_for_null(step, "dataset"));
+    let tests = |source: &str| {
+        source.parse::<Expression>().is_ok_and(|parsed| parsed.tests_for_null(step, "dataset"))
+    };
     let mut arguments = reader.arguments.clone();
     for (_, text) in templates(&mut arguments, &[]) {
         let parts = split(text.as_str().unwrap_or_default()).unwrap_or_default();

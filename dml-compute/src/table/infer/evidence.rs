@@ -10,8 +10,9 @@ use super::{
     partial_dates::PartialDateEvidence,
     rules::{InferenceRules, TextSource},
 };
-use crate::table::{padding::ZeroPadding,
+use crate::table::{
     error::Truncated,
+    padding::ZeroPadding,
     value::{
         self, ValueType,
         date::{DateFormat, DateOrder, FormattedDate, parse_with_pattern},

@@ -141,12 +141,15 @@ impl Node {
             NodeKind::Field(base, field) => search(base, is_tested && field == output),
             NodeKind::List(items) => items.iter().any(|item| search(item, is_tested)),
             NodeKind::Not(operand) | NodeKind::Call(_, operand) => search(operand, false),
-            NodeKind::Binary(Operator::Coalesce, left, right) => search(left, true) || search(right, is_tested),
+            NodeKind::Binary(Operator::Coalesce, left, right) => {
+                search(left, true) || search(right, is_tested)
+            }
             NodeKind::Binary(Operator::Equal | Operator::NotEqual, left, right) => {
                 search(left, is_null(right)) || search(right, is_null(left))
             }
             NodeKind::Binary(Operator::Index, base, index) => {
-                let is_other = matches!(&index.kind, NodeKind::Literal(Value::String(field)) if field != output);
+                let is_other =
+                    matches!(&index.kind, NodeKind::Literal(Value::String(field)) if field != output);
                 search(base, is_tested && !is_other) || search(index, false)
             }
             NodeKind::Binary(_, left, right) => search(left, false) || search(right, false),

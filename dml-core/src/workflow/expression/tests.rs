@@ -88,6 +88,10 @@ fn null_tests_of_an_output_are_found() {
         ("a.dataset != b.dataset", false),
         ("(a.rows ?? 0) > 0 and a['error'] == null", false),
     ] {
-        assert_eq!(source.parse::<Expression>().unwrap().tests_for_null("a", "dataset"), expected, "{source}");
+        assert_eq!(
+            source.parse::<Expression>().unwrap().tests_for_null("a", "dataset"),
+            expected,
+            "{source}"
+        );
     }
 }

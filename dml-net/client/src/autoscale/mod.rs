@@ -11,7 +11,10 @@ mod policy;
 mod swarm;
 
 use async_trait::async_trait;
-use dml_net_protocol::{compile_once, view::{BacklogQuery, BacklogView}};
+use dml_net_protocol::{
+    compile_once,
+    view::{BacklogQuery, BacklogView},
+};
 use tokio::time::Instant;
 
 use crate::{Client, ClientError};

@@ -1,6 +1,7 @@
 //! The [`Client`] calls that read the resource usage of nodes and the timelines of jobs.
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::{escape, query},
     view::{JobTiming, NodeUsage, Page, Timeline},
 };

@@ -1,6 +1,7 @@
 //! Descriptions and tags.
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::{escape, query},
     view::{Annotated, AnnotationChange, Annotations, Collection, Page},
 };

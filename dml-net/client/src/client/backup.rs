@@ -5,8 +5,9 @@ use dml_core::{
     Digest, RecordKind,
     ledger::{Key, SavedItem},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     backup::{BACKUP, LEDGER, LedgerExport, ListedResource, RECORDS, RestoredRecord, SavedResource},
+    compile_once,
     routes::escape,
     view::{Page, Paging},
 };

@@ -1,6 +1,7 @@
 //! The [`Client`] calls that check replication, remove db nodes and rebalance.
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::{CLUSTER_LEVEL, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
     view::{ChangeView, LevelView, NewRebalance, NewRemoval, ReplicationView},
 };

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::escape,
     view::{
         DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page,

@@ -9,7 +9,8 @@ use dml_core::{
     ColumnType, ErrorCode, FeatureLevel,
     ledger::{Key, Namespace, Reference, Selector},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     ledger::level_too_low,
     literal,
     problem::Problem,
@@ -75,7 +76,8 @@ impl Client {
         if let Some(feature) = set.required_feature()
             && self.lowest_node_level().await? < feature.level()
         {
-            let detail = format!("{feature} need feature level {}: upgrade every node first", feature.level());
+            let detail =
+                format!("{feature} need feature level {}: upgrade every node first", feature.level());
             return Err(level_too_low(detail).into());
         }
         let stored = self.put_file(&file_name(name), content, None).await?;
@@ -85,7 +87,9 @@ impl Client {
     /// Returns the lowest level of the active nodes. The ledger's own level does not limit the content of a file.
     async fn lowest_node_level(&self) -> Result<FeatureLevel, ClientError> {
         match self.feature_level().await {
-            Ok(view) => Ok(view.held_back_by.iter().filter_map(|node| node.level).fold(view.latest, Ord::min)),
+            Ok(view) => {
+                Ok(view.held_back_by.iter().filter_map(|node| node.level).fold(view.latest, Ord::min))
+            }
             // Only a worker that states no level lacks the route.
             Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(FeatureLevel::UNSTATED),
             Err(error) => Err(error),

@@ -2,8 +2,8 @@
 
 use axum::body::{Body, Bytes};
 use dml_core::Digest;
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     routes::{VERSION_HEADER, escape},
     view::{
         DatasetDetails, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,

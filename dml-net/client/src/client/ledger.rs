@@ -2,8 +2,8 @@
 
 use axum::body::Body;
 use dml_core::ledger::{ContentRef, Key, Namespace};
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     routes::escape,
     view::{BackupItem, FileQuery, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
 };

@@ -1,6 +1,7 @@
 //! The [`Client`] call for the lineage of a model.
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::query,
     view::{LineageQuery, LineageView},
 };

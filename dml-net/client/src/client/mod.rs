@@ -28,8 +28,8 @@ use std::time::Duration;
 use axum::body::Bytes;
 use dml_compute::metrics::Report;
 use dml_core::{Digest, RecordKind};
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     routes::INTERFACE_HEADER,
     secret::Secret,

@@ -1,7 +1,8 @@
 //! The [`Client`] calls for predictions with a decision threshold or explanations, and for browsing their results.
 
 use dml_compute::table::{ChunkSink, ChunkSpool};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     routes::escape,
     view::{

@@ -1,8 +1,8 @@
 //! The [`Client`] calls for the model registry. A name may be preceded by `OWNER:`.
 
 use axum::body::Body;
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     routes::{escape, query},
     view::{
         AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion,

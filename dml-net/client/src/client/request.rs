@@ -7,7 +7,8 @@ use std::{
 
 use axum::body::{Body, Bytes};
 use dml_core::{RecordKind, training::State};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     routes::escape,
     view::{Page, Paging},

@@ -1,6 +1,7 @@
 //! The [`Client`] calls that read the resources of workers and their backlog.
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::escape,
     view::{BacklogQuery, BacklogView, NodeDetails, Page, RoutingDetails},
 };

@@ -6,7 +6,10 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_net_protocol::{compile_once, view::{DatasetDetails, UploadOptions}};
+use dml_net_protocol::{
+    compile_once,
+    view::{DatasetDetails, UploadOptions},
+};
 use dml_net_transport::rpc::OCTET_STREAM;
 use futures_util::{Stream, TryStreamExt};
 

@@ -1,8 +1,8 @@
 //! The [`Client`] calls that upload and download tables with options, and read their notes.
 
 use axum::body::{Body, Bytes};
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     routes::{escape, query},
     view::{DatasetDetails, DownloadOptions, InputFormats, MaxFailed, Note, NoteList, UploadOptions},
 };

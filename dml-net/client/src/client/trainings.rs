@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dml_core::RecordKind;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::escape,
     view::{ModelDetails, Page, Paging, StudyDetails, StudyRequest, TrainingDetails, TrainingRequest},
 };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     routes::{escape, query},
     view::{
         AttemptLog, BackfillView, NameQuery, NewBackfill, NewRun, NewWorkflow, Page, RunQuery, RunView,

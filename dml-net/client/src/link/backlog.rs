@@ -1,7 +1,8 @@
 //! Asks a db node for the cluster's backlog.
 
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     backlog::CLUSTER_BACKLOG,
+    compile_once,
     problem::Problem,
     view::{BacklogQuery, BacklogView},
 };

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use axum::http::HeaderValue;
 use dml_core::ErrorCode;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     routes::REPLICATION,
     view::{ChangeView, ReplicationView},

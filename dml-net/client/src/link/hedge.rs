@@ -3,9 +3,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use dml_net_protocol::compile_once;
 use axum::body::Bytes;
 use dml_core::Digest;
+use dml_net_protocol::compile_once;
 use dml_net_transport::rpc::RpcRequest;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use hyper::StatusCode;

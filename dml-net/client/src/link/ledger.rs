@@ -9,8 +9,9 @@ use dml_core::{
     serving::{Directive, Heartbeat, RouteTable},
     workflow::{Assignment, Claim},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     backup::{self, ExportRequest, LedgerExport},
+    compile_once,
     ledger::{self, Consistency, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, upgrade_incomplete},
     problem::Problem,
     serving::{self, RoutesRequest, StatusRequest, StatusResponse},

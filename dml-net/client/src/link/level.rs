@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use dml_core::{Feature, FeatureLevel, node::Request};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     ledger::level_too_low,
     literal,
     problem::Problem,

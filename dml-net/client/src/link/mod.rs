@@ -54,7 +54,8 @@ pub use self::{
     storage::pointer_target,
     upload::Upload,
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     routes::{EXTENDED, MAX_BLOB_BYTES},
     view::{NodeDetails, NodeView, Page},

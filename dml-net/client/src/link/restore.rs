@@ -6,7 +6,7 @@ use dml_core::{
     node::{Extended, Extension, Request, Response},
     replication::write_transfer_time,
 };
-use dml_net_protocol::{compile_once, backup::SavedResource, routes::EXTENDED};
+use dml_net_protocol::{backup::SavedResource, compile_once, routes::EXTENDED};
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use hyper::header::HeaderValue;
 

@@ -11,7 +11,8 @@ use dml_core::{
     Body, Digest, Feature, Record,
     node::{Extended, Extension, PrefixRef, Request, Response},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     storage::{STATUS, StorageStatus, is_damaged, is_unavailable, misconfigured, unavailable},
 };

@@ -11,7 +11,7 @@ use dml_core::{
     Body, Chunk, Digest,
     node::{PrefixRef, Request, Response},
 };
-use dml_net_protocol::{compile_once, clock::now, format::span, problem::Problem, random::random};
+use dml_net_protocol::{clock::now, compile_once, format::span, problem::Problem, random::random};
 use dml_net_transport::storage::{SEALED, Storage};
 use object_store::ObjectMeta;
 use tokio::runtime::Handle;

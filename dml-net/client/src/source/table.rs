@@ -5,9 +5,9 @@ use std::{
     task::{Context, Poll},
 };
 
-use dml_net_protocol::compile_once;
 use bytes::Bytes;
 use dml_compute::table::ReadOptions;
+use dml_net_protocol::compile_once;
 use dml_net_transport::{
     external::{Network, RootCertificates},
     proxy::Proxies,

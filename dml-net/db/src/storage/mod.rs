@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 
 use self::collector::Collector;
 pub(super) use self::directories::Directories;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     json::Json,
     problem::Problem,
     storage::{REFERENCES, STATUS, StorageStatus, unavailable},

@@ -6,7 +6,8 @@ use dml_core::{
     Body, ErrorCode, RecordKind, Revocation, Scope,
     node::{RecordEntry, Request},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     view::{NewRevocation, Page, Paging, RevocationView, Role},
 };

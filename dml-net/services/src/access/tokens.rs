@@ -11,8 +11,9 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     record::Metadata,
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     clock::now,
+    compile_once,
     format::parse_duration,
     problem::Problem,
     secret::Secret,

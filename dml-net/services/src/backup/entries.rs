@@ -4,7 +4,8 @@ use dml_core::{
     ErrorCode, Scope,
     ledger::{ContentRef, Key, ListFilter, Namespace, Operation},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     view::{BackupItem, NameQuery, NamedVersion, Page},
 };

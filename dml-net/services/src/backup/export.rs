@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dml_core::{Body, Digest, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
 use dml_net_client::link::{LinkError, pointer_target};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
+    compile_once,
     problem::Problem,
     routes::parse_digest,
     view::{Page, Paging},

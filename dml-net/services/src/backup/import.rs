@@ -7,8 +7,9 @@ use dml_core::{
     Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     backup::{RecordQuery, RestoredRecord, SavedResource},
+    compile_once,
     format::size,
     problem::Problem,
     routes::MAX_BLOB_BYTES,

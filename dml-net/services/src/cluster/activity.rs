@@ -5,8 +5,8 @@ use dml_core::{
     node::{Request, Response},
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     view::{BacklogQuery, BacklogView, JobTiming, NodeUsage, Page, Timeline},
 };

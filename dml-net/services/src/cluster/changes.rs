@@ -1,7 +1,8 @@
 //! The state of replication and of the ledger, the feature level, and changes to the set of db nodes.
 
 use dml_core::Scope;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     routes::{REBALANCE, REMOVE_NODE},
     view::{ChangeView, LedgerView, LevelView, NewRebalance, NewRecovery, NewRemoval, ReplicationView},

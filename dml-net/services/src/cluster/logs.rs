@@ -1,7 +1,8 @@
 //! This worker's recent log entries, and the search of all nodes' logs.
 
 use dml_core::{ErrorCode, Scope};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     view::{Page, Role},
 };

@@ -11,8 +11,8 @@ use dml_core::{
     node::{RecordEntry, Request, Response},
     swim::Health,
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
 };

@@ -9,7 +9,7 @@ use dml_core::{
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{
     problem::Problem,
-    view::{DatasetView, DatasetDetails},
+    view::{DatasetDetails, DatasetView},
 };
 
 use crate::{

@@ -10,13 +10,14 @@ pub mod upload;
 
 use dml_compute::table::{OutputFormat, ReadOptions};
 use dml_core::{Dataset, ErrorCode, Scope, record::RecordKind};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     json::CachedJson,
     literal,
     problem::Problem,
     view::{
-        Annotated, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Page, Paging, RowsView,
-        DatasetDetails,
+        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Page,
+        Paging, RowsView,
     },
 };
 use dml_net_worker::ChunkOwner;
@@ -85,7 +86,8 @@ impl Datasets<'_> {
             Some(model) => Some(reader_of(&cx, model, request.max_failed).await?),
             None => None,
         };
-        let import = TableImport { name, options: request.options, model, require_rows: request.require_rows };
+        let import =
+            TableImport { name, options: request.options, model, require_rows: request.require_rows };
         match request.file {
             Some(file) => import.of_file(&cx, file, key).await,
             None => import.of_upload(&cx, bytes, unpack, key).await,

@@ -6,8 +6,8 @@ use dml_core::{
     ledger::{Key, Namespace},
     serving::{BinCounts, ModelFile},
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     serving::StatusQuery,
     view::{ColumnDrift, DriftBin, DriftView, Page},

@@ -7,8 +7,8 @@ use dml_core::{
     ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     routes::FILE_PREFIX,
     serving::StatusQuery,

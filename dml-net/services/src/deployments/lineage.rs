@@ -4,8 +4,8 @@ use dml_core::{
     ErrorCode, Scope,
     ledger::{Item, Namespace},
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     routes::FILE_PREFIX,
     view::{LineageQuery, LineageView, RunLineage},

@@ -8,8 +8,8 @@ use dml_core::{
     ledger::{Key, Namespace, Operation, TaskChange, TaskEnd},
     serving::TaskStatus,
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     serving::StatusQuery,
     view::{NewTask, Page, Paging, TaskQuery, TaskState, TaskView},

@@ -21,7 +21,8 @@ use dml_compute::{
     table::{InputColumn, InputSignature},
 };
 use dml_core::{ColumnType, Digest, ErrorCode, Scope, record::RecordKind};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     json::CachedJson,
     problem::Problem,
     routes::escape,

@@ -9,8 +9,8 @@ use dml_core::{
     Scope,
     ledger::{Alias, Item, Key, ListFilter, Namespace::Model, Operation},
 };
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     problem::Problem,
     view::{
         AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, Page,

@@ -7,7 +7,8 @@ use dml_core::{
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     ledger::Consistency,
     literal,
     problem::Problem,

@@ -14,7 +14,8 @@ use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
 use dml_core::{Body, Dataset, Digest, Recipe, Scope, Training};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     json::CachedJson,
     problem::Problem,
     view::{Annotated, Created, FitOptions, Note, Page, Paging, TrainingDetails, TrainingRequest},

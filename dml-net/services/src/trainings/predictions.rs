@@ -8,7 +8,8 @@ use dml_core::{
     record::{Metadata, RecordKind},
     training::State,
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     json::CachedJson,
     literal,
     problem::Problem,

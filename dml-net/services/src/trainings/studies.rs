@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use dml_compute::plan::internal::warnings_first;
 use dml_core::{Body, Recipe, RecordKind, Scope, Study};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     json::CachedJson,
     problem::Problem,
     view::{Annotated, Created, Page, Paging, StudyDetails, StudyRequest, TrialsView},

@@ -7,9 +7,10 @@ use dml_core::{
     ledger::{Key, MAX_QUEUED_RUNS, Namespace, Operation, Workflow, WorkflowChange},
     workflow::{Coverage, Interval, RunState, Schedule},
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     calendar::{CronCalendar, format_time, parse_time},
     clock::now,
+    compile_once,
     format::counted,
     literal,
     problem::Problem,

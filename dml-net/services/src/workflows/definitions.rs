@@ -5,7 +5,8 @@ use dml_core::{
     ledger::{Key, Namespace, Operation, WorkflowChange},
     workflow::Definition,
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     view::{NameQuery, NewWorkflow, Page, WorkflowCheck, WorkflowVersionView, WorkflowView},
     workflows::WorkflowQuery,

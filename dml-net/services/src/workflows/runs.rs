@@ -7,7 +7,8 @@ use dml_core::{
     ledger::{Namespace, Operation, RunChange},
 };
 use dml_net_client::link::Link;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
     view::{AttemptLog, Page, Paging, RunQuery, RunView},
     workflows::WorkflowQuery,

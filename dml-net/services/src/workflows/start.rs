@@ -9,9 +9,10 @@ use dml_core::{
         Cause, Interval, MAX_INPUT_BYTES, MAX_NESTING, Parameter, RunRequest, nesting, resolve_parameters,
     },
 };
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
     calendar::CronCalendar,
     clock::now,
+    compile_once,
     problem::Problem,
     view::{NewRun, RunView},
     workflows::{RunInputs, WorkflowQuery},

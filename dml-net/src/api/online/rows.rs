@@ -14,7 +14,7 @@ use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{DownloadOptions, MaxFailed, PredictedRows, RowsToPredict, OnlinePredictions},
+    view::{DownloadOptions, MaxFailed, OnlinePredictions, PredictedRows, RowsToPredict},
 };
 use dml_net_services::{download::apply_options, inference::Offload};
 use dml_net_worker::serving::ModelSignature;
@@ -204,7 +204,11 @@ impl RequestRows {
     ) -> Result<HttpResponse, Problem> {
         let model_version = model_version.map(Into::into);
         let document = |predictions, notes| {
-            literal!(OnlinePredictions::<PredictedRows> { view: PredictedRows { predictions }, model_version, notes })
+            literal!(OnlinePredictions::<PredictedRows> {
+                view: PredictedRows { predictions },
+                model_version,
+                notes
+            })
         };
         self.respond(predicted, format, document)
     }

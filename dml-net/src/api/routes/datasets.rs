@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, DatasetView, InputFormats, NoteList, Paging, RowsView, DatasetDetails},
+    view::{Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RowsView},
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
 use serde::Deserialize;

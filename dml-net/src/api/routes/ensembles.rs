@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{EnsemblePredictions, EnsembleView, NewFit, RowsToPredict, Note},
+    view::{EnsemblePredictions, EnsembleView, NewFit, Note, RowsToPredict},
 };
 use dml_net_worker::serving::ModelSignature;
 use serde::Deserialize;
@@ -172,7 +172,10 @@ async fn predict(
     };
     let encode = move |view: &EnsembleView, mut rows: RequestRows, predicted, unseen: CategoryReport| {
         rows.notes.extend(unseen.notes());
-        let document = |predictions, notes| EnsembleResponse { predicted: EnsemblePredictions { predictions, ensemble: view.clone() }, notes };
+        let document = |predictions, notes| EnsembleResponse {
+            predicted: EnsemblePredictions { predictions, ensemble: view.clone() },
+            notes,
+        };
         Ok(respond(rows.respond(&predicted, format, document)?, view))
     };
     ensemble.predict(offload, decode, encode).await

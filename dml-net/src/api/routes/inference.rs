@@ -3,7 +3,7 @@
 use dml_net_protocol::{
     inference::{InferRequest, InferResponse, InferenceError, ModelConfig, ModelMetadata, ServerMetadata},
     permission::Permission::{Online, Public, Read},
-    view::{Note,  RowsToPredict, OnlinePredictions},
+    view::{Note, OnlinePredictions, RowsToPredict},
 };
 use serde_json::{Value, json};
 

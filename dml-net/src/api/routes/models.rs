@@ -11,8 +11,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging, 
-        RowsToPredict, OnlinePredictions,
+        Annotated, ModelDetails, ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging,
+        RowsToPredict,
     },
 };
 use serde::Deserialize;

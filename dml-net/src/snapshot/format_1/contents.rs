@@ -25,7 +25,7 @@ use std::{
 use dml_core::{Digest, id::Digester, training::State};
 use dml_net_client::client::UploadChunk;
 use dml_net_protocol::view::{
-    Annotations, BackupItem, Collection,  StudyView, TrainedView, TrainingView, DatasetDetails,
+    Annotations, BackupItem, Collection, DatasetDetails, StudyView, TrainedView, TrainingView,
 };
 use futures_util::{Stream, stream};
 use serde::{Deserialize, de::DeserializeOwned};

@@ -7,7 +7,7 @@ use std::{
 
 use dml_core::{Digest, Effort, Recipe, RecordKind, training::State};
 use dml_net_client::Client;
-use dml_net_protocol::view::{AnnotationChange,  NewModelVersion, TrainingView, DatasetDetails};
+use dml_net_protocol::view::{AnnotationChange, DatasetDetails, NewModelVersion, TrainingView};
 use dml_net_transport::rpc::OCTET_STREAM;
 
 use super::contents::{Contents, finished_models};

@@ -18,8 +18,8 @@ use std::{
     time::Duration,
 };
 
-use dml_net_protocol::compile_once;
 use async_trait::async_trait;
+use dml_net_protocol::compile_once;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 

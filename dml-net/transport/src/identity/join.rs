@@ -171,31 +171,31 @@ pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<I
 }
 
 impl JoinToken {
-/// Requests a certificate from the db node at address `at`, which must have the cluster key, and whose own certificate
-/// must be valid for the DNS names. This consumes the token.
-pub async fn redeem(&self, at: &str, options: &CertificateOptions) -> Result<Identity, JoinError> {
-    options.check().map_err(IdentityError::from)?;
-    let seed: SeedAddress = at.trim_start_matches("https://").parse()?;
-    let socket_address = match seed {
-        SeedAddress::Address(address) => address,
-        SeedAddress::Name { name, port } => match dns::look_up(&name).await {
-            Ok(found) => SocketAddr::new(found[0], port),
-            Err(why) => return Err(JoinError::Unknown { name, why }),
-        },
-    };
-    let key = KeyPair::generate().map_err(IdentityError::from)?;
-    let digits = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
-    let secret = self.secret.clone();
-    let role = self.role;
-    let addresses = options.names.iter().filter_map(SubjectName::address).collect();
-    let names = options.names.iter().filter(|name| name.address().is_none()).cloned().collect();
-    let request = JoinRequest { secret, role, key: digits, addresses, names };
-    let lifetime = options.lifetime.unwrap_or_else(|| default_lifetime(Some(role)));
-    let path = format!("{JOIN}?lifetime={}", lifetime.as_secs());
-    let peer = peer::https(&Trust::pinned(self.cluster)?, Role::Db).of(self.cluster).peer(socket_address);
-    let own = request_certificate(&peer, &path, &request, key.serialize_der().into()).await?;
-    if own.cluster() == self.cluster { Ok(own) } else { Err(JoinError::Garbled) }
-}
+    /// Requests a certificate from the db node at address `at`, which must have the cluster key, and whose own certificate
+    /// must be valid for the DNS names. This consumes the token.
+    pub async fn redeem(&self, at: &str, options: &CertificateOptions) -> Result<Identity, JoinError> {
+        options.check().map_err(IdentityError::from)?;
+        let seed: SeedAddress = at.trim_start_matches("https://").parse()?;
+        let socket_address = match seed {
+            SeedAddress::Address(address) => address,
+            SeedAddress::Name { name, port } => match dns::look_up(&name).await {
+                Ok(found) => SocketAddr::new(found[0], port),
+                Err(why) => return Err(JoinError::Unknown { name, why }),
+            },
+        };
+        let key = KeyPair::generate().map_err(IdentityError::from)?;
+        let digits = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
+        let secret = self.secret.clone();
+        let role = self.role;
+        let addresses = options.names.iter().filter_map(SubjectName::address).collect();
+        let names = options.names.iter().filter(|name| name.address().is_none()).cloned().collect();
+        let request = JoinRequest { secret, role, key: digits, addresses, names };
+        let lifetime = options.lifetime.unwrap_or_else(|| default_lifetime(Some(role)));
+        let path = format!("{JOIN}?lifetime={}", lifetime.as_secs());
+        let peer = peer::https(&Trust::pinned(self.cluster)?, Role::Db).of(self.cluster).peer(socket_address);
+        let own = request_certificate(&peer, &path, &request, key.serialize_der().into()).await?;
+        if own.cluster() == self.cluster { Ok(own) } else { Err(JoinError::Garbled) }
+    }
 }
 
 /// Requests a certificate with the same key, names and lifetime as that of `identity`, which must not have expired.

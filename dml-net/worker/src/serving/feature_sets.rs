@@ -11,7 +11,8 @@ use dml_core::{
     ledger::{Actor, Query, Selector},
 };
 use dml_net_client::link::Link;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     ledger::{Consistency, ReadRequest},
     problem::Problem,
 };

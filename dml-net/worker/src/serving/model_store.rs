@@ -14,7 +14,8 @@ use dml_core::{
     serving::{LoadState, ModelFile},
 };
 use dml_net_client::link::Link;
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     format::size,
     ledger::{Consistency, ReadRequest},
     problem::Problem,

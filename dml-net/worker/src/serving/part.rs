@@ -79,7 +79,9 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
     let mut outcomes = predict(step, &version, &model, &queries, count, &mut notes.values).await?;
     if part.queries() == 0 {
         // The output for a table without rows still has the columns of the predictions.
-        let (columns, _) = call(&model, &version, &queries, 0..0).await.map_err(|problem| StepError::Transient(problem.detail))?;
+        let (columns, _) = call(&model, &version, &queries, 0..0)
+            .await
+            .map_err(|problem| StepError::Transient(problem.detail))?;
         outcomes.push(Ok(columns));
     }
     step.update_report(|report| report.is_computed = true);

@@ -107,7 +107,9 @@ impl CommandArguments {
         }
         for (name, dataset) in &self.inputs {
             if dataset.is_none() && !self.optional_inputs.contains(name) {
-                let error = format!("the input '{name}' is null: give a default with ??, or list it in optional_inputs");
+                let error = format!(
+                    "the input '{name}' is null: give a default with ??, or list it in optional_inputs"
+                );
                 errors.push(("inputs".into(), error));
             }
         }

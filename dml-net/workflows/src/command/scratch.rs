@@ -106,7 +106,11 @@ impl Scratch {
     }
 
     /// Stores the file of the output `name` as a dataset, and returns its ID, or `None` if there is no file.
-    pub(super) async fn upload(&self, context: &StepContext, name: &str) -> Result<Option<String>, StepError> {
+    pub(super) async fn upload(
+        &self,
+        context: &StepContext,
+        name: &str,
+    ) -> Result<Option<String>, StepError> {
         let Some(file) = self.open(&self.output_file(name))? else { return Ok(None) };
         context.progress(format!("storing the output {name}"));
         let chunks = stream::try_unfold(file, async |mut file| {
@@ -121,7 +125,8 @@ impl Scratch {
             && let Some(table) = self.header_as_arrow(context, name).await?
         {
             let chunks = stream::iter([io::Result::Ok(table)]);
-            uploaded = context.client().create_dataset(&options, OutputFormat::Arrow.media_type(), chunks).await;
+            uploaded =
+                context.client().create_dataset(&options, OutputFormat::Arrow.media_type(), chunks).await;
         }
         let dataset = uploaded.map_err(|error| {
             StepError::new(context.interface().error(&format!("the output '{name}': {error}")))

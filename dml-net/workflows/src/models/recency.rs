@@ -51,7 +51,8 @@ impl NewerVersion {
             |other: &LineageView| other.model.name == version.name && other.model.version == version.version;
         let is_of_other_run =
             |lineage: &&LineageView| lineage.runs.last().is_some_and(|record| record.run != context.run_id());
-        let candidate_ms = candidate.as_ref().filter(is_of_other_run).and_then(interval_end).unwrap_or(run_ms);
+        let candidate_ms =
+            candidate.as_ref().filter(is_of_other_run).and_then(interval_end).unwrap_or(run_ms);
         if candidate_ms >= current_ms || candidate.as_ref().is_some_and(is_same) {
             return Ok(None);
         }

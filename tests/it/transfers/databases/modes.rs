@@ -216,7 +216,8 @@ async fn predictions_are_rounded_with_a_warning_but_never_to_integers() {
 
         let allowed = "allow_rounding = true";
         assert!(warnings(client, &export_with("rows", "rounded", allowed)).await.is_empty());
-        assert_refused(client, &exporting(client, "a,n\n1,0.37\n", "rounded", allowed).await, "fraction").await;
+        assert_refused(client, &exporting(client, "a,n\n1,0.37\n", "rounded", allowed).await, "fraction")
+            .await;
         let by_key = exporting(client, "a,k\n1,0.12345\n", "rounded", "mode = 'upsert', key = ['k']").await;
         assert_refused(client, &by_key, "would be rounded").await;
     }
@@ -245,7 +246,8 @@ async fn a_refused_empty_file_does_not_take_the_name() {
     store(client, "none", without_rows(csv, OutputFormat::Arrow)).await.unwrap();
     for file in ["none.parquet", "none.arrow"] {
         outputs(client, &format!("export = {{ dataset = 'none', file = '{file}' }}")).await;
-        assert_refused(client, &format!("import = {{ file = '{file}', name = 'kept' }}"), "allow_empty").await;
+        assert_refused(client, &format!("import = {{ file = '{file}', name = 'kept' }}"), "allow_empty")
+            .await;
         assert_eq!(client.dataset("kept").await.unwrap().rows, 1);
     }
     outputs(client, "import = { file = 'none.parquet', name = 'kept', allow_empty = true }").await;

@@ -250,7 +250,8 @@ fn single_other_spelling_is_reported_in_any_row() {
     for (common, rare) in spellings {
         for (before, after) in [(30_001, 100), (220_001, 100), (220_001, 0)] {
             let row = |version| format!("123456789012345,{version}\n");
-            let text = format!("n,v\n{}{}{}", row(common).repeat(before), row(rare), row(common).repeat(after));
+            let text =
+                format!("n,v\n{}{}{}", row(common).repeat(before), row(rare), row(common).repeat(after));
             assert_eq!(read(text).codes(), ["merged-numbers"], "{rare} after {before} rows");
         }
     }

@@ -19,11 +19,10 @@ use dml_compute::{
     table::OutputFormat,
 };
 use dml_core::{Digest, EnsembleSpec, ErrorCode, Method, Scope, record::RecordKind};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     problem::Problem,
-    view::{
-        DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, Note,
-    },
+    view::{DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, Note},
 };
 use dml_net_transport::telemetry::trace::propagate;
 use dml_net_worker::serving::{InferencePipeline, ModelSignature};

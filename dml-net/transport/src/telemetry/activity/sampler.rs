@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use dml_net_protocol::{compile_once, 
-    literal,
+use dml_net_protocol::{
+    compile_once, literal,
     view::{DiskUsage, NodeUsage, UsageSample},
 };
 use dml_store::{Disk, DiskSpace, LocalDisk};

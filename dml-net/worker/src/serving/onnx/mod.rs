@@ -32,7 +32,8 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{model::CategoryReport, table::InputSignature};
 use dml_core::{ErrorCode, Note, Task};
-use dml_net_protocol::{compile_once, 
+use dml_net_protocol::{
+    compile_once,
     format::size,
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},

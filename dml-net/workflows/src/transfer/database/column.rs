@@ -198,8 +198,10 @@ impl TableColumn {
         }
         let is_fraction = matches!(
             (&self.storage, value),
-            (Storage::Fixed { scale: 1.. } | Storage::Float { scale: None | Some(1..), .. }, SqlValue::Float(_))
-                | (Storage::Timestamp { .. } | Storage::Time { .. }, SqlValue::DateTime(_))
+            (
+                Storage::Fixed { scale: 1.. } | Storage::Float { scale: None | Some(1..), .. },
+                SqlValue::Float(_)
+            ) | (Storage::Timestamp { .. } | Storage::Time { .. }, SqlValue::DateTime(_))
         );
         let Err(change) = self.storage.check(value) else { return Ok(false) };
         let (problem, remedy) = match (change, rounding) {

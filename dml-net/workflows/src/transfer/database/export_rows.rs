@@ -52,7 +52,16 @@ impl<'a> CheckedRows<'a> {
             targets.push(target.clone());
         }
         let keys = Vec::with_capacity(if export.is_upsert() { export.rows as usize } else { 0 });
-        Ok(Self { export, targets, rows, unchecked: None, checked: 0, rounded: BTreeMap::new(), keys, hashers: Default::default() })
+        Ok(Self {
+            export,
+            targets,
+            rows,
+            unchecked: None,
+            checked: 0,
+            rounded: BTreeMap::new(),
+            keys,
+            hashers: Default::default(),
+        })
     }
 
     /// Returns the quoted name, the storage and the value of each column of the partition.
@@ -126,7 +135,8 @@ impl<'a> CheckedRows<'a> {
         let (SqlValue::Boolean(flag), Dialect::Mysql) = (value, self.export.source.database.dialect) else {
             return value;
         };
-        let is_label = matches!(target.storage, Storage::Labels { .. }) && target.check(value, Rounding::Never).is_ok();
+        let is_label =
+            matches!(target.storage, Storage::Labels { .. }) && target.check(value, Rounding::Never).is_ok();
         if is_label { value } else { SqlValue::Integer(flag.into()) }
     }
 
