@@ -68,7 +68,7 @@ impl Session {
     }
 
     /// Runs the statements that begin the session's transaction, and records it so that it can be cancelled.
-    pub(super) async fn begin(&self, statements: &str) -> Result<(), Error> {
+    pub(super) async fn begin(&mut self, statements: &str) -> Result<(), Error> {
         self.client.batch_execute(statements).await?;
         let row = self.client.query_typed_one(TRANSACTION, &[]).await?;
         self.transaction.send_replace(Some(row.try_get(0)?));

@@ -204,8 +204,8 @@ pub(super) async fn read(source: Source<'_>, query: &Query, sink: &mut RowSink) 
     let (values, types): (Vec<_>, Vec<_>) = parameters.into_iter().unzip();
 
     let failed = |error| failed(source, &error);
-    let session = Session::open(source).await?;
-    let client = &session.client;
+    let mut session = Session::open(source).await?;
+    let client = &session.client.clone();
     let begin = "BEGIN READ ONLY; SET LOCAL TimeZone = 'UTC'; SET LOCAL standard_conforming_strings = on; \
                  SET LOCAL extra_float_digits = 3";
     session.begin(begin).await.map_err(failed)?;

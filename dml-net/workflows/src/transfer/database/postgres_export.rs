@@ -68,8 +68,8 @@ const CASCADES: &str = "
 pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result<bool, StepError> {
     let failed = |error| failed(export, &error);
     let marker_failed = |error| marker_failed(export, &error);
-    let session = Session::open(export.source).await?;
-    let client = &session.client;
+    let mut session = Session::open(export.source).await?;
+    let client = &session.client.clone();
     create_if_missing(client, &export.marker_table, MARKER_COLUMNS).await.map_err(marker_failed)?;
     create_if_missing(client, &export.table, &export.definition(sql_type)).await.map_err(failed)?;
 
