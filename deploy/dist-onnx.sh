@@ -16,13 +16,15 @@ deploy/image-files.sh $out
 mkdir -p $runtime
 cp "$PROGRAMS/dml" "$PROGRAMS/worker" $out
 
-# The version that the tests run against.
+# The versions that the tests run against. The wheel duckdb-cli lacks the license, which the wheel duckdb has.
+duckdb_version=$(sed -n 's/^duckdb-cli==//p' .ci/requirements.txt)
 python3 -m pip install --quiet --disable-pip-version-check --no-deps --no-compile --target $out/wheel \
-    "$(grep '^onnxruntime==' .ci/requirements.txt)" "$(grep '^duckdb-cli==' .ci/requirements.txt)"
+    "$(grep '^onnxruntime==' .ci/requirements.txt)" "duckdb-cli==$duckdb_version" "duckdb==$duckdb_version"
 package=$out/wheel/onnxruntime
 cp $package/capi/libonnxruntime* $package/LICENSE $package/ThirdPartyNotices.txt $runtime
 duckdb=$out/root/usr/bin/duckdb
 install -D $out/wheel/duckdb_cli/duckdb $duckdb
+install -D -m 644 $out/wheel/duckdb-*.dist-info/licenses/LICENSE $out/root/usr/share/doc/duckdb/LICENSE
 rm -r $out/wheel
 
 for library in $(ldd $out/dml $out/worker $duckdb $runtime/libonnxruntime.so* | grep -o '[[:space:]]/[^ ]*' | sort -u); do

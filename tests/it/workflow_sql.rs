@@ -167,6 +167,15 @@ async fn small_results_drive_fan_out_and_conditions() {
 }
 
 #[tokio::test]
+async fn an_empty_result_warns_when_it_takes_the_name_of_a_dataset_with_rows() {
+    let cluster = with_orders().await;
+    let arguments = json!({"query": "select id from t where id < 0", "name": "orders", "allow_empty": true});
+    let run = succeed(&cluster.client(), &definition(arguments)).await;
+    let notes = &run.steps["q"].status.notes;
+    assert!(notes.iter().any(|note| note.warning && note.code == "replaced-by-empty"), "{notes:?}");
+}
+
+#[tokio::test]
 async fn parameters_and_names_stay_data() {
     let cluster = with_orders().await;
     let client = cluster.client();

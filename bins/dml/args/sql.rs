@@ -77,7 +77,7 @@ pub(crate) struct DatasetSqlArgs {
 pub(crate) enum FeaturesCommand {
     /// Store a query over the table `input` as the next version of a feature set
     #[command(after_help = r#"Example:
-  dml features put rooms "select *, lotsize / bedrooms as lot_per_room from input" --example houses.csv
+  dml features put rooms "select *, lotsize / nullif(bedrooms, 0) as lot_per_room from input" --example houses.csv
   dml train houses.csv --target price --feature-set rooms"#)]
     Put(Box<PutFeaturesArgs>),
     /// List feature sets

@@ -63,22 +63,19 @@ impl ResultRows {
     ) -> Result<String, StepError> {
         let client = context.client();
         let formats = summary.formats.clone();
+        let name = (!name.is_empty()).then(|| name.to_owned());
+        let options = literal!(UploadOptions { name, ..UploadOptions::default() });
         let dataset = match self {
             Self::DuckDb(file) if file.is_final && summary.rows > 0 => {
-                let name = (!name.is_empty()).then(|| name.to_owned());
-                let options = literal!(UploadOptions { name, ..UploadOptions::default() });
-                let dataset = client
-                    .create_dataset(&options, OutputFormat::Parquet.media_type(), file.bytes()?)
-                    .await?;
-                warn(context, dataset.notes);
-                dataset.view
+                client.create_dataset(&options, OutputFormat::Parquet.media_type(), file.bytes()?).await?
             }
             rows @ (Self::Sqlite(_) | Self::DuckDb(_)) => {
                 let attempt = context.clone();
-                let upload = |chunks| client.upload(name, OutputFormat::Arrow.media_type(), chunks);
+                let upload = |chunks| client.create_dataset(&options, OutputFormat::Arrow.media_type(), chunks);
                 upload_batches(move |sink| rows.for_each_batch(&summary, &attempt, sink), upload).await?
             }
         };
+        warn(context, dataset.notes.clone());
         // A query that changes nothing yields its table, which must keep its formats.
         let unchanged = tables.iter().find(|(_, table)| table.id == dataset.id);
         let formats = unchanged.map_or(&formats, |(_, table)| &table.formats);
@@ -115,8 +112,9 @@ impl ResultRows {
     }
 }
 
-/// Passes on the warnings about values that a dataset cannot hold. Other notes are about files that users write.
+/// Passes on the warnings about lost values and a replaced dataset. Other notes are about files that users write.
 fn warn(context: &StepContext, mut notes: Vec<Note>) {
-    notes.retain(|note| matches!(note.code.as_str(), "infinite-values" | "out-of-range"));
+    let codes = ["infinite-values", "out-of-range", "replaced-by-empty"];
+    notes.retain(|note| codes.contains(&note.code.as_str()));
     context.add_notes(&notes);
 }

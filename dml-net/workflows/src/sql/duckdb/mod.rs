@@ -116,7 +116,7 @@ async fn execute(
     let text = QueryText::check(&arguments.query).map_err(StepError::permanent)?;
     let query = bind(process, &text, arguments, context).await?;
     let outline = Outline::parse(process, &query).await?;
-    context.add_notes(&outline.warnings());
+    context.add_notes(&outline.warnings(&text));
     for (table, dataset) in tables {
         tables::declare(process, table, dataset).await?;
     }

@@ -5,7 +5,11 @@ use std::collections::BTreeSet;
 use dml_core::Note;
 use serde::Deserialize;
 
-use super::{process::Process, quote::string, text::READ_ONLY_ERROR};
+use super::{
+    process::Process,
+    quote::string,
+    text::{QueryText, READ_ONLY_ERROR},
+};
 use crate::StepError;
 
 /// The table functions that compute rows from their arguments. Others read files or settings, or change them.
@@ -40,6 +44,7 @@ const FIELDS: &str = "
     tree ->> '$..table_name' as tables,
     tree ->> '$..function.function_name' as table_functions,
     tree ->> '$..function_name' as functions,
+    tree ->> '$..sample.seed' as sample_seeds,
     (tree ->> '$..column_names[#-1]') || (tree ->> '$..schema') as operands,
     (tree ->> '$..from_table.alias') || (tree ->> '$..left.alias') || (tree ->> '$..right.alias') as table_aliases,
     list_distinct((tree ->> '$..class') || (tree ->> '$..ref_type') || (tree ->> '$..type')) as kinds,
@@ -54,6 +59,8 @@ pub(super) struct Outline {
     tables: BTreeSet<String>,
     table_functions: BTreeSet<String>,
     functions: BTreeSet<String>,
+    /// The seed of each `SAMPLE` clause, or -1 if it has none.
+    sample_seeds: BTreeSet<String>,
     /// The names that are used as values.
     operands: BTreeSet<String>,
     table_aliases: BTreeSet<String>,
@@ -119,17 +126,19 @@ impl Outline {
         None
     }
 
-    pub(super) fn warnings(&self) -> Vec<Note> {
+    pub(super) fn warnings(&self, text: &QueryText<'_>) -> Vec<Note> {
         let keywords =
             self.operands.iter().filter(|name| name.starts_with("current_") || name.starts_with("local"));
         let volatile = self.functions.iter().chain(keywords).filter(|name| VOLATILE.contains(&name.as_str()));
-        let warning = |name: &String| {
+        let age = text.has_unary_call("age").then_some("age() with one argument");
+        let sample = self.sample_seeds.contains("-1").then_some("SAMPLE without a seed");
+        let warning = |name: &str| {
             let message = format!(
                 "{name} has another value in a retry or a backfill: use :interval_end or :end_date for the time, and \
                  hash() of a key for a sample"
             );
             Note::warning("volatile-query", message)
         };
-        volatile.map(warning).collect()
+        volatile.map(String::as_str).chain(age).chain(sample).map(warning).collect()
     }
 }

@@ -124,8 +124,28 @@ impl<'a> QueryText<'a> {
         self.lexemes.iter().filter_map(Lexeme::name).map(str::to_ascii_lowercase).collect()
     }
 
+    /// Returns `true` if the query calls this function with one argument.
+    pub(super) fn has_unary_call(&self, function: &str) -> bool {
+        self.lexemes.windows(3).enumerate().any(|(index, window)| {
+            let [before, name, open] = window else { return false };
+            if !name.is_any(&[function]) || open.text != "(" {
+                return false;
+            }
+            let mut inside = self.lexemes[index + 3..].iter().take_while(|lexeme| lexeme.depth >= open.depth);
+            if before.text == "." {
+                // `x.f()` means `f(x)`.
+                return inside.next().is_none();
+            }
+            !inside.any(|lexeme| lexeme.depth == open.depth && lexeme.text == ",")
+        })
+    }
+
     /// Returns the index of the last of these keywords outside parentheses.
     fn clause(&self, keywords: &[&str]) -> Option<usize> {
+        // The clauses after these belong to the query that they examine.
+        if self.lexemes.first()?.is_any(&["summarize", "describe"]) {
+            return None;
+        }
         (1..self.lexemes.len()).rfind(|index| {
             let lexeme = &self.lexemes[*index];
             lexeme.depth == 0 && lexeme.is_any(keywords) && !self.lexemes[index - 1].is_any(&[".", "as"])
