@@ -306,3 +306,48 @@ fn mistakes_are_found_before_a_run() {
         assert!(errors.len() == 1 && errors[0].message.contains(expected), "{step}: {errors:?}");
     }
 }
+
+#[tokio::test]
+async fn a_model_of_other_feature_definitions_warns() {
+    let (_cluster, client) = with_tables().await;
+    let source = r#"
+        name = "skew"
+        steps.features.sql = { query = "select id, churn, tenure as x from t", tables.t = "customers" }
+        steps.past.sql = { query = "select churn, x from t where id < 200", tables.t = "${features.dataset}" }
+        steps.later.sql = { query = "select churn, x from t where id > 200", tables.t = "${features.dataset}" }
+        steps.fit.train = { dataset = "${past.dataset}", target = "churn", models = [{ kind = "logistic" }] }
+        steps.keep.register = { name = "churn", model = "${fit.model}" }
+        [steps.score]
+        after = ["keep"]
+        predict = { model = "churn@1", dataset = "${later.dataset}" }
+        [steps.contest]
+        compare = { challenger = "${keep.model}", champion = "churn@1", dataset = "${later.dataset}", metric = "accuracy" }
+    "#;
+    succeed(&client, source).await;
+    for (old, new, warns) in
+        [("> 200", "> 210", false), ("logistic", "decision_tree", false), ("tenure", "tenure * 2", true)]
+    {
+        let run = succeed(&client, &source.replace(old, new)).await;
+        for step in ["score", "contest"] {
+            let note = run.steps[step].status.notes.iter().find(|note| note.code == "features-changed");
+            assert_eq!(
+                note.map(|note| note.message.contains("of 'features',")),
+                warns.then_some(true),
+                "{new}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_comparison_refuses_the_raw_training_rows_of_a_feature_set() {
+    let (_cluster, client) = with_tables().await;
+    let query = "select churn, tenure < 12 as is_new from input";
+    client.put_feature_set("risk", query, "customers", Default::default()).await.unwrap();
+    let source = r#"
+        name = "raw"
+        steps.fit.train = { dataset = "customers", features = "risk", target = "churn", models = [{ kind = "logistic" }] }
+        steps.contest.compare = { challenger = "${fit.model}", deployment = "churn", dataset = "customers", metric = "accuracy" }
+    "#;
+    assert!(error(&run(&client, source).await, "contest").contains("was trained on this dataset"));
+}

@@ -75,7 +75,7 @@ pub(super) async fn run(session: &Session<'_>, options: BackfillArgs) -> Result<
     match states.iter().flatten().filter(is_unsuccessful).count() as u64 {
         0 => Ok(()),
         failed => Err(CliError::failed(format!("{} did not succeed", counted(failed, "run"))).hint(format!(
-            "see `{} run ls {}`; continue each with `dml run retry ID`, or apply a corrected definition and add --rerun",
+            "see `{} run ls {}`; after correcting the data or the definition, add --rerun; after an outage, `dml run retry ID` continues a run",
             session.connection.command_prefix(),
             quote(&options.name)
         ))),
@@ -95,6 +95,9 @@ async fn wait(session: &Session<'_>, run: &BackfillRun) -> Result<Option<RunStat
     };
     if !run.existed {
         print_notes(session, &ended.run);
+    }
+    if let Some(error) = &ended.run.summary.error {
+        session.console.eprint(&format!("{}: the run {} did not succeed: {error}", run.time, run.id));
     }
     match ended.stopped_by {
         Some(error) => Err(error

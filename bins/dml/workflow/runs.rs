@@ -180,7 +180,29 @@ pub(super) async fn follow(session: &Session<'_>, started: RunView, detach: bool
         }
         (None, _) => format!("the run {id} was {}", run.summary.state.name()),
     };
+    if has_failed_check(&run) {
+        return Err(CliError::failed(error).hint(rerun_hint(session, &run)));
+    }
     Err(CliError::failed(error).hint(format!("`{retry}` continues it from the steps that did not succeed")))
+}
+
+/// Returns `true` if a `check` step has failed the run.
+fn has_failed_check(run: &RunView) -> bool {
+    run.summary.state == RunState::Failed
+        && run.steps.values().any(|step| step.kind == "check" && step.status.state == StepState::Failed)
+}
+
+/// Returns the advice for a run whose data must be read again.
+fn rerun_hint(session: &Session<'_>, run: &RunView) -> String {
+    let prefix = session.connection.command_prefix();
+    let rerun = if run.summary.scheduled_ms.is_some() {
+        let workflow = quote(&run.summary.workflow);
+        let time = &run.interval_end;
+        format!("run `{prefix} workflow backfill {workflow} --from {time} --to {time} --rerun`")
+    } else {
+        format!("start a new run with `{prefix} workflow run`")
+    };
+    format!("a retry would check the same rows: correct the data or the definition, and {rerun}")
 }
 
 /// Prints the end of the log of the first failed steps. A log that cannot be fetched is left out.

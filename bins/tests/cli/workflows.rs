@@ -326,3 +326,17 @@ fn workflows_of_format_1_restore_into_a_running_cluster_without_runs() {
     drop(server);
     assert_eq!(settings(at, ".dml"), [json!(["held", 1, true, 0]), json!(["yearly", 2, false, 0])]);
 }
+
+#[test]
+fn a_failed_check_is_explained_and_calls_for_a_new_run() {
+    let directory = with_definition(
+        "name = 'w'\ntrigger.cron = '0 3 * * *'\nsteps.gate.check = { dataset = 'penguins', max_rows = 1 }",
+    );
+    let at = directory.path();
+    run(at, "dataset add --example penguins").done();
+    run(at, "workflow apply flow.toml").done();
+    let failed = run(at, "workflow run w").err;
+    assert!(failed.contains("the same rows") && !failed.contains("run retry"), "{failed}");
+    let backfill = run(at, "workflow backfill w --from 2024-02-01 --to 2024-02-01");
+    assert_contains(&backfill.err, &["gate", "344", "--rerun"]);
+}

@@ -174,6 +174,10 @@ impl StepContext {
     /// Logs notes and warnings, and attaches them to the step, where the run's status shows them. Secrets are masked.
     pub fn add_notes(&self, notes: &[Note]) {
         for mut note in self.interface().notes(notes) {
+            // A default name stands for the step's latest result, which may well be empty.
+            if note.code == "replaced-by-empty" && self.0.grant.step.arguments["name"].is_null() {
+                continue;
+            }
             for text in note.columns.iter_mut().chain([&mut note.code, &mut note.message]) {
                 *text = printable(&self.0.options.connections.redact(text), MAX_NOTE_TEXT_BYTES);
             }

@@ -6,6 +6,8 @@ mod arguments;
 #[cfg(unix)]
 mod container;
 #[cfg(unix)]
+mod empty_strings;
+#[cfg(unix)]
 mod environment;
 #[cfg(unix)]
 mod execution;

@@ -10,7 +10,7 @@ use dml_net_protocol::{
     format::{counted, size},
     literal,
     routes::FILE_PREFIX,
-    view::UploadOptions,
+    view::{DatasetView, UploadOptions},
 };
 use futures_util::{StreamExt, stream};
 use rustix::{
@@ -24,7 +24,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
 };
 
-use super::header;
+use super::{empty_strings, header};
 use crate::{StepContext, StepError};
 
 /// The file in which a command leaves its result.
@@ -132,8 +132,32 @@ impl Scratch {
             StepError::new(context.interface().error(&format!("the output '{name}': {error}")))
         })?;
         context.add_notes(&dataset.notes);
+        self.warn_of_empty_strings(context, name, &dataset.view).await?;
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
         Ok(Some(dataset.id.to_string()))
+    }
+
+    async fn warn_of_empty_strings(
+        &self,
+        context: &StepContext,
+        name: &str,
+        dataset: &DatasetView,
+    ) -> Result<(), StepError> {
+        if dataset.columns.iter().all(|column| column.nulls == 0) {
+            return Ok(());
+        }
+        let Some(file) = self.open(&self.output_file(name))? else { return Ok(()) };
+        let file = file.into_std().await;
+        let format = self.format;
+        let found = tokio::task::spawn_blocking(move || empty_strings::columns(file, format)).await;
+        let columns = found.map_err(StepError::new)?.unwrap_or_default();
+        let message = format!(
+            "empty strings of the output '{name}' became missing values; write nulls if that is intended, or \
+             else another value"
+        );
+        let notes = columns.iter().map(|column| Note::warning("empty-strings", &message).in_column(column));
+        context.add_notes(&condense(notes.collect::<Vec<_>>()));
+        Ok(())
     }
 
     /// Encodes an output that is only a CSV or TSV header as an Arrow stream without rows.

@@ -10,14 +10,15 @@ use dml_net_protocol::{
     format::counted,
     view::{DatasetView, ModelView},
 };
+use dml_net_sql::FeatureSetVersion;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
     evaluate::{evaluate, single_model},
-    if_found, metric_names,
+    if_found, metric_names, skew,
 };
-use crate::{PLACEHOLDER, Step, StepCheck, StepContext, StepError};
+use crate::{PLACEHOLDER, Step, StepCheck, StepContext, StepError, sql::apply_feature_set};
 
 const CHAMPION_ERROR: &str = "give either a champion or a deployment";
 
@@ -82,8 +83,8 @@ impl Step for Compare {
         let client = context.client();
         let dataset = client.dataset(&arguments.dataset).await?;
         let champion = arguments.find_champion(client).await?;
-        let champion = arguments.load(client, champion.as_deref(), &dataset).await?;
-        let challenger = arguments.load(client, arguments.challenger.as_deref(), &dataset).await?;
+        let champion = arguments.load(context, champion.as_deref(), &dataset).await?;
+        let challenger = arguments.load(context, arguments.challenger.as_deref(), &dataset).await?;
         let source = arguments.champion.as_deref().or(arguments.deployment.as_deref()).unwrap_or_default();
         match (challenger, champion) {
             (Some(challenger), Some(champion)) => {
@@ -121,14 +122,15 @@ impl CompareArguments {
     /// Resolves a model, and checks that the metric and the dataset suit it.
     async fn load(
         &self,
-        client: &Client,
+        context: &StepContext,
         model: Option<&str>,
         dataset: &DatasetView,
     ) -> Result<Option<ModelView>, StepError> {
         let Some(text) = model else { return Ok(None) };
+        let client = context.client();
         let reference = single_model(client, text).await?;
         let model = client.model(&reference).await?;
-        if model.dataset == dataset.id {
+        if is_trained_on(context, &model, dataset).await? {
             return Err(StepError::permanent(format!(
                 "{} was trained on this dataset: compare the models on held-out rows, such as later ones",
                 model.name
@@ -145,6 +147,7 @@ impl CompareArguments {
             );
             return Err(StepError::permanent(message));
         }
+        skew::warn(context, &reference).await?;
         Ok(Some(model))
     }
 
@@ -185,6 +188,29 @@ impl CompareArguments {
         let winner = if challenger_wins { challenger } else { champion };
         Ok(CompareOutputs { model: winner.reference(), challenger_wins, challenger_score, champion_score })
     }
+}
+
+/// Returns `true` if `model` was trained on `dataset`, directly or through a feature set.
+async fn is_trained_on(
+    context: &StepContext,
+    model: &ModelView,
+    dataset: &DatasetView,
+) -> Result<bool, StepError> {
+    if model.dataset == dataset.id {
+        return Ok(true);
+    }
+    let client = context.client();
+    let trained_id = model.dataset.to_string();
+    let Some(trained) = if_found(client.dataset(&trained_id).await)? else { return Ok(false) };
+    let version = FeatureSetVersion::find(trained.columns.iter().map(|column| column.name.as_str()));
+    // A feature set keeps the number of rows.
+    let Some(version) = version.filter(|_| trained.rows == dataset.rows) else { return Ok(false) };
+    let reference = version.to_string();
+    let stored = if_found(client.feature_set(&reference).await)?;
+    if stored.is_none_or(|(stored, _)| stored.marker() != version.marker()) {
+        return Ok(false);
+    }
+    Ok(apply_feature_set(context, &reference, &dataset.id.to_string()).await? == trained_id)
 }
 
 fn verdict(challenger_wins: bool) -> &'static str {

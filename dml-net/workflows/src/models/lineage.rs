@@ -76,7 +76,7 @@ pub(super) async fn store(
     }
 }
 
-fn is_training(kind: &str) -> bool {
+pub(super) fn is_training(kind: &str) -> bool {
     matches!(kind, "train" | "tune")
 }
 

@@ -9,6 +9,7 @@ mod once;
 mod predict;
 mod recency;
 mod register;
+mod skew;
 mod train;
 mod tune;
 

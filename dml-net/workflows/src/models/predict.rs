@@ -23,6 +23,7 @@ use serde_json::Value;
 use super::{
     if_found,
     once::{ChangeError, once},
+    skew,
 };
 use crate::{Step, StepCheck, StepContext, StepError};
 
@@ -110,11 +111,13 @@ impl Step for Predict {
             max_failed: arguments.max_failed,
             upload,
         };
-        match (arguments.model, arguments.deployment) {
+        let outputs = match (arguments.model, arguments.deployment) {
             (Some(model), None) => batch.with_model(&model, arguments.requires).await,
             (None, Some(deployment)) => batch.with_deployment(&deployment).await,
             (Some(_), Some(_)) | (None, None) => Err(StepError::permanent(PREDICTOR_ERROR)),
-        }
+        }?;
+        skew::warn(context, &outputs.model).await?;
+        Ok(outputs)
     }
 }
 

@@ -253,3 +253,33 @@ async fn a_refused_empty_file_does_not_take_the_name() {
     outputs(client, "import = { file = 'none.parquet', name = 'kept', allow_empty = true }").await;
     assert_eq!(client.dataset("kept").await.unwrap().rows, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_chosen_name_warns_of_losing_its_rows() {
+    let cluster = cluster_with("").await;
+    let client = &cluster.client();
+    let csv = "id,n\n1,2\n";
+    client.put_file("some", csv.to_string(), None).await.unwrap();
+    client.put_file("none", without_rows(csv, OutputFormat::Parquet), None).await.unwrap();
+    for (name, warns) in [("", false), (", name = 'chosen'", true)] {
+        let step = |file: &str| format!("import = {{ file = '{file}', allow_empty = true{name} }}");
+        outputs(client, &step("some")).await;
+        let notes = warnings(client, &step("none")).await;
+        assert_eq!(notes.iter().any(|note| note.code == "replaced-by-empty"), warns);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn creating_a_column_without_values_warns() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        for (csv, expected) in [("id,a\n1,\n", "a"), ("id,a\n2,\n", ""), ("id,a,b\n3,,\n", "b")] {
+            let step = exporting(client, csv, "guessed", "add_columns = true").await;
+            let mut notes = warnings(client, &step).await;
+            notes.retain(|note| note.code == "created-without-values");
+            assert_eq!(notes.into_iter().flat_map(|note| note.columns).collect::<String>(), expected);
+        }
+    }
+}

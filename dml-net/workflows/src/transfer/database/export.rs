@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
-use dml_core::ColumnType;
+use dml_core::{ColumnType, Note};
 use dml_net_protocol::{format::count, view::DatasetView};
 use serde_json::Value;
 
@@ -38,6 +38,7 @@ pub(super) struct ExportColumn<'a> {
     pub(super) quoted: String,
     pub(super) r#type: ColumnType,
     pub(super) is_key: bool,
+    has_values: bool,
     /// The value of all rows, if the column belongs to the partition.
     pub(super) partition: Option<SqlValue<'a>>,
 }
@@ -127,6 +128,7 @@ fn export_columns<'a>(
             quoted: source.quote(name)?,
             r#type: column.r#type,
             is_key,
+            has_values: column.nulls < dataset.rows,
             partition,
         });
     }
@@ -154,6 +156,19 @@ impl<'a> TableExport<'a> {
         let columns = self.columns.iter().map(|column| format!("{} {}", column.quoted, sql_type(column)));
         let key = self.is_upsert().then(|| format!("PRIMARY KEY ({})", self.names(true).join(", ")));
         columns.chain(key).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Warns if a column has been created with a type that no value supports.
+    pub(super) fn warn_if_guessed(&self, column: &ExportColumn<'_>, sql_type: &str) {
+        if column.has_values {
+            return;
+        }
+        let message = format!(
+            "created as {sql_type} in the table '{}' without any values, so the type may be a guess: if later \
+             values will not fit it, alter or drop the column",
+            self.name
+        );
+        self.context.add_notes(&[Note::warning("created-without-values", message).in_column(column.name)]);
     }
 
     /// Returns the values of a marker's columns `export_key`, `workflow`, `run`, `step` and `table_name`.

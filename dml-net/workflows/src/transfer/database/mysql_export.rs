@@ -154,10 +154,16 @@ async fn prepare_tables(connection: &mut Conn, export: &TableExport<'_>) -> Resu
     if marker.map_err(|error| marker_failed(export, &error))? != Relation::Transactional {
         return Err(StepError::permanent(no_transactions(MARKER_TABLE)));
     }
+    let is_new = describe(connection, export).await.map_err(failed)?.is_empty();
     let definition = export.definition(sql_type);
     let relation =
         create_if_missing(connection, export.schema, export.name, &export.table, &definition).await;
     let relation = relation.map_err(failed)?;
+    if is_new {
+        for column in &export.columns {
+            export.warn_if_guessed(column, sql_type(column));
+        }
+    }
     if relation == Relation::NonTransactional {
         return Err(StepError::permanent(no_transactions(export.name)));
     }
@@ -179,6 +185,7 @@ async fn prepare_tables(connection: &mut Conn, export: &TableExport<'_>) -> Resu
         let existing = describe(connection, export).await.map_err(failed)?;
         for column in export.new_columns(&existing) {
             export.context.log(format!("adding the column '{}'", column.name));
+            export.warn_if_guessed(column, sql_type(column));
             let add =
                 format!("ALTER TABLE {} ADD COLUMN {} {}", export.table, column.quoted, sql_type(column));
             match connection.query_drop(add).await {

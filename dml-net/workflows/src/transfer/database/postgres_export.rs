@@ -71,7 +71,13 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
     let mut session = Session::open(export.source).await?;
     let client = &session.client.clone();
     create_if_missing(client, &export.marker_table, MARKER_COLUMNS).await.map_err(marker_failed)?;
-    create_if_missing(client, &export.table, &export.definition(sql_type)).await.map_err(failed)?;
+    let is_new =
+        create_if_missing(client, &export.table, &export.definition(sql_type)).await.map_err(failed)?;
+    if is_new {
+        for column in &export.columns {
+            export.warn_if_guessed(column, sql_type(column));
+        }
+    }
 
     // At a stricter isolation level, the marker of an overlapping attempt would cause a serialization failure.
     let begin = format!(
@@ -124,16 +130,18 @@ async fn look_up(client: &Client, sql: &str, table: &str) -> Result<Vec<Row>, Er
     client.query_typed(sql, &[(&table, Type::TEXT)]).await
 }
 
-async fn create_if_missing(client: &Client, table: &str, columns: &str) -> Result<(), Error> {
+/// Returns `true` if the table was missing.
+async fn create_if_missing(client: &Client, table: &str, columns: &str) -> Result<bool, Error> {
     // Look first, because even `IF NOT EXISTS` needs the privilege to create tables.
     if look_up(client, "SELECT 1 WHERE to_regclass($1) IS NULL", table).await?.is_empty() {
-        return Ok(());
+        return Ok(false);
     }
     // Without the lock, one of two concurrent statements would violate a unique index of the catalog.
     let create = format!(
         "BEGIN; SELECT pg_advisory_xact_lock({DDL_LOCK}); CREATE TABLE IF NOT EXISTS {table} ({columns}); COMMIT"
     );
-    client.batch_execute(&create).await
+    client.batch_execute(&create).await?;
+    Ok(true)
 }
 
 async fn describe(client: &Client, table: &str) -> Result<Vec<TableColumn>, Error> {
@@ -157,6 +165,7 @@ async fn write_rows(client: &Client, export: &TableExport<'_>, rows: DatasetRows
             );
             client.batch_execute(&add).await.map_err(failed)?;
             export.context.log(format!("adding the column '{}'", column.name));
+            export.warn_if_guessed(column, sql_type(column));
         }
     }
     let existing = describe(client, table).await.map_err(failed)?;
