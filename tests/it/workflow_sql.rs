@@ -176,6 +176,19 @@ async fn an_empty_result_warns_when_it_takes_the_name_of_a_dataset_with_rows() {
 }
 
 #[tokio::test]
+async fn stored_empty_strings_warn_and_an_empty_result_with_the_default_name_does_not() {
+    let cluster = with_orders().await;
+    for (query, expected) in [
+        ("select id, split_part(zip, ',', 2) as x from t", "inexact-result"),
+        ("select id from t where id < 0", ""),
+    ] {
+        let run = succeed(&cluster.client(), &definition(json!({"query": query, "allow_empty": true}))).await;
+        let codes: Vec<&str> = run.steps["q"].status.notes.iter().map(|note| note.code.as_str()).collect();
+        assert_eq!(codes.join(" "), expected, "{query}");
+    }
+}
+
+#[tokio::test]
 async fn parameters_and_names_stay_data() {
     let cluster = with_orders().await;
     let client = cluster.client();

@@ -12,6 +12,7 @@ mod conversions;
 mod dates;
 mod expressions;
 mod hazards;
+mod precision;
 mod probes;
 mod queries;
 mod scope;

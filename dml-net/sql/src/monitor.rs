@@ -1,4 +1,4 @@
-//! Detecting division by zero and integer overflow while a query runs.
+//! Detecting division by zero, domain errors and integer overflow while a query runs.
 //!
 //! The expressions at risk are wrapped in a function that returns its argument. Unlike a probe, this needs no scan, and
 //! sees exactly the values that pass the query's joins, aggregates and conditions.
@@ -24,17 +24,28 @@ const FUNCTION: &str = "dml_monitor";
 pub(super) enum Hazard {
     ZeroDivisor,
     Overflow,
+    LogDomain,
+    Log1pDomain,
+    SqrtDomain,
+    ArcDomain,
 }
 
 impl Hazard {
     fn occurs_in(self, value: &Value) -> bool {
-        match (self, value) {
-            (Self::Overflow, _) => matches!(value, Value::Real(_)),
-            (Self::ZeroDivisor, Value::Integer(number)) => *number == 0,
-            (Self::ZeroDivisor, Value::Real(number)) => *number == 0.0,
-            (Self::ZeroDivisor, Value::Text(text)) => text.trim().parse::<f64>() == Ok(0.0),
-            (Self::ZeroDivisor, Value::Null | Value::Blob(_)) => false,
-        }
+        let number: Option<f64> = match value {
+            Value::Integer(number) => Some(*number as f64),
+            Value::Real(number) => Some(*number),
+            Value::Text(text) => text.trim().parse().ok(),
+            Value::Null | Value::Blob(_) => None,
+        };
+        number.is_some_and(|number| match self {
+            Self::Overflow => matches!(value, Value::Real(_)),
+            Self::ZeroDivisor => number == 0.0,
+            Self::LogDomain => number <= 0.0,
+            Self::Log1pDomain => number <= -1.0,
+            Self::SqrtDomain => number < 0.0,
+            Self::ArcDomain => number.abs() > 1.0,
+        })
     }
 }
 

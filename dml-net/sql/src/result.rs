@@ -32,6 +32,8 @@ pub struct QueryResult {
     pub columns: Vec<(String, ColumnType)>,
     pub rows: u64,
     pub warnings: Vec<Note>,
+    /// The further warnings that apply if the rows are stored as a dataset.
+    pub storage_warnings: Vec<Note>,
 }
 
 impl Database {
@@ -79,6 +81,7 @@ impl Database {
         let remaining = MAX_FINDINGS.saturating_sub(analysis.warnings.len());
         analysis.warnings.extend(analysis.monitor.warnings().take(remaining));
         let mut columns = Vec::new();
+        let mut storage_warnings = Vec::new();
         for (position, (column, evidence)) in prepared.columns.iter().zip(evidence).enumerate() {
             let inferred = analysis.column_type(position).or(column.declared_type);
             let found = evidence.column_type(inferred);
@@ -86,11 +89,15 @@ impl Database {
             if chosen.is_none() && inferred != Some(found) && !analysis.is_incomplete {
                 analysis.warnings.push(type_warning(inferred, found).in_column(&column.name));
             }
+            if evidence.has_empty_string {
+                let message = "empty strings became missing values; write nullif(x, '') if that is intended";
+                storage_warnings.push(Note::warning("inexact-result", message).in_column(&column.name));
+            }
             columns.push((column.name.clone(), chosen.unwrap_or(found)));
         }
         let origins =
             prepared.columns.iter().map(|column| column.table.clone().zip(column.origin.clone())).collect();
-        Ok(QueryResult { spool, origins, columns, rows, warnings: analysis.warnings })
+        Ok(QueryResult { spool, origins, columns, rows, warnings: analysis.warnings, storage_warnings })
     }
 }
 
@@ -143,6 +150,7 @@ pub(super) struct TypeEvidence {
     has_date: bool,
     has_date_time: bool,
     has_other_text: bool,
+    has_empty_string: bool,
 }
 
 impl TypeEvidence {
@@ -152,6 +160,10 @@ impl TypeEvidence {
             ValueRef::Integer(0 | 1) => self.has_zero_or_one = true,
             ValueRef::Integer(_) => self.has_other_integer = true,
             ValueRef::Real(_) => self.has_float = true,
+            ValueRef::Text([]) => {
+                self.has_empty_string = true;
+                self.has_other_text = true;
+            }
             ValueRef::Text(_) if self.has_other_text => {}
             ValueRef::Text(text) => match temporal_type(text) {
                 Some(ColumnType::Date) => self.has_date = true,

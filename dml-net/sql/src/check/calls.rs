@@ -7,7 +7,7 @@ use sqlparser::ast::{
 use super::{
     Checker,
     tables::unqualified,
-    types::{Case, Type, Typed},
+    types::{Case, Decimal, Type, Typed},
 };
 
 /// What a function converts its arguments to.
@@ -117,6 +117,10 @@ impl<'a> Checker<'a> {
         if name == "mod" && arguments.len() == 2 {
             self.check_divisor(operands[1], &arguments[1]);
         }
+        self.check_domain(call, &name, &operands, &arguments);
+        if is_among(&name, "concat concat_ws group_concat string_agg") {
+            arguments.iter().for_each(|part| self.check_printed_digits(call, part));
+        }
         for clause in &list.clauses {
             if let FunctionArgumentClause::OrderBy(order) = clause {
                 self.sort_keys(order);
@@ -141,6 +145,16 @@ impl<'a> Checker<'a> {
             }
             None => self.scalar(call, &name, &operands, &arguments),
         };
+        match (name.as_str(), arguments.as_slice()) {
+            ("round", [_, _]) => value.decimal = Some(Decimal::Nearest),
+            ("abs", [number]) => value.decimal = number.decimal,
+            ("sum", [number]) => value.decimal = number.decimal.and(Some(Decimal::Computed)),
+            ("floor" | "ceil" | "ceiling" | "trunc", [number]) => {
+                let nearest = Typed::call(Type::Whole, "round", &arguments);
+                self.check_near_tie(call, &BinaryOperator::Lt, number, &nearest);
+            }
+            _ => {}
+        }
         if is_among(&name, NEVER_NULL) {
             value.is_nullable = false;
         } else if !value.is_nullable && is_among(&name, PARTIAL) {

@@ -101,10 +101,11 @@ impl<'a> Checker<'a> {
         right: &Typed,
         operands: &[&Expr],
     ) -> bool {
-        if left.r#type == Type::Null
-            || right.r#type == Type::Null
-            || left.r#type.is_number() && right.r#type.is_number()
-        {
+        if left.r#type == Type::Null || right.r#type == Type::Null {
+            return true;
+        }
+        if left.r#type.is_number() && right.r#type.is_number() {
+            self.check_near_tie(place, op, left, right);
             return true;
         }
         // A literal that looks like a date is a plain string to a text column.

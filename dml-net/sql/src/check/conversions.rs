@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use super::{
     Checker,
+    precision::common_decimal,
     probes::IS_NO_NUMBER,
     types::{Type, Typed},
 };
@@ -93,6 +94,7 @@ impl Checker<'_> {
             is_nullable: results.iter().any(|value| value.is_nullable),
             origin: results.first().and_then(|value| value.origin.clone()),
             example: None,
+            decimal: common_decimal(results),
             ..value
         }
     }
@@ -108,6 +110,7 @@ impl Checker<'_> {
             (Type::Integer, "integer")
         } else if has(&["char", "clob", "text"]) {
             self.use_as_text(place, &value);
+            self.check_printed_digits(place, &value);
             (if value.r#type == Type::Integer { Type::Digits } else { Type::Text }, "text")
         } else if has(&["blob"]) {
             (Type::Unknown, "blob")

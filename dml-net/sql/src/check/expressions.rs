@@ -5,7 +5,8 @@ use sqlparser::ast::{BinaryOperator, CaseWhen, Expr, Query, UnaryOperator, Value
 
 use super::{
     Checker, MAX_DEPTH, MAX_STEPS, Purpose,
-    types::{Collation, Type, Typed},
+    precision::common_decimal,
+    types::{Collation, Decimal, Type, Typed},
 };
 use crate::time::COLLATION;
 
@@ -100,7 +101,9 @@ impl<'a> Checker<'a> {
             (Value::Boolean(flag), _) => parameter(&Json::Bool(*flag)),
             (Value::Number(digits, _), _) => {
                 let is_integer = digits.starts_with("0x") || digits.replace('_', "").parse::<i64>().is_ok();
-                Typed::constant(if is_integer { Type::Integer } else { Type::Float }, digits.clone())
+                let value =
+                    Typed::constant(if is_integer { Type::Integer } else { Type::Float }, digits.clone());
+                Typed { decimal: (!is_integer).then_some(Decimal::Nearest), ..value }
             }
             (Value::SingleQuotedString(text), _) => Typed::string(text),
             (Value::Placeholder(name), Purpose::Step(values)) => {
@@ -151,7 +154,8 @@ impl<'a> Checker<'a> {
             UnaryOperator::Minus => self.use_as_number(place, &value),
             _ => self.use_as_integer(place, &value),
         };
-        Typed::derive(r#type, &[value], |sql| format!("{op} {}", sql[0]))
+        let decimal = value.decimal.filter(|_| r#type == Type::Float);
+        Typed { decimal, ..Typed::derive(r#type, &[value], |sql| format!("{op} {}", sql[0])) }
     }
 
     fn operation(&mut self, place: &'a Expr, op: &BinaryOperator, left: &'a Expr, right: &'a Expr) -> Typed {
@@ -202,7 +206,13 @@ impl<'a> Checker<'a> {
         let factor = if *op == Op::Divide { "* 1.0" } else { "" };
         let mut value = Typed::derive(r#type, values, |sql| format!("{} {factor} {op} {}", sql[0], sql[1]));
         match op {
-            Op::StringConcat => return self.narrow_text(value),
+            Op::StringConcat => {
+                values.iter().for_each(|part| self.check_printed_digits(place, part));
+                return self.narrow_text(value);
+            }
+            Op::Plus | Op::Minus | Op::Multiply => {
+                value.decimal = common_decimal(values).and(Some(Decimal::Computed));
+            }
             Op::Arrow | Op::LongArrow => value.is_nullable = true,
             _ => {}
         }

@@ -1,9 +1,9 @@
-//! Finding the arithmetic that may divide by zero or overflow. A step monitors it, and a feature set is warned of it.
+//! Finding the arithmetic that may be undefined or overflow. A step monitors it, and a feature set is warned of it.
 
 use std::{mem, ptr};
 
 use dml_compute::table::Note;
-use sqlparser::ast::{BinaryOperator, Expr};
+use sqlparser::ast::{BinaryOperator, Expr, Function};
 
 use super::{
     Checker, describe,
@@ -18,6 +18,18 @@ fn message(hazard: Hazard) -> &'static str {
         Hazard::ZeroDivisor => {
             "is a divisor that can be zero, which gives null where DuckDB gives infinity, NaN or an error: write \
              nullif(x, 0) if null is intended"
+        }
+        Hazard::LogDomain => {
+            "can be zero or negative, so its logarithm is null: write iif(x > 0, x, null) if that is intended"
+        }
+        Hazard::Log1pDomain => {
+            "can be -1 or less, so its log1p() is null: write iif(x > -1, x, null) if that is intended"
+        }
+        Hazard::SqrtDomain => {
+            "can be negative, so its square root is null: write iif(x >= 0, x, null) if that is intended"
+        }
+        Hazard::ArcDomain => {
+            "can be outside -1 to 1, so its asin() or acos() is null: write iif(abs(x) <= 1, x, null) if that is intended"
         }
         Hazard::Overflow => {
             "can overflow 64-bit integers, and then loses digits as a float: reduce the operands, or write \
@@ -35,6 +47,38 @@ impl<'a> Checker<'a> {
             self.warn(CODE, divisor, message(Hazard::ZeroDivisor));
         } else {
             self.hazards.insert((ptr::from_ref(divisor), Hazard::ZeroDivisor), divisor);
+        }
+    }
+
+    /// Checks the arguments of a function that has no finite result for some numbers.
+    pub(super) fn check_domain(
+        &mut self,
+        call: &Function,
+        name: &str,
+        operands: &[&'a Expr],
+        arguments: &[Typed],
+    ) {
+        let hazard = match name {
+            "ln" | "log" | "log2" | "log10" => Some(Hazard::LogDomain),
+            "log1p" => Some(Hazard::Log1pDomain),
+            "sqrt" => Some(Hazard::SqrtDomain),
+            "asin" | "acos" => Some(Hazard::ArcDomain),
+            "pow" | "power" | "exp" => None,
+            _ => return,
+        };
+        if let Some(hazard) = hazard.filter(|_| !self.is_feature_set()) {
+            for &operand in operands {
+                self.hazards.insert((ptr::from_ref(operand), hazard), operand);
+            }
+            return;
+        }
+        let is_undefined = Typed::derive(Type::Boolean, arguments, |sql| {
+            format!("{name}({}) is null and ({}) is not null", sql.join(", "), sql.join(" + "))
+        });
+        if self.probe(&is_undefined, "v") == Some(true) {
+            let text = "has no finite result for some rows, and is null there: restrict its argument, as in \
+                        iif(x > 0, x, null), if that is intended";
+            self.warn(CODE, call, text);
         }
     }
 

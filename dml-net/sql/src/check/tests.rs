@@ -101,6 +101,7 @@ fn wrong_queries_are_refused_with_the_spelling_that_works() {
 
 #[test]
 fn traps_get_a_warning() {
+    let mut mismatches = Vec::new();
     for (query, code) in [
         ("select name, count(*) from t group by team", "sql-arbitrary-row"),
         ("select (select name from t u where u.team = t.team) from t", "sql-arbitrary-row"),
@@ -120,7 +121,14 @@ fn traps_get_a_warning() {
         ("select rank() over (order by amount) from t", "sql-nulls"),
         ("select u.id from t left join t u on u.id = t.id + 1 order by 1 limit 1", "sql-nulls"),
         ("select date(day, '+1 month') from t", "sql-dates"),
-        ("select date(id) from t", "sql-dates"),
+        // These Julian days are before the year 0, so the column also falls back to text.
+        ("select date(id) from t", "sql-dates sql-result-type"),
+        ("select id * 0.1 = 0.3 from t", "sql-arithmetic"),
+        ("select ln(id - 1) from t", "sql-arithmetic"),
+        ("select sqrt(-id) from t", "sql-arithmetic"),
+        ("select acos(id) from t", "sql-arithmetic"),
+        ("select pow(-id, 0.5) from t", "sql-arithmetic"),
+        ("select cast(id / 3 as text) from t", "sql-conversion"),
         ("select day > 2026-02-01 from t", "sql-dates"),
         ("select day = '2026/02/01' from t", "sql-dates"),
         ("select 1 union select 2 intersect select 2", "sql-syntax"),
@@ -137,8 +145,12 @@ fn traps_get_a_warning() {
         ("select coalesce(u.id, 0.5) % 2 from t left join t u on u.id = t.id + 1", "sql-conversion"),
         ("select '[1]' ->> 0", "sql-result-type"),
     ] {
-        assert_eq!(run(query).1, code, "{query}");
+        let found = run_on(3, query).map_or_else(|problem| problem.detail.clone(), |_| run(query).1);
+        if found != code {
+            mismatches.push(format!("{query}: expected {code:?}, found {found:?}"));
+        }
     }
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]
@@ -160,6 +172,8 @@ fn ordinary_queries_are_right_and_get_no_warning() {
         ("select id x from t where amount isnull and name not glob 'b*'", json!([2])),
         ("select iif(id > 1, 2 / (id - 1), 0) x from t", json!([0.0, 2.0, 1.0])),
         ("select ~id * 2 + (amount is null) - cast(paid as integer) x from t", json!([-5, -5, -9])),
+        ("select id x from t where round(id * 0.1, 9) = 0.3 or id * 0.5 = 1", json!([2, 3])),
+        ("select iif(id > 2, ln(id - 2), null) x from t", json!([null, null, 0.0])),
         ("select max(id, 2) x from t", json!([2, 2, 3])),
         ("select sum(zip) x from t", json!([26.0])),
         ("select value x from json_each(:ids)", json!([1, 3])),

@@ -138,6 +138,15 @@ pub(super) enum Case {
     Upper,
 }
 
+/// How closely a float represents a decimal number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Decimal {
+    /// A literal or a rounded number.
+    Nearest,
+    /// A sum or a product of decimals and integers, which has rounding errors.
+    Computed,
+}
+
 #[derive(Debug, Clone, Default)]
 pub(super) struct Typed {
     pub(super) r#type: Type,
@@ -148,6 +157,7 @@ pub(super) struct Typed {
     pub(super) is_never_zero: bool,
     /// True for integer arithmetic that multiplies an input of a feature set.
     pub(super) is_product: bool,
+    pub(super) decimal: Option<Decimal>,
     /// True for a column or a cast, to whose type SQLite converts the other side of a comparison.
     pub(super) has_affinity: bool,
     /// The collation of a column. Other expressions have none.

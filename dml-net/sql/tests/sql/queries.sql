@@ -172,7 +172,21 @@ select id, (select count(*) from customers d where lower(d.city) = lower(c.city)
 select c.id, price from customers c join orders o on o.customer = c.id where placed = (select max(placed) from orders where customer = c.id);
 with paid as (select customer as buyer, price from orders where status = 'paid') select id, (select median(price) from paid where buyer = id) as x from customers;
 
+-- DuckDB needs a cast to keep the time of a string, or the fraction of a default
+select id, joined >= '2026-03-01 05:00:00' as x from customers;
+-- duckdb: select id, joined >= timestamp '2026-03-01 05:00:00' as x from customers;
+select id, lag(items, 1, 0.5) over (order by id) as x from orders;
+-- duckdb: select id, lag(items::double, 1, 0.5) over (order by id) as x from orders;
+
 -- expect: no surprise
+
+-- Rounding errors and printed digits
+select id, items * 0.1 + 0.2 > 0.3 as x from orders;
+select id, id * 0.1 = 0.3 as x from orders;
+select id, floor(id * 0.29) as x from orders;
+select id, cast(amount / 3 as text) as x from orders;
+select id, cast(seen as text) as x from customers;
+select id, concat(name, seen) as x from customers;
 
 -- Arithmetic on dates
 select id, shipped - day as x from orders;
@@ -320,6 +334,8 @@ select id, make_date(2026, 2, id) as x from orders;
 select id, strptime(note, '%d/%m/%Y') as x from customers;
 select id, greatest(age, name) as x from customers;
 select id, serial * serial as x from orders;
+select id, ln(items) as x from orders;
+select id, sqrt(age) as x from customers;
 select quantile_cont(price, 90) as x from orders;
 select id, regexp_matches(name, '(') as x from customers;
 select id, "nmae" as x from customers;

@@ -35,6 +35,7 @@ pub(super) async fn run(
         let result = on_query_thread(|| execute(&arguments, &tables, limits, &context, &runtime))?;
         context.add_notes(&result.warnings);
         let (formats, notes) = if arguments.output == SqlOutput::Dataset {
+            context.add_notes(&result.storage_warnings);
             result.formats(&tables)?
         } else {
             Default::default()

@@ -3,6 +3,7 @@
 mod columns;
 mod formats;
 mod limits;
+mod offsets;
 mod order;
 mod outline;
 mod process;
@@ -160,6 +161,8 @@ async fn bind(
     context: &StepContext,
 ) -> Result<String, StepError> {
     let bindings = context.bindings();
+    let warning = offsets::warning(text, |name| arguments.bind.get(name).or(bindings.get(name)));
+    context.add_notes(warning.as_slice());
     let params = context.params();
     let placeholders = text.placeholders();
     let mut defined = BTreeSet::new();

@@ -119,6 +119,30 @@ impl<'a> QueryText<'a> {
         text
     }
 
+    /// Returns the contents and the position of each string literal. Escapes are not resolved.
+    pub(super) fn strings(&self) -> Vec<(&'a str, Range<usize>)> {
+        let quoted = self.lexemes.iter().filter(|lexeme| lexeme.text.ends_with(['\'', '$']));
+        quoted.map(|lexeme| (lexeme.text.trim_matches(['\'', '$', 'e', 'E']), lexeme.bytes.clone())).collect()
+    }
+
+    pub(super) fn source(&self, bytes: Range<usize>) -> &'a str {
+        &self.text[bytes]
+    }
+
+    /// Returns `true` if the string at this position is explicitly read in a way that keeps a UTC offset.
+    pub(super) fn keeps_offset(&self, bytes: &Range<usize>) -> bool {
+        let start = self.lexemes.partition_point(|lexeme| lexeme.bytes.start < bytes.start);
+        let end = self.lexemes.partition_point(|lexeme| lexeme.bytes.start < bytes.end);
+        let ahead =
+            |by: usize, words: &[&str]| self.lexemes.get(end + by).is_some_and(|next| next.is_any(words));
+        let behind = |by: usize, words: &[&str]| start >= by && self.lexemes[start - by].is_any(words);
+        behind(1, &["timestamptz"])
+            || behind(1, &["zone"]) && behind(3, &["with"])
+            || behind(2, &["strptime", "try_strptime"])
+            || ahead(0, &["::", "as"])
+                && (ahead(1, &["timestamptz", "varchar", "text"]) || ahead(2, &["with"]))
+    }
+
     /// Returns all identifiers and keywords in lowercase.
     pub(super) fn words(&self) -> BTreeSet<String> {
         self.lexemes.iter().filter_map(Lexeme::name).map(str::to_ascii_lowercase).collect()
