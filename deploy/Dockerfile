@@ -39,7 +39,7 @@ COPY root /
 COPY ${PROGRAM} /program
 
 FROM prebuilt AS onnx-prebuilt
-ENV DML_ONNX_RUNTIME=/opt/onnxruntime DML_DUCKDB=/usr/bin/duckdb
+ENV DML_ONNX_RUNTIME=/opt/onnxruntime
 
 FROM rust:1.95-slim-bookworm AS build-onnx
 RUN apt-get update && apt-get install -y --no-install-recommends python3-pip
@@ -52,7 +52,7 @@ ARG PROGRAM
 COPY --from=build-onnx --chown=65532:65532 /source/dist/onnx/data /var/lib/dml
 COPY --from=build-onnx /source/dist/onnx/${PROGRAM} /program
 COPY --from=build-onnx /source/dist/onnx/root /
-ENV DML_ONNX_RUNTIME=/opt/onnxruntime DML_DUCKDB=/usr/bin/duckdb
+ENV DML_ONNX_RUNTIME=/opt/onnxruntime
 
 FROM rust:1.95-slim-bookworm AS build
 COPY . /source
