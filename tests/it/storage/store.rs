@@ -97,7 +97,8 @@ async fn handle(
 ) -> Response {
     let (head, body) = request.into_parts();
     let Ok(mut body) = to_bytes(body, usize::MAX).await else { return error(400, "IncompleteBody") };
-    let key = head.uri.path().trim_start_matches("/tables").trim_start_matches('/');
+    let path = head.uri.path().replace("%3D", "=");
+    let key = path.trim_start_matches("/tables").trim_start_matches('/');
     let mut state = store.state();
     if let Some((count @ 1.., status, code)) = &mut state.fault {
         *count -= 1;
