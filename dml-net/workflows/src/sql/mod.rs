@@ -88,8 +88,8 @@ impl Step for SqlStep {
             }
             SqlOutput::Dataset => {
                 context.progress(format!("storing {}", counted(summary.rows, "row")));
-                let name = arguments.name.as_deref();
-                outputs.dataset = Some(rows.store(summary, name, &tables, context).await?);
+                let name = arguments.name.clone().unwrap_or_else(|| context.default_name());
+                outputs.dataset = Some(rows.store(summary, &name, &tables, context).await?);
             }
             SqlOutput::Values => {
                 let first = summary.columns.first().map(|(name, _)| name.clone()).unwrap_or_default();

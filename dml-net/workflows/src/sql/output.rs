@@ -57,14 +57,13 @@ impl ResultRows {
     pub(super) async fn store(
         self,
         summary: ResultSummary,
-        chosen_name: Option<&str>,
+        name: &str,
         tables: &[(String, DatasetDetails)],
         context: &StepContext,
     ) -> Result<String, StepError> {
         let client = context.client();
         let formats = summary.formats.clone();
-        let name = chosen_name.map_or_else(|| context.default_name(), str::to_owned);
-        let name = (!name.is_empty()).then_some(name);
+        let name = (!name.is_empty()).then(|| name.to_owned());
         let options = literal!(UploadOptions { name, ..UploadOptions::default() });
         let dataset = match self {
             Self::DuckDb(file) if file.is_final && summary.rows > 0 => {
@@ -72,15 +71,11 @@ impl ResultRows {
             }
             rows @ (Self::Sqlite(_) | Self::DuckDb(_)) => {
                 let attempt = context.clone();
-                let upload =
-                    |chunks| client.create_dataset(&options, OutputFormat::Arrow.media_type(), chunks);
+                let upload = |chunks| client.create_dataset(&options, OutputFormat::Arrow.media_type(), chunks);
                 upload_batches(move |sink| rows.for_each_batch(&summary, &attempt, sink), upload).await?
             }
         };
-        let mut notes = dataset.notes.clone();
-        // The default name always follows the step's latest result.
-        notes.retain(|note| chosen_name.is_some() || note.code != "replaced-by-empty");
-        warn(context, notes);
+        warn(context, dataset.notes.clone());
         // A query that changes nothing yields its table, which must keep its formats.
         let unchanged = tables.iter().find(|(_, table)| table.id == dataset.id);
         let formats = unchanged.map_or(&formats, |(_, table)| &table.formats);
