@@ -110,13 +110,15 @@ impl Link {
     async fn ask_ledger<T: DeserializeOwned>(&self, rpc: &RpcRequest) -> Result<T, Problem> {
         let start = Instant::now();
         let mut reported: Option<Problem> = None;
+        let mut quorum_start = start;
+        let mut has_missed_quorum = false;
         let mut silence = "none has been discovered yet".to_string();
         loop {
             let nodes = self.lock().by_preference();
             let mut outdated = 0;
             for node in &nodes {
                 let is_minority = reported.as_ref().is_some_and(|problem| problem.is(ErrorCode::NoQuorum));
-                if start.elapsed() > if is_minority { QUORUM_TIMEOUT } else { RETRY_TIMEOUT } {
+                if start.elapsed() > RETRY_TIMEOUT || is_minority && quorum_start.elapsed() > QUORUM_TIMEOUT {
                     return Err(reported.unwrap_or_else(|| LinkError::NoneAnswers(silence).into()));
                 }
                 match self.attempt(node, rpc, IDLE_TIMEOUT).await {
@@ -130,7 +132,12 @@ impl Link {
                         Ok(problem) if problem.status != 503 || problem.is(ErrorCode::UpgradeIncomplete) => {
                             return Err(problem);
                         }
-                        Ok(problem) => reported = Some(problem),
+                        Ok(problem) => {
+has_missed_quorum |= problem.is(ErrorCode::NoQuorum);
+// Waiting for new db nodes to start must not use up the time for their first election.
+if !has_missed_quorum { quorum_start = Instant::now(); }
+reported = Some(problem);
+}
                         Err(_) if status == StatusCode::NOT_FOUND => outdated += 1,
                         Err(_) => return Err(LinkError::Garbled("an error without details").into()),
                     },

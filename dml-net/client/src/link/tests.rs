@@ -543,3 +543,25 @@ async fn reports_are_batched_and_failed_ones_are_retried_individually() {
     assert_eq!(singles.load(Relaxed), 50);
     assert!(groups.load(Relaxed) < 10, "{} requests", groups.load(Relaxed));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_ledger_request_outlasts_the_first_election_but_not_a_lost_majority() {
+    use dml_net_protocol::{backup::REFERS, ledger};
+
+    for (elected_at, succeeds) in [(6, true), (100, false)] {
+        let start = Instant::now();
+        let respond = async move || {
+            tokio::time::sleep(Duration::from_millis(2400)).await;
+            match start.elapsed().as_secs() {
+                ..4 => Err(Problem::unavailable("this db node has just started")),
+                seconds if seconds < elected_at => Err(ledger::no_quorum("they have not elected a leader yet")),
+                _ => Ok(Json(true)),
+            }
+        };
+        let network = InProcess::default();
+        network.insert(at(1), Stub::new(1).router().route(REFERS, post(respond)));
+        let key = dml_core::ledger::Key::new(dml_core::ledger::Namespace::File, "default", "a").unwrap();
+        let result = discovering_link(&network, &[1]).ledger_refers(&key, Digest::MIN).await;
+        assert_eq!((result.is_ok(), start.elapsed().as_secs()), (succeeds, 7));
+    }
+}
