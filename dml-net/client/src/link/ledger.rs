@@ -133,11 +133,13 @@ impl Link {
                             return Err(problem);
                         }
                         Ok(problem) => {
-has_missed_quorum |= problem.is(ErrorCode::NoQuorum);
-// Waiting for new db nodes to start must not use up the time for their first election.
-if !has_missed_quorum { quorum_start = Instant::now(); }
-reported = Some(problem);
-}
+                            has_missed_quorum |= problem.is(ErrorCode::NoQuorum);
+                            // Waiting for new db nodes to start must not use up the time for their first election.
+                            if !has_missed_quorum {
+                                quorum_start = Instant::now();
+                            }
+                            reported = Some(problem);
+                        }
                         Err(_) if status == StatusCode::NOT_FOUND => outdated += 1,
                         Err(_) => return Err(LinkError::Garbled("an error without details").into()),
                     },

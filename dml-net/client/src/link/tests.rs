@@ -554,7 +554,9 @@ async fn a_ledger_request_outlasts_the_first_election_but_not_a_lost_majority() 
             tokio::time::sleep(Duration::from_millis(2400)).await;
             match start.elapsed().as_secs() {
                 ..4 => Err(Problem::unavailable("this db node has just started")),
-                seconds if seconds < elected_at => Err(ledger::no_quorum("they have not elected a leader yet")),
+                seconds if seconds < elected_at => {
+                    Err(ledger::no_quorum("they have not elected a leader yet"))
+                }
                 _ => Ok(Json(true)),
             }
         };

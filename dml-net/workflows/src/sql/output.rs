@@ -71,7 +71,8 @@ impl ResultRows {
             }
             rows @ (Self::Sqlite(_) | Self::DuckDb(_)) => {
                 let attempt = context.clone();
-                let upload = |chunks| client.create_dataset(&options, OutputFormat::Arrow.media_type(), chunks);
+                let upload =
+                    |chunks| client.create_dataset(&options, OutputFormat::Arrow.media_type(), chunks);
                 upload_batches(move |sink| rows.for_each_batch(&summary, &attempt, sink), upload).await?
             }
         };
