@@ -562,7 +562,7 @@ async fn a_ledger_request_outlasts_the_first_election_but_not_a_lost_majority() 
         };
         let network = InProcess::default();
         network.insert(at(1), Stub::new(1).router().route(REFERS, post(respond)));
-        let key = dml_core::ledger::Key::new(dml_core::ledger::Namespace::File, "default", "a").unwrap();
+        let key = dml_core::ledger::Key::parse(dml_core::ledger::Namespace::File, "a", "default").unwrap();
         let result = discovering_link(&network, &[1]).ledger_refers(&key, Digest::MIN).await;
         assert_eq!((result.is_ok(), start.elapsed().as_secs()), (succeeds, 7));
     }
