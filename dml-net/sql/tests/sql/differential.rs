@@ -187,6 +187,8 @@ fn duckdb(queries: &[&str]) -> Vec<Option<Vec<Row>>> {
     let output = child.wait_with_output().unwrap();
     // A dataset stores NaN as a missing value.
     let text = String::from_utf8_lossy(&output.stdout).replace(":NaN", ":null");
+    // JSON has no infinity. As a string, it differs from any number and from null.
+    let text = text.replace(":-Infinity", r#":"-Infinity""#);
     let parse = |json: &str| (!json.is_empty()).then(|| serde_json::from_str::<Vec<Row>>(json).unwrap());
     let answers: Vec<_> = text.split_terminator("---\n").map(parse).collect();
     assert_eq!(answers.len(), queries.len(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -180,6 +180,10 @@ select id, lag(items, 1, 0.5) over (order by id) as x from orders;
 
 -- expect: no surprise
 
+-- Undefined results
+select id, ln(items) as x from orders;
+select id, sqrt(age) as x from customers;
+
 -- Rounding errors and printed digits
 select id, items * 0.1 + 0.2 > 0.3 as x from orders;
 select id, id * 0.1 = 0.3 as x from orders;
@@ -334,8 +338,6 @@ select id, make_date(2026, 2, id) as x from orders;
 select id, strptime(note, '%d/%m/%Y') as x from customers;
 select id, greatest(age, name) as x from customers;
 select id, serial * serial as x from orders;
-select id, ln(items) as x from orders;
-select id, sqrt(age) as x from customers;
 select quantile_cont(price, 90) as x from orders;
 select id, regexp_matches(name, '(') as x from customers;
 select id, "nmae" as x from customers;
