@@ -93,7 +93,7 @@ class Script:
 
     def short_text(self, inputs: list[str]) -> str:
         """Returns a script that takes the runtime from a parameter of the workflow."""
-        # Whoever starts a run can set its parameters, but must not be able to choose its code.
+        # A run's caller can set its parameters, but must not be able to choose its code.
         digest = hashlib.sha256(shared_runtime().encode()).hexdigest()
         main = "\n".join(self._main(inputs))
         return self._module(

@@ -56,7 +56,7 @@ pub(super) const MAX_FINDINGS: usize = 20;
 /// The number of characters of an expression that a message quotes.
 const EXCERPT_CHARS: usize = 100;
 
-/// What the checker found out about a query.
+/// The result of checking a query.
 #[derive(Default)]
 pub(super) struct Analysis {
     /// The type of each result column, where it follows from the query. Empty if the query could not be read.
@@ -88,7 +88,7 @@ impl Analysis {
     }
 }
 
-/// What a query is for.
+/// The purpose of a query.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose<'a> {
     /// A step with these parameters, which applies [`Analysis::collations`].

@@ -38,14 +38,14 @@ use x509_cert::{
 
 use crate::external::{RootCertificates, tls_config};
 
-/// What a server's certificate must prove.
+/// The level of verification of a server's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verification {
-    /// Nothing. The connection is only encrypted.
+    /// No verification. The connection is only encrypted.
     None,
-    /// That it is current and leads to a root.
+    /// Verifies the validity period and the chain.
     Chain,
-    /// Also that it names the host.
+    /// Also verifies the host name.
     Full,
 }
 

@@ -10,7 +10,7 @@ use super::{
     types::{Case, Decimal, Type, Typed},
 };
 
-/// What a function converts its arguments to.
+/// The type to which a function converts its arguments.
 #[derive(Clone, Copy)]
 enum Takes {
     Anything,

@@ -1,4 +1,4 @@
-//! What the checker knows about the value of an expression.
+//! The inferred type and properties of an expression.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},

@@ -1,7 +1,7 @@
 //! The columns of an export's table, and the values that they would change.
 //!
 //! Both servers round and truncate many values without an error, so an export checks each value before it sends it.
-//! What the servers reject themselves, such as an integer out of range, is left to them.
+//! Values that the servers reject, such as an integer out of range, are not checked here.
 
 use dml_core::{Note, Truncated};
 use dml_net_protocol::format::counted;
