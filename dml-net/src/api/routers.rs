@@ -67,7 +67,7 @@ impl Routers {
 
     /// Returns the client through which a workflow's step calls the API.
     pub(crate) fn client_for(&self, actor: Actor) -> Client {
-        call::client_for(self.internal.clone(), Requester { actor, scope: self.step_scope })
+        call::client_for(self.internal.clone(), Requester::for_actor(actor, self.step_scope))
     }
 }
 
