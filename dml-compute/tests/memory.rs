@@ -25,10 +25,11 @@ use peak_alloc::PeakAlloc;
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// An estimate may exceed the measured peak by this factor, plus `SLACK_BYTES`. Trees are exempt, because their
-/// estimates assume fully grown trees on any data. So are derived features, because the column summaries do not reveal
-/// the size of a large vocabulary.
+/// An estimate may exceed the measured peak by this factor, plus `SLACK_BYTES`.
 const MAX_RATIO: u64 = 4;
+/// The factor for trees and derived features. The column summaries reveal neither how learnable the labels are nor the
+/// size of a large vocabulary.
+const MAX_DATA_DEPENDENT_RATIO: u64 = 8;
 const SLACK_BYTES: u64 = 6 << 20;
 
 /// The shape of a generated table.
@@ -181,7 +182,8 @@ impl Harness {
             estimate >> 10
         );
         println!("{line}");
-        if estimate < peak || self.requires_tight && estimate > MAX_RATIO * peak + SLACK_BYTES {
+        let max_ratio = if self.requires_tight { MAX_RATIO } else { MAX_DATA_DEPENDENT_RATIO };
+        if estimate < peak || estimate > max_ratio * peak + SLACK_BYTES {
             self.failures.push(line);
         }
         self.store.put(state.unwrap_or_default())

@@ -22,7 +22,7 @@ use crate::{
     algorithm::Encoding,
     features::INNER_FOLDS,
     learner::{CHUNKS_PER_THREAD, Shape, SizeError},
-    memory::{FitMemory, FitSize, GROWTH},
+    memory::{FitMemory, FitSize, GROWTH, LeafBounds},
     metrics::MAX_AUC_CLASSES,
     model::{
         Model,
@@ -341,7 +341,14 @@ impl MemoryEstimator<'_> {
             classes: model.classes.len(),
         };
         let width = model.pipeline.width();
-        let size = FitSize { shape, width, chunk_rows: model.rows, plan: Plan::sequential(1), threads: 1 };
+        let size = FitSize {
+            shape,
+            width,
+            chunk_rows: model.rows,
+            plan: Plan::sequential(1),
+            threads: 1,
+            leaves: LeafBounds::UNKNOWN,
+        };
         let estimated =
             self.learner_memory(self.engine.registry.get(&model.kind).ok(), &model.params, &size).model;
         (estimated as f64).clamp(parameters, MAX_LOADED_RATIO * parameters)
@@ -373,8 +380,14 @@ impl MemoryEstimator<'_> {
         let learner = self.engine.registry.get(kind).ok();
         let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
         let width = table.width(encoding);
-        let size =
-            FitSize { shape: table.shape, width, chunk_rows: self.chunk_rows, plan, threads: self.threads };
+        let size = FitSize {
+            shape: table.shape,
+            width,
+            chunk_rows: self.chunk_rows,
+            plan,
+            threads: self.threads,
+            leaves: table.leaves,
+        };
         let memory = self.learner_memory(learner, params, &size);
         let metadata = table.metadata_bytes(encoding);
         let model = memory.parameters as f64 + metadata;

@@ -1,9 +1,11 @@
 //! Memory estimates of fits, and the memory limit of this process.
 
 pub(crate) mod exact;
+mod leaves;
 
 use dml_core::Plan;
 
+pub(crate) use self::leaves::LeafBounds;
 use crate::{
     learner::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD, PART_ROWS, Shape},
     prepare::sample_capacity,
@@ -32,6 +34,8 @@ pub struct FitSize {
     pub plan: Plan,
     /// Number of threads in the rayon pool.
     pub threads: usize,
+    /// Number of leaves of a fully grown tree.
+    pub(crate) leaves: LeafBounds,
 }
 
 impl FitSize {
@@ -105,7 +109,7 @@ pub struct FitMemory {
     pub peak: u64,
     /// The size of the fitted model, serialized or loaded, whichever is larger.
     pub model: u64,
-    /// The size of the model without the data that only prediction builds. It equals `model` unless it is set.
+    /// The size of the serialized model. It equals `model` unless it is set.
     pub parameters: u64,
 }
 

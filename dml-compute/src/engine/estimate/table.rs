@@ -13,6 +13,7 @@ use crate::{
     algorithm::Encoding,
     engine::shape,
     learner::Shape,
+    memory::LeafBounds,
     pipeline::{MAX_CODES, MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT, MIN_IDENTIFIERS, ONE_HOT_BUDGET},
     prepare::{MAX_CATEGORY_BYTES, is_number, sample_capacity},
 };
@@ -41,6 +42,7 @@ pub(in crate::engine) struct TableBounds {
     /// Total length of the class labels.
     label_bytes: f64,
     pub(super) derived: DerivedBounds,
+    pub(super) leaves: LeafBounds,
 }
 
 /// Bounds for a text or boolean feature.
@@ -75,8 +77,10 @@ impl TableBounds {
         let texts: Vec<_> =
             features.iter().copied().filter(|column| !is_number(column.r#type)).map(text_bounds).collect();
         let label_length = dataset.column(&problem.target).map_or(0.0, |target| text_bounds(target).length);
+        let labels = dataset.column(&problem.target).filter(|_| shape.classes > 0);
         Self {
             shape,
+            leaves: LeafBounds::new(&features, labels, dataset.rows),
             numbers: features.len() - texts.len(),
             texts,
             name_bytes: features.iter().map(|column| column.name.len() as f64).sum(),

@@ -32,6 +32,28 @@ impl Fixture {
 }
 
 #[test]
+fn rare_classes_and_repeated_rows_limit_the_estimate_of_a_forest() {
+    // Returns the estimate for evaluating a forest whose labels are noise.
+    let estimate = |values: u64, one_in: u64| {
+        let cell = |row, column: u64| {
+            let draw = |n| rng::below(rng::draw(1, column), row, n);
+            if column < 3 { draw(values).to_string() } else { (draw(one_in) == 0).to_string() }
+        };
+        let mut fixture = fixture(&generate_csv(3000, 3, cell), Task::Classification);
+        let training = fixture.training("extra_trees", &[], HOLDOUT);
+        let estimate =
+            fixture.engine.memory_estimator(&fixture.dataset, 2).evaluate(&training, &training.models[0]);
+        let fit = fixture.fit("extra_trees", Split::Holdout { seed: 1, fraction: 0.2 });
+        let file = fixture.engine.run(&fit, &fixture.inputs).unwrap();
+        assert!(estimate > 4 * file.len() as u64, "{values}, {one_in}: {estimate} for {}", file.len());
+        estimate
+    };
+    let balanced = estimate(1_000_000, 2);
+    assert!(3 * estimate(1_000_000, 200) < balanced);
+    assert!(3 * estimate(2, 2) < balanced);
+}
+
+#[test]
 fn too_many_numeric_columns_are_rejected_with_advice_about_features() {
     let mut fixture = fixture(&generate_csv(20, 5000, random_cell), Task::Regression);
     for kind in ["linear", "ridge", "lasso", "elastic_net", "linfa_linear"] {

@@ -32,7 +32,7 @@ use crate::{
         random_forest::RANDOM_FOREST,
         testing::{TestTable, block, noise, params, probabilities, rings, round_trip, run},
     },
-    memory::{FitMemory, FitSize},
+    memory::{FitMemory, FitSize, LeafBounds},
     prepare::Moments,
 };
 
@@ -185,7 +185,11 @@ fn estimate(kind: &str, shape: Shape, shards: i64) -> FitMemory {
     let mut planned = params.clone();
     planned.0.insert("shards".into(), Value::Int(shards));
     let plan = learner.plan(&planned, &shape);
-    learner.memory(&params, &FitSize { shape, width: shape.columns, chunk_rows: 36_000, plan, threads: 4 })
+    let leaves = LeafBounds::UNKNOWN;
+    learner.memory(
+        &params,
+        &FitSize { shape, width: shape.columns, chunk_rows: 36_000, plan, threads: 4, leaves },
+    )
 }
 
 #[test]

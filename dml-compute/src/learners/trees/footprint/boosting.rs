@@ -2,7 +2,7 @@
 
 use dml_core::Params;
 
-use super::{FEATURE_BYTES, GrowthSize, prediction_layout, tree_overhead, with_table};
+use super::{FEATURE_BYTES, GrowthSize, plain_file_bytes, prediction_layout, tree_overhead, with_table};
 use crate::{
     learners::trees::{
         binned::reserved_rows,
@@ -77,7 +77,11 @@ impl<'a> BoostingSize<'a> {
         let binned_trees = (NODES_PER_PASS as f64).min(2.0 * self.trees * self.leaves) * 32.0;
         let unit = if self.size.plan.units > 1 { self.sharded() } else { self.unsharded() };
         let model = trees + prediction_layout(self.trees, self.trees * self.leaves, 1, width);
-        FitMemory::new((trees + binned_trees + unit) as u64, model as u64).with_parameters(trees as u64)
+        let gains = 16.0 + 10.0 * self.leaves.min(width as f64);
+        let file = self.trees * (plain_file_bytes(self.leaves, 1) + gains);
+        // The state arrives serialized, and leaves in a buffer that grows by doubling.
+        let peak = trees + 2.0 * file + binned_trees + unit;
+        FitMemory::new(peak as u64, model as u64).with_parameters(file as u64)
     }
 
     fn growth(&self, rows: f64, threads: usize) -> GrowthSize {

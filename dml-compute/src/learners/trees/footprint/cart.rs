@@ -1,8 +1,9 @@
 //! The size and memory of decision trees and forests.
 
-use super::{GrowthSize, prediction_layout, tree_overhead, with_table};
+use super::{GrowthSize, plain_file_bytes, prediction_layout, tree_overhead, with_table};
 use crate::{
     learners::trees::{
+        bins::MAX_BINS,
         compact::{CLASS_BYTES, LEAF_BYTES, leaf_bytes},
         ensemble::MAX_PLAIN_BYTES,
         grow::TreeLimits,
@@ -46,7 +47,8 @@ impl CartSize {
         let (distinct, weight) = self.sample();
         let by_depth =
             if (1..64).contains(&self.limits.max_depth) { 1 << self.limits.max_depth } else { u64::MAX };
-        distinct.min(weight / self.limits.min_leaf.max(1) as u64).min(by_depth).max(1)
+        let by_limit = if self.limits.max_leaves > 0 { self.limits.max_leaves as u64 } else { u64::MAX };
+        distinct.min(weight / self.limits.min_leaf.max(1) as u64).min(by_depth).min(by_limit).max(1)
     }
 
     fn leaves(&self) -> u64 {
@@ -109,7 +111,7 @@ impl CartSize {
                 (true, classes) => classes + 1,
             },
             leaves: self.leaves() as f64,
-            by_gain: self.binding_limits().max_bytes > 0,
+            by_gain: self.limits.max_bytes > 0,
             threads,
         };
         let weights = if self.bootstrap { 4.0 * self.rows as f64 } else { 0.0 };
@@ -124,16 +126,32 @@ impl CartSize {
         (concurrency, concurrency == 1)
     }
 
+    /// Returns the serialized size of a compact tree, without its gains.
+    fn compact_file_bytes(&self) -> f64 {
+        let leaves = self.leaves() as f64;
+        let values = (leaves * self.outputs() as f64).min(self.sample().0 as f64).max(leaves);
+        let mixed_leaves = leaves.min(values - leaves);
+        let thresholds = leaves.min((self.width * MAX_BINS) as f64);
+        (12.0 * values + 5.0 * mixed_leaves + 10.0 * thresholds).min(self.compact_tree_bytes() as f64)
+    }
+
     /// Returns the memory of the fit.
     pub(crate) fn memory(&self, size: &FitSize) -> FitMemory {
+        // A weighted bootstrap sample may have every row of a rare class.
+        let rows = if self.is_weighted { self.rows } else { self.sample().0 };
+        let limits = TreeLimits { max_leaves: size.leaves.of(rows) as usize, ..self.binding_limits() };
+        Self { limits, ..*self }.memory_within_limits(size)
+    }
+
+    fn memory_within_limits(&self, size: &FitSize) -> FitMemory {
         let unit_trees = self.trees.div_ceil(size.plan.units.max(1) as usize);
         // Fewer training rows than the table has can allow more trees at a time, within the same budget.
         let several = unit_trees.min(size.threads) as f64 * self.growth_bytes(1);
         let growth = several.min(MAX_CONCURRENT_BYTES).max(self.growth_bytes(size.threads));
         // A weighted row also has a bootstrap rate, and a weight before and after quantization.
         let targets = if self.is_weighted { 28.0 } else { 8.0 } * self.rows as f64;
-        // Serialization needs tables of a tree's distinct values, and a buffer that grows by doubling.
-        let encoding = 8.0 * self.tree_bytes();
+        // Serializing a compact tree needs tables of its distinct values. The buffer grows by doubling.
+        let encoding = if self.may_be_compact() { 8.0 } else { 3.0 } * self.tree_bytes();
         let trees = unit_trees as f64 * self.tree_bytes();
         let unit = with_table(size, self.rows as f64, trees + (targets + growth).max(encoding + 2.0 * trees));
 
@@ -144,8 +162,11 @@ impl CartSize {
         let overhead = self.trees as f64 * tree_overhead(self.leaves() as f64, self.width);
         let loaded_plain =
             plain + overhead + prediction_layout(self.trees as f64, plain_leaves, self.outputs(), self.width);
-        let reduce = with_table(size, 0.0, 0.0).max(forest.max(plain + overhead) + encoding);
-        FitMemory::new(unit.max(reduce) as u64, forest.max(loaded_plain) as u64)
-            .with_parameters(forest.max(plain + overhead) as u64)
+        let compact_file = if self.may_be_compact() { self.compact_file_bytes() } else { 0.0 };
+        let file =
+            overhead + plain_file_bytes(plain_leaves, self.outputs()).max(self.trees as f64 * compact_file);
+        // The partial results stay in memory while they are decoded.
+        let reduce = with_table(size, 0.0, 0.0).max(file + forest.max(plain + overhead) + encoding);
+        FitMemory::new(unit.max(reduce) as u64, forest.max(loaded_plain) as u64).with_parameters(file as u64)
     }
 }

@@ -46,14 +46,19 @@ fn tree_overhead(leaves: f64, width: usize) -> f64 {
     480.0 + 32.0 * leaves.min(width as f64)
 }
 
+/// Returns the serialized size of plain trees with this many leaves in all, without their gains.
+fn plain_file_bytes(leaves: f64, outputs: usize) -> f64 {
+    // A split has a threshold, two flags and two varints, and a leaf has a flag and a varint.
+    leaves * (20.0 + 8.0 * outputs as f64)
+}
+
 /// Returns the bytes of the layouts that prediction builds for plain trees.
 fn prediction_layout(trees: f64, leaves: f64, outputs: usize, width: usize) -> f64 {
-    // The layouts grow by doubling.
-    let nodes = |leaves: f64| leaves * (40.0 + 24.0 * outputs as f64);
-    // Leaf masks exist only for small trees and a limited number of splits.
+    let flat = leaves * (40.0 + 8.0 * outputs as f64);
+    // Leaf masks exist only for small trees and a limited number of splits. Their layout grows by doubling.
     let small = leaves.min(trees * MAX_LEAVES as f64);
-    let masked = nodes(small) + small.min(f64::from(1 << 14)) * 400.0;
-    nodes(leaves).max(masked) + (leaves.min(width as f64) + 2.0) * 2.0 * FEATURE_BYTES
+    let masked = small * (40.0 + 24.0 * outputs as f64) + small.min(f64::from(1 << 14)) * 400.0;
+    flat.max(masked) + (leaves.min(width as f64) + 2.0) * 2.0 * FEATURE_BYTES
 }
 
 /// The dimensions that determine the working memory of a [`TreeGrower`](super::grow::TreeGrower).
