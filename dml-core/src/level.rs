@@ -79,6 +79,8 @@ pub enum Feature {
     LocalDates,
     /// Feature sets of format 2, which has revised SQL functions.
     FeatureSet2,
+    /// Owners' quotas, and their shares of the ledger.
+    Quotas,
 }
 
 impl Feature {
@@ -95,6 +97,7 @@ impl Feature {
             | Self::Reruns
             | Self::LocalDates
             | Self::FeatureSet2
+            | Self::Quotas
             | Self::TaskInput2 => FeatureLevel(3),
         }
     }
@@ -110,6 +113,7 @@ impl fmt::Display for Feature {
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
             Self::Reruns => "reruns",
+            Self::Quotas => "quotas",
             Self::LocalDates => "local dates of runs",
             Self::FeatureSet2 => "feature sets with the current SQL functions",
             Self::StoredNotes => "notes of tasks and steps",

@@ -20,8 +20,8 @@ impl Ledger {
         if !notes.is_empty() && self.level() < Feature::StoredNotes.level() {
             return self.execute(&command.clone().with_notes(Vec::new()), batch);
         }
-        if self.needs_memory(command) && self.bytes + command.bytes() > batch.quota {
-            return Err(Rejection::QuotaExceeded(batch.quota));
+        if self.needs_memory(command) {
+            self.check_space(command, batch)?;
         }
         let number = self.next_number(key);
         let version = |content, details: &str, annotations: &Annotations| Version {
@@ -97,7 +97,10 @@ impl Ledger {
                 }
                 Ok(0)
             }),
-            Operation::Restore { .. } | Operation::Import(_) if !actor.is_admin => Err(Rejection::ReadOnly),
+            Operation::Restore { .. } | Operation::Import(_) | Operation::SetQuota(_) if !actor.is_admin => {
+                Err(Rejection::ReadOnly)
+            }
+            Operation::SetQuota(quota) => self.set_quota(key, *quota),
             Operation::Import(state) => self.import(key, state, batch),
             Operation::Restore { version, header } => self.restore(key, version, header),
             Operation::Deployment(change) => self.change_deployment(actor, key, change, batch),
@@ -124,10 +127,11 @@ impl Ledger {
     /// and move existing aliases, whose history is bounded.
     fn needs_memory(&self, command: &Command) -> bool {
         match &command.operation {
-            Operation::Append { .. }
-            | Operation::Delete { .. }
-            | Operation::Restore { .. }
-            | Operation::Import(_) => true,
+            // Each version is followed by at most one deletion.
+            Operation::Delete { .. } => !self.has_shares(),
+            Operation::SetQuota(_) => false,
+            Operation::Import(_) if command.key.namespace() == Namespace::Quota => false,
+            Operation::Append { .. } | Operation::Restore { .. } | Operation::Import(_) => true,
             Operation::Purge { .. } | Operation::RollBack { .. } | Operation::Run(_) => false,
             Operation::Workflow(change) => change.added_bytes().is_some(),
             Operation::Share { is_granted, .. } => *is_granted,
@@ -260,7 +264,7 @@ impl Ledger {
             (Namespace::Deployment, _) => data.deployments.get_mut(key).map(|found| &mut found.annotations),
             (Namespace::Task, _) => data.tasks.get_mut(key).map(|found| &mut found.annotations),
             (Namespace::Workflow, _) => data.workflows.get_mut(key).map(|found| &mut found.annotations),
-            (Namespace::Run, _) => None,
+            (Namespace::Run | Namespace::Quota, _) => None,
             (Namespace::File | Namespace::Model, None) => {
                 data.entries.get_mut(key).map(|entry| &mut entry.header.annotations)
             }

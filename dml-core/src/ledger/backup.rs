@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Actor, Batch, BatchTask, ContentRef, Deployment, Header, InvalidInput, Key, Ledger, LedgerData,
-    MAX_PARTS, Namespace, Outcome, Rejection, Version, Workflow, run::workflow_key,
+    MAX_PARTS, Namespace, Outcome, Quota, Rejection, Version, Workflow, run::workflow_key,
 };
 use crate::workflow::{AttemptLog, Run, RunState};
 
@@ -35,6 +35,8 @@ pub enum SavedState {
     Workflow(Workflow),
     /// A run.
     Run(Run),
+    /// An owner's quota.
+    Quota(Quota),
 }
 
 impl SavedItem {
@@ -60,7 +62,10 @@ impl SavedItem {
                 };
                 versions.into_iter().map(part).collect()
             }
-            state @ (SavedState::Deployment(_) | SavedState::Task(_) | SavedState::Run(_)) => vec![state],
+            state @ (SavedState::Deployment(_)
+            | SavedState::Task(_)
+            | SavedState::Run(_)
+            | SavedState::Quota(_)) => vec![state],
         };
         states.into_iter().map(|state| Self { key: self.key.clone(), state }).collect()
     }
@@ -73,7 +78,7 @@ impl SavedState {
             Self::Versions(_, versions) => versions.iter().filter_map(|version| version.content).collect(),
             Self::Task(task) => task.contents().collect(),
             Self::Run(run) => run.contents().collect(),
-            Self::Deployment(_) | Self::Workflow(_) => Vec::new(),
+            Self::Deployment(_) | Self::Quota(_) | Self::Workflow(_) => Vec::new(),
         }
     }
 
@@ -97,7 +102,7 @@ impl SavedState {
                 )
                 .collect()
             }
-            Self::Deployment(_) | Self::Workflow(_) => Vec::new(),
+            Self::Deployment(_) | Self::Quota(_) | Self::Workflow(_) => Vec::new(),
         }
     }
 
@@ -106,7 +111,7 @@ impl SavedState {
         match self {
             Self::Workflow(workflow) => workflow.is_paused = true,
             Self::Run(run) => run.cancel(now_ms),
-            Self::Versions(..) | Self::Deployment(_) | Self::Task(_) => {}
+            Self::Versions(..) | Self::Deployment(_) | Self::Task(_) | Self::Quota(_) => {}
         }
     }
 
@@ -118,6 +123,7 @@ impl SavedState {
             Self::Task(_) => key.namespace() == Namespace::Task,
             Self::Workflow(_) => key.namespace() == Namespace::Workflow,
             Self::Run(run) => key.namespace() == Namespace::Run && run.key == *key,
+            Self::Quota(_) => Quota::key(key.owner()).as_ref() == Ok(key),
         }
     }
 
@@ -141,6 +147,7 @@ impl SavedState {
                 matches!(&workflow.versions[..], [only] if only.definition.is_well_formed() && is_countable(only.number))
             }
             Self::Run(run) => run.state.is_final() == run.finished_ms.is_some() && is_countable(run.number),
+            Self::Quota(_) => true,
         };
         is_valid.then_some(()).ok_or(InvalidInput::Metadata)
     }
@@ -154,6 +161,7 @@ impl SavedState {
             Self::Task(task) => task.bytes(),
             Self::Workflow(workflow) => workflow.bytes(),
             Self::Run(run) => run.bytes(),
+            Self::Quota(_) => 0,
         }
     }
 }
@@ -168,6 +176,7 @@ impl Ledger {
             tasks,
             workflows,
             runs,
+            quotas,
             level: _,
             stamp: _,
             epoch_started_ms: _,
@@ -187,7 +196,9 @@ impl Ledger {
         let tasks = tasks.into_iter().map(|(key, task)| (key, SavedState::Task(task.clone())));
         let workflows = workflows.iter().map(|(key, workflow)| (key, SavedState::Workflow(workflow.clone())));
         let runs = runs.values().map(|run| (&run.key, SavedState::Run(run.clone())));
-        let all = entries.chain(deployments).chain(tasks).chain(workflows).chain(runs);
+        let quotas =
+            quotas.iter().filter(|_| actor.is_admin).map(|(key, quota)| (key, SavedState::Quota(*quota)));
+        let all = entries.chain(deployments).chain(tasks).chain(workflows).chain(runs).chain(quotas);
         all.filter(|(key, _)| actor.may_write(key))
             .map(|(key, state)| SavedItem { key: key.clone(), state })
             .collect()
@@ -252,7 +263,10 @@ impl Ledger {
                 }
                 self.unsettled.insert(workflow);
             }
-            SavedState::Deployment(_) | SavedState::Task(_) | SavedState::Run(_) => {}
+            SavedState::Quota(quota) if !self.data.quotas.contains_key(key) => {
+                return self.set_quota(key, *quota);
+            }
+            SavedState::Deployment(_) | SavedState::Task(_) | SavedState::Run(_) | SavedState::Quota(_) => {}
         }
         Ok(0)
     }

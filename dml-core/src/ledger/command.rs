@@ -11,6 +11,7 @@ use super::{
     entry::{Annotations, EVERYONE, Header, Version, check_reader},
     name::{InvalidInput, Key, Namespace, check_alias},
     notes::{notes_bytes, within_limit},
+    quota::Quota,
     run::RunChange,
     task::{TaskChange, reserved_bytes},
     workflow::WorkflowChange,
@@ -104,6 +105,8 @@ impl Command {
             _ if matches!(operation, Operation::Import(_)) => {
                 matches!(&operation, Operation::Import(state) if state.fits(&key))
             }
+            _ if matches!(operation, Operation::SetQuota(_)) => Quota::key(key.owner()).as_ref() == Ok(&key),
+            Namespace::Quota => false,
             Namespace::Deployment => annotates_name || matches!(operation, Operation::Deployment(_)),
             Namespace::Task => annotates_name || matches!(operation, Operation::Task(_)),
             Namespace::Workflow => annotates_name || matches!(operation, Operation::Workflow(_)),
@@ -140,6 +143,7 @@ impl Command {
             | Operation::Purge { .. }
             | Operation::SetAlias { .. }
             | Operation::RollBack { .. }
+            | Operation::SetQuota(_)
             | Operation::Share { .. } => 0,
         };
         Version::BASE_BYTES
@@ -225,6 +229,8 @@ pub enum Operation {
     Run(RunChange),
     /// Add what a snapshot holds under this name, unless it exists. Only administrators may.
     Import(Box<SavedState>),
+    /// Replace an owner's quota, under [`Quota::key`]. Only administrators may.
+    SetQuota(Quota),
 }
 
 impl Operation {
@@ -235,6 +241,7 @@ impl Operation {
             Self::Append { .. }
                 | Self::Restore { .. }
                 | Self::Import(_)
+                | Self::SetQuota(_)
                 | Self::Workflow(WorkflowChange::Define { .. })
         )
     }
@@ -243,6 +250,9 @@ impl Operation {
     pub fn level(&self) -> FeatureLevel {
         if let Self::Deployment(DeploymentChange::Compared { .. } | DeploymentChange::Review { .. }) = self {
             return Feature::StrictInputs.level();
+        }
+        if let Self::SetQuota(_) = self {
+            return Feature::Quotas.level();
         }
         if let Self::Workflow(change) = self {
             return change.level();
@@ -265,6 +275,7 @@ impl Operation {
             | Self::SetAlias { .. }
             | Self::RollBack { .. }
             | Self::Annotate { .. }
+            | Self::SetQuota(_)
             | Self::Share { .. } => None,
         };
         content.into_iter().collect()
@@ -276,7 +287,7 @@ impl Operation {
                 Version::check_details(details)?;
                 annotations.check()
             }
-            Self::Delete { .. } | Self::Purge { .. } => Ok(()),
+            Self::Delete { .. } | Self::Purge { .. } | Self::SetQuota(_) => Ok(()),
             Self::SetAlias { alias, .. } | Self::RollBack { alias } => check_alias(alias),
             Self::Annotate { description, tags, .. } => added_annotations(description, tags).check(),
             Self::Share { reader, .. } => check_reader(reader),
@@ -327,7 +338,7 @@ pub enum Rejection {
     NumberTaken,
     /// The name would have too many tags, aliases or readers.
     TooMany,
-    /// The ledger has reached its quota, which is this many bytes.
+    /// The owner has reached its [share](super::Ledger::share) of the ledger, which is this many bytes.
     QuotaExceeded(u64),
     /// The content was stored too long ago or for another ledger, or has been used before.
     ContentExpired,

@@ -18,6 +18,7 @@ mod entry;
 mod name;
 mod notes;
 mod query;
+mod quota;
 mod run;
 #[cfg(test)]
 mod serving_tests;
@@ -42,12 +43,13 @@ pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
 pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
 pub(crate) use notes::notes_bytes;
 pub use query::{Item, ListFilter, Listing, Position, Query};
+pub use quota::{MAX_QUOTAS, Quota};
 pub use run::{MAX_QUEUED_RUNS, RunChange};
 pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};
 pub use voters::{MAX_VOTERS, Presence, best_tolerance, next_voters, tolerated_failures};
 pub use workflow::{Workflow, WorkflowChange, WorkflowVersion};
 
-use self::{entry::Entry, run::RunIndex, task::TaskIndex};
+use self::{entry::Entry, quota::Accounts, run::RunIndex, task::TaskIndex};
 use crate::{id::Digest, level::FeatureLevel, workflow::Run};
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
@@ -78,6 +80,8 @@ pub struct Ledger {
     /// The estimated memory of all entries, deployments, tasks, workflows and runs, which the quota limits.
     #[serde(skip)]
     bytes: u64,
+    #[serde(skip)]
+    accounts: Accounts,
 }
 
 /// The part of a [`Ledger`] that is stored in snapshots.
@@ -109,6 +113,8 @@ struct LedgerData {
     runs: BTreeMap<u64, Run>,
     #[serde(default, skip_serializing_if = "is_zero")]
     created_runs: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    quotas: BTreeMap<Key, Quota>,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -121,18 +127,15 @@ impl From<LedgerData> for Ledger {
         let contents = versions.filter_map(|version| version.content);
         let contents = contents.chain(data.tasks.values().flat_map(BatchTask::contents));
         let contents = contents.chain(data.runs.values().flat_map(Run::contents));
-        let entries = data.entries.iter().map(|(key, entry)| key.bytes() + entry.bytes());
-        let deployments = data.deployments.iter().map(|(key, deployment)| key.bytes() + deployment.bytes());
-        let tasks = data.tasks.iter().map(|(key, task)| key.bytes() + task.bytes());
-        let workflows = data.workflows.iter().map(|(key, workflow)| key.bytes() + workflow.bytes());
-        let runs = data.runs.values().map(Run::bytes);
+        let accounts = Accounts::new(&data);
         Self {
             outcome_of: data.outcomes.iter().map(|(id, outcome, _)| (*id, *outcome)).collect(),
             referenced: contents.map(|content| content.id).collect(),
             task_index: TaskIndex::new(&data.tasks),
             run_index: RunIndex::new(data.runs.values()),
             unsettled: BTreeSet::new(),
-            bytes: entries.chain(deployments).chain(tasks).chain(workflows).chain(runs).sum(),
+            bytes: accounts.total,
+            accounts,
             data,
         }
     }
@@ -155,6 +158,7 @@ impl Ledger {
             workflows: BTreeMap::new(),
             runs: BTreeMap::new(),
             created_runs: 0,
+            quotas: BTreeMap::new(),
         })
     }
 
@@ -164,6 +168,7 @@ impl Ledger {
         self.data.level = self.data.level.max(batch.barrier);
         if !had_coverage && self.records_coverage() {
             self.derive_coverage(batch);
+            self.accounts = Accounts::new(&self.data);
         }
         if batch.ends_epoch {
             self.end_epoch(batch.time_ms);
@@ -180,6 +185,8 @@ impl Ledger {
                 // told that the command had failed.
                 let outcome = self.execute(command, batch);
                 self.settle_runs(batch);
+                self.accounts.settle(command.key.owner(), self.bytes);
+                self.trim_history(command.key.owner(), batch);
                 self.remember(command.id, outcome);
                 outcome
             }

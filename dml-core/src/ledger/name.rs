@@ -87,13 +87,16 @@ pub enum Namespace {
     Workflow,
     /// The runs of workflows, whose names are their IDs.
     Run,
+    /// The owners' quotas.
+    Quota,
 }
 
 impl Namespace {
     /// The namespaces whose names have versions, in key order.
     pub const VERSIONED: &[Self] = &[Self::File, Self::Model];
 
-    const ALL: &[Self] = &[Self::File, Self::Model, Self::Deployment, Self::Task, Self::Workflow, Self::Run];
+    const ALL: &[Self] =
+        &[Self::File, Self::Model, Self::Deployment, Self::Task, Self::Workflow, Self::Run, Self::Quota];
 
     /// Returns the name used in messages and in stored keys.
     pub fn name(self) -> &'static str {
@@ -104,13 +107,14 @@ impl Namespace {
             Self::Task => "task",
             Self::Workflow => "workflow",
             Self::Run => "run",
+            Self::Quota => "quota",
         }
     }
 
     pub(super) fn check(self, name: &str, is_letter: fn(char) -> bool) -> Result<(), InvalidInput> {
         let (max_bytes, punctuation) = match self {
             Self::File => (MAX_FILE_NAME_BYTES, " -_.,+()=#/"),
-            Self::Model | Self::Deployment | Self::Task | Self::Workflow | Self::Run => {
+            Self::Model | Self::Deployment | Self::Task | Self::Workflow | Self::Run | Self::Quota => {
                 (MAX_MODEL_NAME_BYTES, " -_.,+()=#")
             }
         };

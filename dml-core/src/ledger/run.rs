@@ -21,7 +21,7 @@ use crate::{
     note::Note,
     workflow::{
         AttemptEnd, AttemptId, AttemptLog, Cause, Definition, MAX_INLINE_LOG_BYTES, Overlap, Run, RunRequest,
-        RunState, StepRun, Triggers, fields_bytes,
+        RunState, StepRun, StepState, Triggers, fields_bytes,
     },
 };
 
@@ -30,6 +30,9 @@ pub const MAX_QUEUED_RUNS: usize = 1000;
 
 /// The number of runs in a row that can each be triggered by the end of the one before. It ends cycles of workflows.
 const MAX_CHAIN: u64 = 16;
+
+const OVER_SHARE: &str =
+    "a run is already queued, and the owner exceeds its share of the ledger: see `dml usage`";
 
 /// A change to a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -90,10 +93,18 @@ pub(super) struct RunIndex {
     by_key: BTreeMap<Key, u64>,
     by_workflow: BTreeMap<Key, WorkflowRuns>,
     running: BTreeSet<u64>,
-    /// The runs that have ended, each after the time of its end.
-    ended: BTreeSet<(u64, u64)>,
-    /// The estimated memory of those.
+    /// The history of each owner that has one.
+    histories: BTreeMap<String, History>,
+    /// The estimated memory of all histories.
     pub(super) ended_bytes: u64,
+}
+
+/// An owner's ended runs.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct History {
+    /// The runs, each after the time of its end.
+    runs: BTreeSet<(u64, u64)>,
+    bytes: u64,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -132,9 +143,15 @@ impl RunIndex {
         toggle(&mut own.all, number, is_present);
         if let Some(finished_ms) = run.finished_ms {
             toggle(&mut own.ended, (finished_ms, number), is_present);
-            toggle(&mut self.ended, (finished_ms, number), is_present);
-            self.ended_bytes =
-                if is_present { self.ended_bytes + run.bytes() } else { self.ended_bytes - run.bytes() };
+            let history = self.histories.entry(run.key.owner().into()).or_default();
+            toggle(&mut history.runs, (finished_ms, number), is_present);
+            let bytes = run.bytes();
+            for total in [&mut history.bytes, &mut self.ended_bytes] {
+                *total = if is_present { *total + bytes } else { *total - bytes };
+            }
+            if history.runs.is_empty() {
+                self.histories.remove(run.key.owner());
+            }
         } else if run.state == RunState::Queued {
             toggle(&mut own.queued, (run.request.cause == Cause::Backfill, number), is_present);
         } else {
@@ -307,6 +324,13 @@ impl Ledger {
         }
         if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
             run.finish(RunState::Skipped, batch.time_ms);
+        } else if !is_requested && queued > 0 && self.exceeds_share(key.owner(), batch) {
+            // Triggers cannot be refused, and their queues would take the space of other owners.
+            if let Some(first) = run.steps.first_mut() {
+                first.state = StepState::Skipped;
+                first.reason = Some(OVER_SHARE.into());
+            }
+            run.finish(RunState::Skipped, batch.time_ms);
         }
         self.data.created_runs += 1;
         self.insert_run(run);
@@ -397,7 +421,9 @@ impl Ledger {
                 continue;
             };
             let limits = &workflow.current().definition;
-            let next = own.queued.first().filter(|_| own.running.len() < limits.max_active_runs as usize);
+            // A run that has started may grow beyond the share, so that it can always end.
+            let max_active = if self.exceeds_share(key.owner(), batch) { 1 } else { limits.max_active_runs };
+            let next = own.queued.first().filter(|_| own.running.len() < max_active as usize);
             let expired = own.ended.first().filter(|_| own.ended.len() > limits.keep_runs as usize);
             match (next.copied(), expired.copied()) {
                 (Some((_, next)), _) => {
@@ -408,11 +434,26 @@ impl Ledger {
             }
             self.unsettled.insert(key);
         }
-        // History must not crowd out files and models.
-        while let Some((_, oldest)) =
-            self.run_index.ended.first().filter(|_| self.run_index.ended_bytes > batch.quota / 2)
-        {
-            self.remove_run(*oldest);
+    }
+
+    /// Removes the oldest ended runs after a command of `owner`, so that history does not crowd out files and models.
+    pub(super) fn trim_history(&mut self, owner: &str, batch: &Batch) {
+        while let Some(oldest) = self.surplus_run(owner, batch) {
+            let key = self.data.runs[&oldest].key.clone();
+            self.remove_run(oldest);
+            self.accounts.settle(key.owner(), self.bytes);
         }
+    }
+
+    fn surplus_run(&self, owner: &str, batch: &Batch) -> Option<u64> {
+        let RunIndex { histories, ended_bytes, .. } = &self.run_index;
+        let oldest = if self.has_shares() {
+            histories.get(owner).filter(|own| own.bytes > self.history_share(owner, batch))?.runs.first()
+        } else if *ended_bytes > batch.quota / 2 {
+            histories.values().filter_map(|history| history.runs.first()).min()
+        } else {
+            None
+        };
+        oldest.map(|(_, number)| *number)
     }
 }
