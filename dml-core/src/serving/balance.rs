@@ -4,8 +4,10 @@
 //! for that, so a deployment gets a *share* of each worker, in slots. Moving time between deployments that are both
 //! assigned to a worker costs nothing, and happens continuously. Assigning another worker loads a model, so it happens
 //! only when that worker is idle, or a deployment lags or is about to.
+//!
+//! Owners get equal time, and rates are equalized only among the deployments of one owner.
 
-use alloc::{vec, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 
 /// The relative difference between two query rates, `(max - min) / max`, from which the lower one lags.
 pub const TOLERANCE: f64 = 0.2;
@@ -40,6 +42,7 @@ pub(super) enum Affinity {
 /// A deployment with a backlog.
 #[derive(Debug, Clone)]
 pub(super) struct Demand {
+    pub(super) owner: String,
     /// The slot time per query, once it has been measured.
     pub(super) cost: Option<f64>,
     /// The query rate since the competitors or the workers last changed, once it has been measured.
@@ -53,6 +56,12 @@ pub(super) struct Demand {
 }
 
 impl Demand {
+    /// Returns the most slots that it can use on workers with these numbers of slots.
+    fn limit(&self, capacity: &[f64]) -> f64 {
+        let able = capacity.iter().zip(&self.affinity).filter(|(_, affinity)| **affinity != Affinity::Unable);
+        self.max_slots.min(able.map(|(slots, _)| slots).sum())
+    }
+
     fn slots(&self) -> f64 {
         self.shares.iter().sum()
     }
@@ -102,6 +111,28 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 
 /// Returns the slots that each demand should have. What one cannot use goes to the others (max-min fairness).
 fn targets(capacity: &[f64], demands: &[Demand]) -> Vec<f64> {
+    let mut by_owner: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for (index, demand) in demands.iter().enumerate() {
+        by_owner.entry(&demand.owner).or_default().push(index);
+    }
+    let usable = |indices: &[usize]| indices.iter().map(|index| demands[*index].limit(capacity)).sum::<f64>();
+    let mut owners: Vec<Vec<usize>> = by_owner.into_values().collect();
+    owners.sort_by(|a, b| usable(a).total_cmp(&usable(b)));
+    let mut targets = vec![0.0; demands.len()];
+    let mut slots: f64 = capacity.iter().sum();
+    for (served, indices) in owners.iter().enumerate() {
+        let own: Vec<&Demand> = indices.iter().map(|index| &demands[*index]).collect();
+        let share = slots / (owners.len() - served) as f64;
+        for (index, target) in indices.iter().zip(divide(share, capacity, &own)) {
+            targets[*index] = target;
+            slots -= target;
+        }
+    }
+    targets
+}
+
+/// Divides an owner's slots among its demands, so that their query rates are equal.
+fn divide(mut slots: f64, capacity: &[f64], demands: &[&Demand]) -> Vec<f64> {
     let typical_cost = median(demands.iter().filter_map(|demand| demand.cost)).unwrap_or(1.0);
     let typical_rate = median(demands.iter().filter_map(|demand| demand.rate)).filter(|rate| *rate > 0.0);
     // Cost does not include the time in which a share goes unused, as between two parts. The rate does.
@@ -109,18 +140,15 @@ fn targets(capacity: &[f64], demands: &[Demand]) -> Vec<f64> {
         let correction = typical_rate.zip(demand.rate).map_or(1.0, |(typical, rate)| typical / rate);
         demand.cost.unwrap_or(typical_cost) * correction.clamp(1.0 / MAX_CORRECTION, MAX_CORRECTION)
     };
-    let limit = |demand: &Demand| {
-        let able =
-            capacity.iter().zip(&demand.affinity).filter(|(_, affinity)| **affinity != Affinity::Unable);
-        demand.max_slots.min(able.map(|(slots, _)| slots).sum())
-    };
-    let mut open: Vec<(usize, f64, f64)> =
-        demands.iter().enumerate().map(|(index, demand)| (index, weight(demand), limit(demand))).collect();
+    let mut open: Vec<(usize, f64, f64)> = demands
+        .iter()
+        .enumerate()
+        .map(|(index, demand)| (index, weight(demand), demand.limit(capacity)))
+        .collect();
     open.sort_by(|(_, weight_a, limit_a), (_, weight_b, limit_b)| {
         (limit_a / weight_a).total_cmp(&(limit_b / weight_b))
     });
     let mut targets = vec![0.0; demands.len()];
-    let mut slots: f64 = capacity.iter().sum();
     let mut weights: f64 = open.iter().map(|(_, weight, _)| weight).sum();
     for (index, weight, limit) in open {
         targets[index] = limit.min(slots * weight / weights.max(weight));
@@ -201,7 +229,8 @@ impl Allotment<'_> {
     }
 
     fn needs_workers(&self, demand: usize) -> bool {
-        let fastest = self.demands.iter().filter_map(|other| other.rate).fold(0.0, f64::max);
+        let own = self.demands.iter().filter(|other| other.owner == self.demands[demand].owner);
+        let fastest = own.filter_map(|other| other.rate).fold(0.0, f64::max);
         self.fill(demand) < 1.0 - DEAD_BAND
             || self.demands[demand].rate.is_some_and(|rate| lags(rate, fastest))
     }
@@ -253,6 +282,7 @@ mod tests {
     fn demand(cost: f64, shares: &[f64]) -> Demand {
         let affinity = |share: &f64| if *share > 0.0 { Affinity::Running } else { Affinity::Available };
         Demand {
+            owner: String::new(),
             cost: Some(cost),
             rate: None,
             max_slots: f64::INFINITY,
@@ -303,6 +333,15 @@ mod tests {
         let mut demands = [Demand { max_slots: 1.0, ..demand(10.0, &[0.0]) }, demand(1.0, &[0.0])];
         balance(&[4.0], &mut demands);
         assert_eq!([rounded(&demands[0]), rounded(&demands[1])], [[100], [300]]);
+    }
+
+    #[test]
+    fn owners_get_equal_time_and_pass_on_what_they_cannot_use() {
+        let of =
+            |owner: &str, cost, max_slots| Demand { owner: owner.into(), max_slots, ..demand(cost, &[0.0]) };
+        let mut demands = [of("a", 30.0, 9.0), of("a", 10.0, 9.0), of("b", 1.0, 9.0), of("c", 1.0, 1.0)];
+        balance(&[9.0], &mut demands);
+        assert_eq!(demands.each_ref().map(rounded), [[300], [100], [400], [100]]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ mod parameter;
 mod run;
 mod schedule;
 mod scheduler;
+mod shares;
 
 pub use advance::{AttemptEnd, MAX_ERROR_BYTES, MAX_ITEMS, MAX_OUTPUT_BYTES};
 pub use coverage::Coverage;

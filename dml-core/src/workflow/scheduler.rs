@@ -17,6 +17,7 @@ use super::{
     message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason},
     run::{AttemptLog, Run, StepState},
     schedule::Calendar,
+    shares::Shares,
 };
 use crate::{
     id::Digest,
@@ -33,6 +34,9 @@ const DISCOVERY_TIME: Duration = Duration::from_secs(3);
 /// The maximum number of attempts on one worker, including those that wait.
 const MAX_ATTEMPTS_PER_WORKER: usize = 2000;
 
+/// The number of attempts that an owner may have on a worker even if those of others have reached that maximum.
+const MIN_ATTEMPTS_PER_OWNER: usize = 100;
+
 /// The maximum number of runs that one workflow's schedule proposes at a time.
 const MAX_FIRES: usize = 100;
 
@@ -46,6 +50,7 @@ pub struct Scheduler {
     /// For each workflow, the version and the handled time from which its next scheduled time was computed.
     next_times: BTreeMap<Key, ((u64, u64), Option<u64>)>,
     tickets: u64,
+    shares: Shares,
 }
 
 /// The right to answer a claim. A later claim of the same worker revokes it.
@@ -112,6 +117,7 @@ impl Scheduler {
             leases: BTreeMap::new(),
             next_times: BTreeMap::new(),
             tickets: 0,
+            shares: Shares::default(),
         }
     }
 
@@ -148,7 +154,10 @@ impl Scheduler {
         ticket: Ticket,
     ) -> Option<Assignment> {
         let worker = self.workers.get(&claim.worker).filter(|worker| worker.ticket == ticket)?;
-        let grants = self.choose(wall_ms, ledger, claim, worker);
+        let mut shares = core::mem::take(&mut self.shares);
+        shares.advance(now, self.occupied_slots(ledger));
+        let grants = self.choose(wall_ms, ledger, claim, worker, &mut shares);
+        self.shares = shares;
         for grant in &grants {
             let lease =
                 Lease { worker: claim.worker.clone(), renewed_at: now, report: AttemptReport::default() };
@@ -169,50 +178,92 @@ impl Scheduler {
         })
     }
 
-    /// Fills a worker's free slots with ready items, by priority and then by the age of the run.
-    fn choose(&self, wall_ms: u64, ledger: &Ledger, claim: &Claim, worker: &KnownWorker) -> Vec<Grant> {
+    /// Returns the owner and the slots of each attempt that occupies any.
+    fn occupied_slots<'a>(&'a self, ledger: &'a Ledger) -> impl Iterator<Item = (&'a str, u32)> {
+        self.leases.iter().filter(|(_, lease)| !lease.report.is_waiting).filter_map(move |(id, _)| {
+            let run = ledger.run(&id.run).filter(|run| run.awaits(id) || runner(ledger, id).is_some())?;
+            Some((id.run.owner(), ledger.definition_of(run).steps.get(id.step as usize)?.requires.slots))
+        })
+    }
+
+    /// Fills a worker's free slots with ready items. Owners take turns, and each one's items go by priority and then by
+    /// the age of the run.
+    fn choose(
+        &self,
+        wall_ms: u64,
+        ledger: &Ledger,
+        claim: &Claim,
+        worker: &KnownWorker,
+        shares: &mut Shares,
+    ) -> Vec<Grant> {
         let mut free_slots = claim.resources.slots.saturating_sub(claim.resources.busy);
         let mut free_memory = claim.resources.free_memory;
-        let mut grants = Vec::new();
+        let mut grants: Vec<Grant> = Vec::new();
         if free_slots == 0 {
             return grants;
         }
-        let mut steps = Vec::new();
+        let mut by_owner: BTreeMap<&str, Vec<(&Run, &Definition, usize)>> = BTreeMap::new();
         for (run, definition) in ledger.running_runs() {
             let eligible = run.running_steps().filter(|step| worker.can_hold(&definition.steps[*step]));
-            steps.extend(eligible.map(|step| (run, definition, step)));
+            by_owner.entry(run.key.owner()).or_default().extend(eligible.map(|step| (run, definition, step)));
         }
-        steps.sort_by_key(|(_, definition, step)| Reverse(definition.steps[*step].priority));
-        for (run, definition, index) in steps {
+        let mut queues = BTreeMap::new();
+        for (owner, mut steps) in by_owner {
+            steps.sort_by_key(|(_, definition, step)| Reverse(definition.steps[*step].priority));
+            let items = steps.into_iter().flat_map(|(run, definition, index)| {
+                let ready = self.ready_items(wall_ms, run, &definition.steps[index], index);
+                ready.map(move |item| (run, definition, index, item))
+            });
+            let mut items = items.peekable();
+            if items.peek().is_some() {
+                queues.insert(owner, items);
+            }
+        }
+        shares.rebase(queues.keys().copied());
+        while let Some((&owner, queue)) = queues.iter_mut().min_by_key(|(owner, _)| shares.load(owner)) {
+            let held = claim.attempts.iter().map(|(id, _)| id).chain(grants.iter().map(|grant| &grant.id));
+            let is_full = claim.attempts.len() + grants.len() >= MAX_ATTEMPTS_PER_WORKER
+                && held.filter(|id| id.run.owner() == owner).count() >= MIN_ATTEMPTS_PER_OWNER;
+            let Some((run, definition, index, item)) = queue.next().filter(|_| !is_full) else {
+                queues.remove(owner);
+                continue;
+            };
             let step = &definition.steps[index];
             if step.replaces_model() && self.has_rival(ledger, run, &grants) {
                 continue;
             }
-            let items = &run.steps[index].items;
-            let is_granted = |item| self.leases.contains_key(&run.attempt_id(index, item, 1));
-            let is_taken = |item: &usize| {
-                items[*item].state == StepState::Running || items[*item].needs_attempt() && is_granted(*item)
-            };
-            let room = step.max_parallel.map_or(usize::MAX, |limit| {
-                (limit as usize).saturating_sub((0..items.len()).filter(is_taken).count())
-            });
-            let ready = (0..items.len()).filter(|item| {
-                items[*item].needs_attempt() && items[*item].not_before_ms <= wall_ms && !is_granted(*item)
-            });
-            for item in ready.take(room) {
-                // Stopping at the first item that does not fit keeps small steps from starving a large one.
-                if step.requires.slots > free_slots
-                    || step.requires.memory > free_memory
-                    || claim.attempts.len() + grants.len() >= MAX_ATTEMPTS_PER_WORKER
-                {
-                    return grants;
-                }
-                free_slots -= step.requires.slots;
-                free_memory -= step.requires.memory;
-                grants.push(grant(run, definition, index, item));
+            // Stopping at the first item that does not fit keeps small steps from starving a large one.
+            if step.requires.slots > free_slots || step.requires.memory > free_memory {
+                break;
             }
+            free_slots -= step.requires.slots;
+            free_memory -= step.requires.memory;
+            shares.record_grant(owner, step.requires.slots);
+            grants.push(grant(run, definition, index, item));
         }
         grants
+    }
+
+    /// Returns the items of a run's step that could start now.
+    fn ready_items<'a>(
+        &'a self,
+        wall_ms: u64,
+        run: &'a Run,
+        step: &StepDefinition,
+        index: usize,
+    ) -> impl Iterator<Item = usize> + use<'a> {
+        let items = &run.steps[index].items;
+        let is_granted = move |item| self.leases.contains_key(&run.attempt_id(index, item, 1));
+        let is_taken = |item: &usize| {
+            items[*item].state == StepState::Running || items[*item].needs_attempt() && is_granted(*item)
+        };
+        let room = step.max_parallel.map_or(usize::MAX, |limit| {
+            (limit as usize).saturating_sub((0..items.len()).filter(is_taken).count())
+        });
+        let ready = (0..items.len()).filter(move |item| {
+            items[*item].needs_attempt() && items[*item].not_before_ms <= wall_ms && !is_granted(*item)
+        });
+        ready.take(room)
     }
 
     /// Returns `true` if another run of the same workflow is replacing a model. Parallel runs do that one at a time, or an

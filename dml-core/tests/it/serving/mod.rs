@@ -56,6 +56,18 @@ fn exercise(seed: u64, workers: usize, max_slots: u32, deployments: usize) {
 }
 
 #[test]
+fn more_or_slower_deployments_give_an_owner_no_more_time() {
+    let mut world = World::new(1);
+    world.add_worker(4);
+    let slow = [(); 3].map(|()| world.add_deployment_of("a", 0.01));
+    world.add_deployment_of("b", 0.001);
+    world.run(2 * CONVERGENCE_SECONDS);
+    let ratio = world.seconds_of("a") / world.seconds_of("b");
+    assert!((0.8..1.25).contains(&ratio), "{ratio}");
+    assert_eq!(world.status(&slow[0]).lag, None, "the other owner's higher rate is no lag");
+}
+
+#[test]
 fn rates_converge_in_small_clusters() {
     for seed in 0..60 {
         exercise(seed, 1 + seed as usize % 10, 1 + seed as u32 % 4, 2 + seed as usize % 3);

@@ -103,7 +103,8 @@ impl World {
     }
 
     fn apply(&mut self, key: &Key, operation: Operation) {
-        let command = Command::new(self.id(), Actor::new("a", "", false), key.clone(), operation).unwrap();
+        let command =
+            Command::new(self.id(), Actor::new(key.owner(), "", false), key.clone(), operation).unwrap();
         self.ledger.apply(&Batch::new(0, u64::MAX, vec![command]))[0].unwrap();
     }
 
@@ -128,7 +129,11 @@ impl World {
 
     /// Deploys a new model, and keeps enough tasks queued for it to use every slot.
     pub(crate) fn add_deployment(&mut self, cost: f64) -> Key {
-        let key: Key = format!("deployment:a:d{}", self.deployments.len()).parse().unwrap();
+        self.add_deployment_of("a", cost)
+    }
+
+    pub(crate) fn add_deployment_of(&mut self, owner: &str, cost: f64) -> Key {
+        let key: Key = format!("deployment:{owner}:d{}", self.deployments.len()).parse().unwrap();
         let backlog = 2 * self.workers.values().map(|worker| worker.slots as usize).sum::<usize>();
         self.deployments.insert(key.clone(), Workload { cost, backlog, done: Vec::new() });
         self.roll_out(&key);
@@ -144,7 +149,7 @@ impl World {
             annotations: Annotations::default(),
             expect: None,
         };
-        self.apply(&format!("model:a:{}", key.name()).parse().unwrap(), append);
+        self.apply(&format!("model:{}:{}", key.owner(), key.name()).parse().unwrap(), append);
         let deploy = DeploymentChange::Deploy {
             model: key.name().into(),
             selector: Selector::Latest,
@@ -177,6 +182,12 @@ impl World {
         let rates =
             self.deployments.values().map(|workload| workload.done.iter().rev().take(ticks).sum::<f64>());
         1.0 - rates.clone().fold(f64::INFINITY, f64::min) / rates.fold(0.0, f64::max)
+    }
+
+    /// Returns the computing time that an owner's queries have had, on a worker of speed 1.
+    pub(crate) fn seconds_of(&self, owner: &str) -> f64 {
+        let own = self.deployments.iter().filter(|(key, _)| key.owner() == owner);
+        own.map(|(_, workload)| workload.cost * workload.done.iter().sum::<f64>()).sum()
     }
 
     pub(crate) fn run(&mut self, seconds: u32) {
@@ -215,7 +226,7 @@ impl World {
                     queries: (PART_SECONDS / cost) as u64 * u64::from(PARTS_PER_TASK),
                     parts: PARTS_PER_TASK,
                 };
-                let task = format!("task:a:{}", self.id().short()).parse().unwrap();
+                let task = format!("task:{}:{}", key.owner(), self.id().short()).parse().unwrap();
                 self.apply(&task, Operation::Task(submit));
             }
         }

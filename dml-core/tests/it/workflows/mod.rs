@@ -3,6 +3,7 @@
 
 mod format;
 mod model;
+mod owners;
 mod reruns;
 mod simulation;
 

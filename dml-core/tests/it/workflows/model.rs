@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use dml_core::{
     Digest,
     ledger::{
-        Actor, Batch, Command, Key, Ledger, LedgerId, Operation, Outcome, RunChange, Workflow, WorkflowChange,
+        Actor, Batch, Command, Key, Ledger, LedgerId, Namespace, Operation, Outcome, RunChange, Workflow,
+        WorkflowChange,
     },
     workflow::{
         AttemptEnd, Calendar, Claim, Definition, Grant, Run, RunRequest, RunState, Scheduler, StepDefinition,
@@ -33,7 +34,7 @@ impl Calendar for NoCalendar {
 }
 
 pub(crate) fn key(name: &str) -> Key {
-    format!("workflow:team:{name}").parse().unwrap()
+    Key::parse(Namespace::Workflow, name, "team").unwrap()
 }
 
 pub(crate) fn step(name: &str, needs: &[u32]) -> StepDefinition {
@@ -89,7 +90,7 @@ impl Model {
 
     /// Applies a new command, and checks that it survives the log's encoding.
     pub(crate) fn commit(&mut self, key: &Key, operation: Operation) -> Outcome {
-        let actor = Actor::new("team", "ada", false);
+        let actor = Actor::new(key.owner(), "ada", false);
         let command = Command::new(Digest::of_value(&self.log.len()), actor, key.clone(), operation).unwrap();
         let batch = serde_json::to_string(&Batch::new(self.wall_ms(), self.quota, vec![command])).unwrap();
         let outcome = self.ledger.apply(&serde_json::from_str(&batch).unwrap())[0];

@@ -1,0 +1,54 @@
+//! The order in which owners get free slots for their steps: fewest slots first, and then least slot time.
+
+use alloc::{collections::BTreeMap, string::String};
+use core::time::Duration;
+
+/// The slot time that is charged for starting an attempt, so that instant steps take turns too.
+const GRANT_COST: Duration = Duration::from_millis(1);
+
+/// An owner's use of the workers. The owner with the least is next.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Load {
+    slots: u32,
+    /// The slot time by which it is ahead of the owners that wait.
+    service: Duration,
+}
+
+/// The load of each owner that has any.
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    loads: BTreeMap<String, Load>,
+    charged_at: Duration,
+}
+
+impl Shares {
+    pub(super) fn load(&self, owner: &str) -> Load {
+        self.loads.get(owner).copied().unwrap_or_default()
+    }
+
+    /// Charges the time since the last call, and records the owner and the slots of each attempt that is `running` now.
+    pub(super) fn advance<'a>(&mut self, now: Duration, running: impl Iterator<Item = (&'a str, u32)>) {
+        let elapsed = now.saturating_sub(core::mem::replace(&mut self.charged_at, now));
+        for load in self.loads.values_mut() {
+            load.service += elapsed * core::mem::take(&mut load.slots);
+        }
+        for (owner, slots) in running {
+            self.loads.entry(owner.into()).or_default().slots += slots;
+        }
+    }
+
+    /// Counts service from that of the least served of the `waiting` owners, so that an idle owner builds up no credit.
+    pub(super) fn rebase<'a>(&mut self, waiting: impl Iterator<Item = &'a str>) {
+        let least = waiting.map(|owner| self.load(owner).service).min().unwrap_or_default();
+        self.loads.retain(|_, load| {
+            load.service = load.service.saturating_sub(least);
+            *load != Load::default()
+        });
+    }
+
+    pub(super) fn record_grant(&mut self, owner: &str, slots: u32) {
+        let load = self.loads.entry(owner.into()).or_default();
+        load.slots += slots;
+        load.service += GRANT_COST;
+    }
+}

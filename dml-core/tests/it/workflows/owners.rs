@@ -1,0 +1,94 @@
+//! Several owners' shares of the workers and of the ledger.
+
+use std::time::Duration;
+
+use dml_core::workflow::{FanOut, RunState, Schedule};
+
+use super::{
+    HOUR,
+    model::{Model, claim, definition, key, step, success},
+    reruns::upgraded,
+};
+
+/// Returns a model in which `a` has five runs of a high priority, and `b` a later one of a low priority.
+fn contested() -> Model {
+    let mut model = Model::new();
+    for (name, runs, priority) in [("a:w", 5, 9), ("b:w", 1, 0)] {
+        let mut wide = step("wide", &[]);
+        wide.for_each = Some(FanOut::List(vec![0.into(); 60]));
+        wide.priority = priority;
+        let mut definition = definition(vec![wide]);
+        definition.max_active_runs = runs;
+        model.apply(name, definition);
+        for _ in 0..runs {
+            model.start(name);
+        }
+    }
+    model
+}
+
+#[test]
+fn owners_get_equal_slots_whatever_they_submit() {
+    let mut model = contested();
+    let mut slots = [0; 2];
+    for (worker, size) in [("large", 5), ("x", 1), ("y", 1), ("z", 1)] {
+        for grant in model.begin(&claim(worker, size)) {
+            slots[usize::from(grant.id.run.owner() == "b")] += 1;
+        }
+    }
+    assert_eq!(slots, [4, 4]);
+}
+
+#[test]
+fn longer_steps_give_an_owner_no_more_time() {
+    let mut model = contested();
+    let mut seconds = [0; 2];
+    for _ in 0..48 {
+        let grant = model.begin(&claim("w", 1)).remove(0);
+        let (owner, took) = if grant.id.run.owner() == "a" { (0, 5) } else { (1, 1) };
+        seconds[owner] += took;
+        model.now += Duration::from_secs(took);
+        model.end(&grant, success());
+    }
+    assert_eq!(seconds, [40, 40]);
+}
+
+/// Returns a small ledger in which `quiet` has one ended run, and `busy` an hourly workflow.
+fn small_ledger(mut model: Model) -> Model {
+    model.quota = 40_000;
+    let mut definition = definition(vec![step("only", &[])]);
+    model.apply("quiet:w", definition.clone());
+    model.start("quiet:w");
+    model.work(|_| success());
+    definition.triggers.schedule = Some(Schedule::Every(HOUR * 1000));
+    model.apply("busy:w", definition);
+    model
+}
+
+#[test]
+fn from_the_barrier_on_an_owners_runs_displace_only_its_own_history() {
+    for (model, kept) in [(Model::new(), 0), (upgraded(Model::new()), 1)] {
+        let mut model = small_ledger(model);
+        for _ in 0..50 {
+            model.pass(HOUR);
+            model.work(|_| success());
+        }
+        assert_eq!(model.runs("quiet:w").len(), kept);
+        assert!((5..25).contains(&model.runs("busy:w").len()));
+        model.restart();
+    }
+}
+
+#[test]
+fn a_stuck_schedule_stops_queueing_at_its_share_and_can_still_finish() {
+    let mut model = small_ledger(upgraded(Model::new()));
+    (0..200).for_each(|_| model.pass(HOUR));
+    assert!(model.ledger.active_runs(&key("busy:w")).1 < 45);
+    let skipped = model.runs("busy:w").pop().unwrap();
+    assert_eq!(skipped.state, RunState::Skipped);
+    assert!(skipped.steps[0].reason.as_ref().unwrap().contains("share of the ledger"));
+    model.work(|_| success());
+    assert_eq!(model.ledger.active_runs(&key("busy:w")), (0, 0));
+    model.start("busy:w");
+    model.restart();
+}
