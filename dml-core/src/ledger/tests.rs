@@ -304,3 +304,73 @@ proptest! {
         prop_assert_eq!(restored.ledger.data.entries, harness.ledger.data.entries);
     }
 }
+
+/// A quota in the log, and in a snapshot. Never change this file.
+const QUOTA_FIXTURE: &str = include_str!("quota-3.json");
+
+impl Harness {
+    fn with_quota(quota: u64) -> Self {
+        Self { quota, actor: Actor::new("a", "laptop", true), ..Self::new() }
+    }
+
+    fn enable_shares(&mut self) {
+        let barrier = Some(crate::Feature::Quotas.level());
+        self.ledger.apply(&Batch { barrier, ..Batch::new(0, self.quota, Vec::new()) });
+    }
+
+    /// Adds versions until one is refused, and returns the percentage of the ledger that the owner then has.
+    fn fill(&mut self, owner: &str) -> u64 {
+        while self.put(&format!("{owner}:f"), None).is_ok() {}
+        let bytes = self.ledger.owners().find(|(name, _)| *name == owner).map_or(0, |(_, bytes)| bytes);
+        (100 * bytes + self.quota / 2) / self.quota
+    }
+
+    fn change_quota(&mut self, operation: Operation) -> Outcome {
+        let command =
+            Command::new(self.id(), self.actor.clone(), Quota::key("a").unwrap(), operation).unwrap();
+        self.apply(&command)
+    }
+}
+
+#[test]
+fn an_owner_gets_three_quarters_of_what_the_others_leave() {
+    let mut harness = Harness::with_quota(1_000_000);
+    harness.enable_shares();
+    harness.put("b:f", None).unwrap();
+    assert_eq!(["a", "b", "c"].map(|owner| harness.fill(owner)), [75, 19, 5]);
+    assert!(harness.run("a:f", Operation::Delete { expect: None }).is_ok());
+    harness.run("a:f", Operation::Purge { version: None }).unwrap();
+    assert_eq!(harness.fill("c"), 61);
+    assert_eq!(Ledger::from(harness.ledger.data.clone()), harness.ledger);
+}
+
+#[test]
+fn a_single_owner_keeps_the_whole_ledger_and_others_get_space_from_the_barrier_on() {
+    let mut harness = Harness::with_quota(1_000_000);
+    assert_eq!(harness.fill("a"), 100);
+    // These are the outcomes on a replica of release 0.2.0.
+    let full = Err(Rejection::QuotaExceeded(1_000_000));
+    assert_eq!(harness.put("b:f", None), full);
+    assert_eq!(harness.run("a:f", Operation::Delete { expect: None }), full);
+    harness.enable_shares();
+    harness.run("a:f", Operation::Purge { version: None }).unwrap();
+    assert_eq!(["a", "b"].map(|owner| harness.fill(owner)), [100, 6]);
+}
+
+#[test]
+fn an_administrators_quota_replaces_the_share_and_is_in_snapshots() {
+    let (set, saved): (Operation, SavedItem) = serde_json::from_str(QUOTA_FIXTURE).unwrap();
+    assert!(set.level() > FeatureLevel::UNSTATED);
+    let mut harness = Harness::with_quota(1_000_000);
+    harness.enable_shares();
+    harness.actor.is_admin = false;
+    assert_eq!(harness.change_quota(set.clone()), Err(Rejection::ReadOnly));
+    harness.actor.is_admin = true;
+    harness.change_quota(set).unwrap();
+    assert_eq!(harness.ledger.export(&harness.actor).first(), Some(&saved));
+    assert_eq!(harness.fill("a"), 10);
+    harness.change_quota(Operation::SetQuota(Quota::default())).unwrap();
+    assert_eq!(harness.fill("a"), 100);
+    harness.change_quota(Operation::Import(saved.state.into())).unwrap();
+    assert_eq!(harness.ledger.quota("a"), Quota { storage: Some(5000), ledger: Some(100_000) });
+}
