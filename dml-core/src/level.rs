@@ -79,6 +79,8 @@ pub enum Feature {
     LocalDates,
     /// Feature sets of format 2, which has revised SQL functions.
     FeatureSet2,
+    /// The counts of a workflow's outcomes.
+    RunOutcomes,
     /// Owners' quotas, and their shares of the ledger.
     Quotas,
 }
@@ -97,6 +99,7 @@ impl Feature {
             | Self::Reruns
             | Self::LocalDates
             | Self::FeatureSet2
+            | Self::RunOutcomes
             | Self::Quotas
             | Self::TaskInput2 => FeatureLevel(3),
         }
@@ -113,6 +116,7 @@ impl fmt::Display for Feature {
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
             Self::Reruns => "reruns",
+            Self::RunOutcomes => "counts of the outcomes of runs",
             Self::Quotas => "quotas",
             Self::LocalDates => "local dates of runs",
             Self::FeatureSet2 => "feature sets with the current SQL functions",

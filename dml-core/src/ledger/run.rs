@@ -394,6 +394,9 @@ impl Ledger {
         if let Some((interval, state)) = run.finished_interval().filter(|_| state != before) {
             self.cover(&workflow, interval, Some(state));
         }
+        if state != before && state.is_final() {
+            self.count_outcome(&run);
+        }
         self.insert_run(run);
         contents.into_iter().for_each(|content| self.release(content));
         if state != before {

@@ -18,6 +18,7 @@ use super::{
     Ledger,
     command::{Actor, Batch, Outcome, Rejection},
     entry::Annotations,
+    health::RunOutcomes,
     name::{InvalidInput, Key, Namespace},
     run::{MAX_QUEUED_RUNS, NewRun},
 };
@@ -59,6 +60,9 @@ pub struct Workflow {
     /// The intervals that have finished, whether or not their runs are kept.
     #[serde(default, skip_serializing_if = "Coverage::is_empty")]
     pub(super) coverage: Coverage,
+    /// The outcomes of its runs, whether or not they are kept.
+    #[serde(default, skip_serializing_if = "RunOutcomes::is_empty")]
+    pub(super) outcomes: RunOutcomes,
 }
 
 /// One version of a workflow.

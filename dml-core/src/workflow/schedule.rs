@@ -9,7 +9,7 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 
 /// The delay beyond which a scheduled time counts as missed. An election or a restart takes less.
-const GRACE_MS: u64 = 5 * 60_000;
+pub(crate) const GRACE_MS: u64 = 5 * 60_000;
 
 /// The times at which a workflow runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod format;
+mod health;
 mod model;
 mod owners;
 mod reruns;

@@ -18,14 +18,14 @@ use super::{
 /// A rerun in the log, and the state that it adds. Never change this file.
 const FIXTURE: &str = include_str!("rerun-3.json");
 
-pub(super) fn upgraded(mut model: Model) -> Model {
+pub(super) pub(super) fn upgraded(mut model: Model) -> Model {
     let mut batch = Batch::new(model.wall_ms(), model.quota, Vec::new());
     batch.barrier = Some(Feature::Reruns.level());
     model.ledger.apply(&batch);
     model
 }
 
-fn restore(model: &Model) -> Model {
+pub(super) fn restore(model: &Model) -> Model {
     let mut restored = upgraded(Model::new());
     let admin = Actor::new("team", "ada", true);
     for item in model.ledger.export(&admin) {
