@@ -206,7 +206,7 @@ impl Node {
         let Some(owner) = self.catalog.get(&root).and_then(|_| self.owner(&root)) else { return };
         let digest = match before {
             Some(before) if !has_changed => before.digest,
-            Some(_) | None => self.digest(root),
+            Some(_) | None => self.catalog.digest(root),
         };
         let holders = self.routing.holders(&root).iter().map(|(id, _)| *id).filter(|id| *id != me);
         let shared = ResourceDigest { owner, holders: holders.collect(), digest };
@@ -214,12 +214,6 @@ impl Node {
             self.anti_entropy.buckets.entry(pair).or_default().insert(&root, &digest);
         }
         self.anti_entropy.shared.insert(root, shared);
-    }
-
-    fn digest(&self, root: Digest) -> Digest {
-        let members = self.catalog.resource_records(root);
-        let records = members.iter().filter_map(|id| Some((*id, self.catalog.get(id)?)));
-        digest_summary::resource_digest(records)
     }
 
     /// Returns the local digests of the resources in `buckets` that `owner` owns and `replica` holds.

@@ -1,5 +1,6 @@
 //! A node's in-memory records with their indices, and the requests that create, cancel and delete them.
 
+mod archive;
 mod query;
 
 use alloc::{
@@ -25,6 +26,7 @@ use crate::{
     study::Study,
     training::Training,
 };
+use archive::Archives;
 
 /// The maximum number of names per resource.
 pub const MAX_NAMES: usize = 64;
@@ -40,9 +42,10 @@ const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 /// consistent.
 #[derive(Default)]
 pub(super) struct Catalog {
-    /// The records are boxed because the map moves its values.
+    /// All records except archived jobs. They are boxed because the map moves its values.
     records: DigestMap<Box<Record>>,
-    /// The jobs of each training and study.
+    archives: Archives,
+    /// The jobs of each training and study that is not archived.
     children: DigestMap<BTreeSet<Digest>>,
     /// The listing order: by record type, newest first.
     by_kind: BTreeSet<(RecordKind, Reverse<u64>, Digest)>,
@@ -63,12 +66,14 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
+    /// Returns a record. This decodes an archived job, so a scan of all resources must read only their root records.
     pub(super) fn get(&self, id: &Digest) -> Option<&Record> {
-        self.records.get(id).map(|record| &**record)
+        let archived = || self.archived_jobs(self.archives.parents.get(id)?)?.get(id);
+        self.records.get(id).or_else(archived).map(|record| &**record)
     }
 
     pub(super) fn body(&self, id: &Digest) -> Option<&Body> {
-        self.records.get(id)?.body.as_ref()
+        self.get(id)?.body.as_ref()
     }
 
     pub(super) fn job(&self, id: &Digest) -> Option<&Job> {
@@ -119,13 +124,13 @@ impl Catalog {
         revocations.filter_map(|(_, id, _)| Some(self.body(&id)?.as_revocation()?.holder.as_str()))
     }
 
-    #[cfg(test)]
     pub(super) fn ids(&self) -> impl Iterator<Item = Digest> {
-        self.records.keys().copied()
+        self.records.keys().chain(self.archives.parents.keys()).copied()
     }
 
     /// Inserts or replaces a record.
     pub(super) fn put(&mut self, id: Digest, record: Record) {
+        self.unarchive(record.body.as_ref().and_then(Body::parent_id).unwrap_or_else(|| self.root(id)));
         if let Some(old) = self.records.remove(&id) {
             self.unindex(id, &old);
         }
@@ -135,6 +140,7 @@ impl Catalog {
 
     /// Removes a record without leaving a tombstone.
     pub(super) fn remove(&mut self, id: Digest) {
+        self.unarchive(self.root(id));
         if let Some(old) = self.records.remove(&id) {
             self.unindex(id, &old);
         }
@@ -142,6 +148,7 @@ impl Catalog {
 
     /// Modifies a record in place.
     pub(super) fn update(&mut self, id: Digest, change: impl FnOnce(&mut Record)) {
+        self.unarchive(self.root(id));
         if let Some(mut record) = self.records.remove(&id) {
             self.unindex(id, &record);
             change(&mut record);
@@ -151,7 +158,7 @@ impl Catalog {
     }
 
     /// Merges finished units of the current round into a job without reindexing all its other units. Returns
-    /// `None` if the record contains any other change.
+    /// `None` if the record contains any other change, or the job is archived.
     pub(super) fn add_units(&mut self, id: Digest, record: &Record) -> Option<MergeOutcome> {
         let local = self.records.get_mut(&id)?;
         let remote = record.job()?;
@@ -235,11 +242,16 @@ impl Catalog {
     #[cfg(test)]
     pub(super) fn indices(&self) -> [impl PartialEq + core::fmt::Debug + use<>; 2] {
         let mut rebuilt = Self::default();
-        self.records.iter().for_each(|(id, record)| rebuilt.put(*id, (**record).clone()));
+        self.ids().for_each(|id| rebuilt.put(id, self.get(&id).expect("the record exists").clone()));
         [self, &rebuilt].map(|it| {
+            let mut children = it.children.clone();
+            for (job, parent) in &it.archives.parents {
+                children.entry(*parent).or_default().insert(*job);
+            }
             (
                 it.refs.clone(),
-                it.children.clone(),
+                children,
+                it.roots().map(|root| (root, it.digest(root))).collect::<BTreeMap<_, _>>(),
                 it.by_kind.clone(),
                 it.by_name.clone(),
                 it.tombstones.clone(),
@@ -285,19 +297,24 @@ impl Catalog {
 
     /// Returns the parent of a child job, or `id` itself for any other record.
     pub(super) fn root(&self, id: Digest) -> Digest {
-        self.body(&id).and_then(Body::parent_id).unwrap_or(id)
+        let archived = self.archives.parents.get(&id).copied();
+        archived.or_else(|| self.body(&id)?.parent_id()).unwrap_or(id)
+    }
+
+    fn child_ids(&self, root: Digest) -> impl Iterator<Item = Digest> {
+        let archived = self.archived_jobs(&root).into_iter().flat_map(BTreeMap::keys);
+        self.children.get(&root).into_iter().flatten().chain(archived).copied()
     }
 
     /// Returns the IDs of a root record and its children.
     pub(super) fn resource_records(&self, root: Digest) -> Vec<Digest> {
-        let children = self.children.get(&root).into_iter().flatten().copied();
-        core::iter::once(root).chain(children).collect()
+        core::iter::once(root).chain(self.child_ids(root)).collect()
     }
 
     /// Returns the jobs of a training or study that contribute to a result that is still achievable. A
     /// cancelled parent needs none.
     pub(super) fn needed_jobs(&self, id: Digest) -> BTreeSet<Digest> {
-        let jobs = self.children.get(&id).into_iter().flatten().copied();
+        let jobs = self.child_ids(id);
         self.parent(&id)
             .map_or_else(BTreeSet::new, |parent| parent.needed_jobs(id, jobs, |job| self.job(job)))
     }
@@ -575,6 +592,7 @@ impl Node {
 
     pub(super) fn is_unfinished(&self, id: Digest) -> bool {
         match self.catalog.body(&id) {
+            Some(_) if self.catalog.archive(&id).is_some() => false,
             Some(body @ (Body::Training(_) | Body::Study(_))) => {
                 Parent::of(body).is_some_and(|parent| parent.is_unfinished(id, |job| self.catalog.job(job)))
             }

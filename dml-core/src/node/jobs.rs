@@ -18,7 +18,7 @@ impl Node {
     /// scheduled. Does nothing unless this node owns the resource.
     pub(super) fn refresh_jobs(&mut self, id: Digest) {
         let root = self.catalog.root(id);
-        if !self.owned.contains(&root) {
+        if !self.owned.contains(&root) || self.catalog.archive(&root).is_some() {
             return;
         }
         let requirements = self.requirements(&root);

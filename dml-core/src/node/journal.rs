@@ -32,27 +32,48 @@ pub(super) struct Journal {
 /// The minimum number of units per round for a job to use patches.
 const MIN_UNITS_FOR_PATCHES: u32 = 16;
 
-impl Journal {
-    /// Loads persisted records into the catalog and applies their patches.
-    pub(super) fn replay(
-        &mut self,
-        catalog: &mut Catalog,
-        records: impl IntoIterator<Item = (Digest, Record)>,
-    ) {
-        let mut patches = Vec::new();
-        for (key, record) in records {
-            // A patch is stored under a key that differs from its job's ID.
-            match record.body.as_ref().map(Body::id) {
-                Some(id) if id != key => patches.push((key, id, record)),
-                Some(_) | None => catalog.put(key, record),
-            }
+/// The number of records that are loaded between two attempts to archive them.
+const ARCHIVE_INTERVAL: usize = 256;
+
+/// The persisted records of a node, as input for [`Node::load`](super::Node::load).
+///
+/// Any order is correct. In the order of their creation, only a few finished trainings are uncompressed at a time.
+#[doc(hidden)]
+#[derive(Default)]
+pub struct StoredRecords {
+    catalog: Catalog,
+    /// Each patch with its key and the ID of its job.
+    patches: Vec<(Digest, Digest, Record)>,
+    count: usize,
+}
+
+impl StoredRecords {
+    /// Adds the record that is stored under `key`.
+    pub fn add(&mut self, key: Digest, record: Record) {
+        // A patch is stored under a key that differs from its job's ID.
+        match record.body.as_ref().map(Body::id) {
+            Some(id) if id != key => self.patches.push((key, id, record)),
+            Some(_) | None => self.catalog.put(key, record),
         }
+        self.count += 1;
+        if self.count.is_multiple_of(ARCHIVE_INTERVAL) {
+            self.catalog.archive_finished();
+        }
+    }
+}
+
+impl Journal {
+    /// Applies the patches among the persisted records, and returns the resulting catalog.
+    pub(super) fn replay(&mut self, records: StoredRecords) -> Catalog {
+        let StoredRecords { mut catalog, patches, .. } = records;
         for (key, id, record) in patches {
             catalog.update(id, |job| {
                 job.merge(record);
             });
             self.patches.entry(id).or_default().insert(key);
         }
+        catalog.archive_finished();
+        catalog
     }
 
     /// Marks a record as changed or removed.

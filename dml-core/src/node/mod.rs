@@ -53,6 +53,8 @@ pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,
     Route, Settings, Ticket, WorkOutcome, WorkerInfo,
 };
+#[doc(hidden)]
+pub use journal::StoredRecords;
 pub use name_index::NameDigests;
 pub use protocol::{Envelope, Message, Offer, ResourceRecords};
 pub use rebalance::{Inventory, ReplicaMove, plan_rebalance};
@@ -179,6 +181,14 @@ impl Node {
     /// `me.generation` is the incarnation number. It must increase with each restart, so that leases and
     /// messages from earlier incarnations can be recognized.
     pub fn new(settings: Settings, me: Member, records: impl IntoIterator<Item = (Digest, Record)>) -> Self {
+        let mut stored = StoredRecords::default();
+        records.into_iter().for_each(|(key, record)| stored.add(key, record));
+        Self::load(settings, me, stored)
+    }
+
+    /// Like [`Self::new`], for a runtime that receives its records one at a time.
+    #[doc(hidden)]
+    pub fn load(settings: Settings, me: Member, records: StoredRecords) -> Self {
         // Give each node and incarnation its own range of lease epochs and versions. Collisions are rare and
         // harmless.
         let first = (rng::mix(me.id.number()) << 48) | (u64::from(me.generation & 0xffff) << 32);
@@ -224,7 +234,7 @@ impl Node {
             counters: NodeCounters::default(),
             me,
         };
-        node.journal.replay(&mut node.catalog, records);
+        node.catalog = node.journal.replay(records);
         let roots: Vec<Digest> = node.catalog.roots().collect();
         for root in roots {
             let is_alive = node.catalog.body(&root).is_some();
@@ -258,6 +268,7 @@ impl Node {
     pub fn ingest_extended(&mut self, now: Duration, event: Extended<Event>) {
         let Extended { value: event, extension } = event;
         self.now = now;
+        self.catalog.evict_decoded();
         self.recovery.until.get_or_insert(now + self.settings.patience);
         if let Event::Request { time_ms, .. } = &event
             && injected_bugs::is_injected(Bug::WallClockLease)
@@ -328,6 +339,10 @@ impl Node {
         // These use the versions and the unreferenced blobs that `persist` recorded.
         self.notify_watchers(changed);
         self.collect_blobs();
+
+        // This comes last, because the steps above read the records that have just changed.
+        self.catalog.archive_finished();
+        self.catalog.evict_decoded();
         core::mem::take(&mut self.effects)
     }
 

@@ -57,6 +57,9 @@ impl Node {
     /// Returns `true` if the resource may have leases. This includes a new training with no jobs yet, because
     /// its owner is creating them.
     pub(super) fn has_work(&self, root: &Digest) -> bool {
+        if let Some(archive) = self.catalog.archive(root) {
+            return archive.has_open_job;
+        }
         let is_open = |id: &Digest| self.catalog.job(id).is_some_and(crate::job::Job::is_open);
         self.is_unfinished(*root) || self.catalog.resource_records(*root).iter().any(is_open)
     }
@@ -69,10 +72,13 @@ impl Node {
 
     /// Stops scheduling a resource's jobs and sends their leases to the new owner.
     fn hand_over(&mut self, root: Digest, owner: Option<NodeId>) {
-        let records = self.catalog.resource_records(root);
+        // Archived jobs are neither scheduled nor leased.
+        let is_archived = self.catalog.archive(&root).is_some();
+        let records = if is_archived { Vec::new() } else { self.catalog.resource_records(root) };
         let leases: Vec<(Lease, LeaseInfo)> =
             records.iter().flat_map(|id| self.leases_on(root, *id)).collect();
-        let has_jobs = self.has_work(&root) || records.iter().any(|id| self.catalog.job(id).is_some());
+        let has_jobs =
+            is_archived || self.has_work(&root) || records.iter().any(|id| self.catalog.job(id).is_some());
         records.into_iter().for_each(|id| self.close_job(id));
         // A resource without jobs has no work on any node, so the new owner does not wait for it.
         if let Some(owner) = owner.filter(|_| has_jobs) {

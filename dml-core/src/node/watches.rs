@@ -11,7 +11,7 @@ use alloc::{collections::BTreeSet, string::ToString, vec::Vec};
 use core::time::Duration;
 
 use super::{Node, RecordEntry, Refusal, Response, Ticket};
-use crate::id::Digest;
+use crate::{id::Digest, record::Record};
 
 /// An unanswered [`Request::Watch`](super::Request::Watch).
 pub(super) struct PendingWatch {
@@ -72,9 +72,8 @@ impl Node {
             self.watches.insert(ticket, watch);
             return;
         }
-        let records = if id == root { self.catalog.resource_records(id) } else { Vec::new() };
-        let ids = core::iter::once(id).chain(records.into_iter().filter(|child| *child != id));
-        let entries = ids.filter_map(|id| self.entry(id)).collect();
+        let jobs = self.catalog.cloned_jobs(&id).into_iter().map(|(job, record)| self.entry_of(job, record));
+        let entries = self.entry(id).into_iter().chain(jobs).collect();
         self.respond(ticket, Response::Family { version, entries });
     }
 
@@ -98,7 +97,10 @@ impl Node {
     }
 
     pub(super) fn entry(&self, id: Digest) -> Option<RecordEntry> {
-        let record = self.catalog.get(&id)?.clone();
-        Some(RecordEntry { id, created_ms: record.names.created_ms(), record, leased: self.leases.count(id) })
+        Some(self.entry_of(id, self.catalog.get(&id)?.clone()))
+    }
+
+    fn entry_of(&self, id: Digest, record: Record) -> RecordEntry {
+        RecordEntry { id, created_ms: record.names.created_ms(), record, leased: self.leases.count(id) }
     }
 }

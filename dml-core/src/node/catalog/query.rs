@@ -74,11 +74,9 @@ impl Catalog {
     fn with_id_prefix(&self, kind: RecordKind, text: &str) -> impl Iterator<Item = Digest> {
         let first = text.get(..MIN_ID_PREFIX).filter(|_| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
         let first = first.and_then(|first| u32::from_str_radix(first, 16).ok()).map(u32::to_be_bytes);
-        let models =
-            first.filter(|_| kind == RecordKind::Model).into_iter().flat_map(|_| self.records.keys());
+        let models = first.filter(|_| kind == RecordKind::Model).into_iter().flat_map(|_| self.ids());
         let others = first.into_iter().flat_map(move |_| self.listed(kind));
         let ids = models
-            .copied()
             .chain(others)
             .filter(move |id| first.is_some_and(|first| id.as_bytes().starts_with(&first)));
         ids.filter(move |id| self.is_kind(kind, *id) && id.to_string().starts_with(text))
@@ -95,17 +93,19 @@ impl Catalog {
         if kind != RecordKind::Model {
             return self.body(&id).is_some_and(|body| body.kind() == kind) && !self.is_content(&id);
         }
-        let parent = self.job(&id).and_then(|job| job.spec.parent);
-        parent.is_some_and(|parent| self.finished_models(parent).any(|model| model == id))
+        self.finished_models(self.root(id)).contains(&id)
     }
 
     /// Returns the IDs of a training's final models that have finished fitting.
-    fn finished_models(&self, training: Digest) -> impl Iterator<Item = Digest> {
+    pub(in crate::node) fn finished_models(&self, training: Digest) -> Vec<Digest> {
+        if let Some(archive) = self.archive(&training) {
+            return archive.models.to_vec();
+        }
         let spec = self.training(&training).map(|training| &training.spec);
         let models = spec
             .into_iter()
             .flat_map(move |spec| (0..spec.models.len()).map(move |m| spec.model_id(training, m)));
-        models.filter(|model| self.job(model).is_some_and(|job| job.result().is_some()))
+        models.filter(|model| self.job(model).is_some_and(|job| job.result().is_some())).collect()
     }
 
     /// Returns up to `count` resources of this type after the cursor, newest first. The cost depends on the
@@ -130,7 +130,7 @@ impl Catalog {
             }
             if kind == RecordKind::Model {
                 found.extend(
-                    self.finished_models(id).map(|id| Cursor { created_ms, id }).filter(is_after_cursor),
+                    self.finished_models(id).into_iter().map(|id| Cursor { created_ms, id }).filter(is_after_cursor),
                 );
             } else {
                 found.extend(Some(Cursor { created_ms, id }).filter(is_after_cursor));
@@ -182,9 +182,10 @@ impl Catalog {
         for id in trainings {
             let Some(record) = self.get(&id) else { continue };
             let Some(training) = self.training(&id) else { continue };
+            let finished = self.finished_models(id);
             for (m, name) in training.spec.model_names().into_iter().enumerate() {
                 let job = training.spec.model_id(id, m);
-                if self.job(&job).is_some_and(|job| job.result().is_some()) {
+                if finished.contains(&job) {
                     models.push((record.names.created_ms(), job, NameSource::Model(&record.names, name)));
                 }
             }
