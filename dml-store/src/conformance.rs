@@ -30,6 +30,7 @@ pub type Opener = Box<dyn Fn() -> Arc<dyn Store>>;
 pub fn conformance(fresh: impl Fn() -> Opener) {
     starts_empty(&fresh());
     records_persist_in_key_order(&fresh());
+    scans_visit_each_record_once(&fresh());
     batches_are_atomic(&fresh());
     blobs_persist(&fresh());
     wrong_digests_are_rejected(&fresh());
@@ -73,6 +74,19 @@ fn records_persist_in_key_order(open: &Opener) {
     expected.push((key(51), vec![]));
     expected.sort();
     assert_eq!(expect_ok(open().records()), expected);
+}
+
+fn scans_visit_each_record_once(open: &Opener) {
+    let batch: Vec<_> = (0..600).map(|n| (key(n), Some(vec![1]))).collect();
+    expect_ok(open().commit(&batch));
+    let store = open();
+    expect_ok(store.commit(&[(key(0), None), (key(1), Some(vec![2]))]));
+    let mut visited = Vec::new();
+    expect_ok(store.scan_records(&mut |key, value| visited.push((key, value.to_vec()))));
+    visited.sort();
+    let mut expected: Vec<_> = (1..600).map(|n| (key(n), vec![1 + u8::from(n == 1)])).collect();
+    expected.sort();
+    assert_eq!(visited, expected);
 }
 
 fn batches_are_atomic(open: &Opener) {

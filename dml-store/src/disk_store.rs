@@ -94,7 +94,14 @@ impl DiskStore {
 
 impl Store for DiskStore {
     fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
-        self.records.records()
+        let mut records = Vec::new();
+        self.records.scan(&mut |key, value| records.push((key, value.to_vec())))?;
+        records.sort_unstable_by_key(|(key, _)| *key);
+        Ok(records)
+    }
+
+    fn scan_records(&self, visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+        self.records.scan(visit)
     }
 
     fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {

@@ -43,6 +43,15 @@ pub trait Store: Send + Sync + 'static {
     /// Returns all records, sorted by key.
     fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError>;
 
+    /// Calls `visit` once for each record, in any order. `visit` must not use the store.
+    ///
+    /// A node starts with less memory if this streams the records roughly in the order of their first write. The default
+    /// implementation loads all of them.
+    fn scan_records(&self, visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+        self.records()?.into_iter().for_each(|(key, value)| visit(key, &value));
+        Ok(())
+    }
+
     /// Applies a batch atomically. If it changes a key more than once, the last change wins.
     fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError>;
 
@@ -95,6 +104,10 @@ pub struct BlobInfo {
 impl<S: Store + ?Sized> Store for Arc<S> {
     fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
         (**self).records()
+    }
+
+    fn scan_records(&self, visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+        (**self).scan_records(visit)
     }
 
     fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {

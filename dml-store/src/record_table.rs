@@ -30,7 +30,10 @@ use crate::{
 const FILE: &str = "records.redb";
 /// Temporary name of the file while it is being created.
 const NEW_FILE: &str = "records.redb.new";
-const CACHE_BYTES: usize = 16 << 20;
+/// Records are read only at startup, so the cache needs to hold little more than the pages that a checkpoint changes.
+const CACHE_BYTES: usize = 2 << 20;
+/// The number of rows that a scan holds in memory.
+const SCAN_BATCH_ROWS: usize = 256;
 /// Map from row number to the concatenation of ID, checksum and value.
 const RECORDS: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("records by number");
 /// Map from ID to checksum and value: the layout of formats 1 and 2.
@@ -88,30 +91,44 @@ impl RecordTable {
         self.health.record_sync(|| self.disk.place(""), self.disk.sync_dir(""))
     }
 
-    /// Returns all records in row order, after verifying their checksums.
-    pub(crate) fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
-        // Lock before scanning, so that a concurrent checkpoint cannot make the rebuilt index stale.
+    /// Visits all records in row order, after verifying their checksums.
+    pub(crate) fn visit_records(&self, visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
+        // Lock before scanning, so that no checkpoint runs between two batches or makes the rebuilt index stale.
         let mut cached_index = self.lock_index();
-        let (records, index) = self.scan(<[u8]>::to_vec)?;
+        let index = self.scan(|id, stored| {
+            visit(id, &self.verify_value(id.as_bytes(), stored)?);
+            Ok(())
+        })?;
         *cached_index = Some(index);
-        records.into_iter().map(|(id, stored)| Ok((id, self.verify_value(id.as_bytes(), &stored)?))).collect()
+        Ok(())
     }
 
-    /// Scans all records, applying `map` to each checksummed value, and builds the row index.
-    fn scan<T>(&self, map: impl Fn(&[u8]) -> T) -> Result<(Vec<(Digest, T)>, RowIndex), StoreError> {
-        self.with_database(|database| {
-            let table = database.begin_read()?.open_table(RECORDS)?;
-            let mut records = Vec::new();
-            let mut index = RowIndex::default();
-            for entry in table.iter()? {
-                let (row, value) = entry?;
-                let (id, stored) = value.value().split_first_chunk().ok_or_else(truncated_record)?;
-                let id = Digest::from_bytes(*id);
-                index.insert(id, row.value());
-                records.push((id, map(stored)));
+    /// Visits each record's checksummed value, and builds the row index. The caller must hold the lock on the index.
+    fn scan(
+        &self,
+        mut visit: impl FnMut(Digest, &[u8]) -> Result<(), StoreError>,
+    ) -> Result<RowIndex, StoreError> {
+        let mut index = RowIndex::default();
+        loop {
+            // `visit` runs outside this operation, which may be repeated.
+            let rows = self.with_database(|database| {
+                let table = database.begin_read()?.open_table(RECORDS)?;
+                let mut rows = Vec::new();
+                for entry in table.range(index.next_row..)?.take(SCAN_BATCH_ROWS) {
+                    let (row, value) = entry?;
+                    let (id, stored) = value.value().split_first_chunk().ok_or_else(truncated_record)?;
+                    rows.push((row.value(), Digest::from_bytes(*id), stored.to_vec()));
+                }
+                Ok(rows)
+            })?;
+            if rows.is_empty() {
+                return Ok(index);
             }
-            Ok((records, index))
-        })
+            for (row, id, stored) in rows {
+                index.insert(id, row);
+                visit(id, &stored)?;
+            }
+        }
     }
 
     fn lock_index(&self) -> MutexGuard<'_, Option<RowIndex>> {
@@ -145,7 +162,7 @@ impl RecordTable {
         let mut cached_index = self.lock_index();
         let mut index = match cached_index.take() {
             Some(index) => index,
-            None => self.scan(|_| ())?.1,
+            None => self.scan(|_, _| Ok(()))?,
         };
         let index_updates =
             self.with_database(|database| commit_changes(database, changes, Some(replay_epoch), &index))?;

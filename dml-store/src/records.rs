@@ -94,19 +94,25 @@ impl RecordStore {
         })
     }
 
-    /// Returns all records in key order.
-    pub(crate) fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
+    /// Visits the checkpointed records in row order, and then those in the log.
+    pub(crate) fn scan(&self, visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
         // Hold the lock while reading the table. Otherwise a checkpoint could commit and drop the frozen memtable
         // between the two reads, and its changes would appear in neither.
         let memtables = lock(&self.memtables);
-        let stored = self.table.records()?;
-        let mut merged: ChangeSet =
-            stored.into_iter().map(|(id, value)| (ChangeKey::Record(id), Some(value))).collect();
-        let frozen = memtables.frozen.iter().flat_map(|(changes, _)| changes.iter());
-        merged.extend(frozen.chain(&memtables.active).map(|(key, value)| (key.clone(), value.clone())));
-        let live_record =
-            |(key, value)| if let ChangeKey::Record(id) = key { Some((id, value?)) } else { None };
-        Ok(merged.into_iter().filter_map(live_record).collect())
+        let mut logged: ChangeSet =
+            memtables.frozen.as_ref().map(|(changes, _)| ChangeSet::clone(changes)).unwrap_or_default();
+        logged.extend(memtables.active.clone());
+        self.table.visit_records(&mut |id, value| {
+            if !logged.contains_key(&ChangeKey::Record(id)) {
+                visit(id, value);
+            }
+        })?;
+        for change in logged {
+            if let (ChangeKey::Record(id), Some(value)) = change {
+                visit(id, &value);
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn setting(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {

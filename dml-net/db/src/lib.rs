@@ -13,6 +13,7 @@ mod changes;
 mod compat;
 mod disk_health;
 mod dispatch;
+mod health;
 mod join;
 mod ledger;
 mod ledger_host;
@@ -39,7 +40,7 @@ use std::{
 
 use dml_core::{
     Digest, KnownMember, Member, Node, NodeId, Record,
-    node::{Extended, Request, Response},
+    node::{Extended, Request, Response, StoredRecords},
     record::DecodeRecordError,
     swim,
 };
@@ -61,6 +62,7 @@ use self::{
     blobs::BlobService,
     changes::tracker::ChangeTracker,
     disk_health::DiskHealth,
+    health::SnapshotTime,
     ledger::{LedgerService, Peers, StoredReplica, is_ledger_key},
     ledger_host::MonitoredStore,
     membership::{Change, Membership, Neighbor},
@@ -208,6 +210,7 @@ struct DbState {
     /// Set if the cluster keeps its tables in a bucket.
     storage: OnceLock<Arc<Directories>>,
     activity: Arc<ActivityStore>,
+    snapshot_time: SnapshotTime,
     worker_dialer: Dialer,
 }
 
@@ -245,12 +248,8 @@ impl Db {
         };
         let address = network.as_ref().map_or(STANDALONE_ADDRESS, |network| network.address);
         let me = Member { id, address, generation: next_generation(&*store)? };
-        let records = store.records()?;
-        let replica = StoredReplica::decode(&records).map_err(|error| DbError::Ledger(error.to_string()))?;
-        let records = records.into_iter().filter(|(id, _)| !is_ledger_key(id)).map(|(id, bytes)| {
-            Record::from_bytes(&bytes).map(|record| (id, record)).map_err(|why| DbError::Record { id, why })
-        });
-        let mut node = Node::new(settings, me, records.collect::<Result<Vec<_>, _>>()?);
+        let (records, replica) = read_records(&*store)?;
+        let mut node = Node::load(settings, me, records);
         node.restore_removed(saved_list::<NodeId>(&*store, REMOVED_KEY)?);
         if node.removed().contains(&id) {
             return Err(DbError::Removed);
@@ -258,6 +257,7 @@ impl Db {
         let known: Vec<KnownMember> = saved_list(&*store, MEMBERS_KEY)?;
         node.restore_members(known.iter().copied());
         node.restore_names(saved_list(&*store, NAMES_KEY)?);
+        let snapshot_time = SnapshotTime::load(&*store)?;
         let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
         let joined =
@@ -268,7 +268,7 @@ impl Db {
             }
             None => (None, None, None),
         };
-        let activity = ActivityStore::start(id.to_string(), Arc::downgrade(&store));
+        let activity = ActivityStore::start(id.to_string(), identity.clone(), Arc::downgrade(&store));
         let disk_health = DiskHealth::default();
         let (inbox, fatal_error) = runtime::spawn(
             node,
@@ -314,6 +314,7 @@ impl Db {
             logs: OnceLock::new(),
             storage: OnceLock::new(),
             activity,
+            snapshot_time,
             worker_dialer: worker_dialer.clone(),
         };
         let db = Self { state: Arc::new(state) };
@@ -485,6 +486,25 @@ pub fn init_node_id(store: &dyn Store, id: NodeId) -> Result<(), DbError> {
         store.set_setting(IDENTITY_KEY, id.to_string().as_bytes())?;
     }
     Ok(())
+}
+
+/// Reads the node's records and its replica of the ledger.
+fn read_records(store: &dyn Store) -> Result<(StoredRecords, StoredReplica), DbError> {
+    let mut records = StoredRecords::default();
+    let mut ledger = Vec::new();
+    let mut unreadable = None;
+    store.scan_records(&mut |id, bytes| {
+        if is_ledger_key(&id) {
+            ledger.push((id, bytes.to_vec()));
+            return;
+        }
+        match Record::from_bytes(bytes) {
+            Ok(record) => records.add(id, record),
+            Err(why) => unreadable = Some(DbError::Record { id, why }),
+        }
+    })?;
+    let replica = StoredReplica::decode(&ledger).map_err(|error| DbError::Ledger(error.to_string()))?;
+    unreadable.map_or(Ok((records, replica)), Err)
 }
 
 /// Returns a task's output, or resumes its panic. Never completes if the task was canceled, which only
