@@ -79,6 +79,8 @@ pub enum Feature {
     LocalDates,
     /// Feature sets of format 2, which has revised SQL functions.
     FeatureSet2,
+    /// Private datasets, trainings, studies and predictions.
+    Isolation,
     /// The counts of a workflow's outcomes.
     RunOutcomes,
     /// Owners' quotas, and their shares of the ledger.
@@ -99,6 +101,7 @@ impl Feature {
             | Self::Reruns
             | Self::LocalDates
             | Self::FeatureSet2
+            | Self::Isolation
             | Self::RunOutcomes
             | Self::Quotas
             | Self::TaskInput2 => FeatureLevel(3),
@@ -116,6 +119,7 @@ impl fmt::Display for Feature {
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
             Self::Reruns => "reruns",
+            Self::Isolation => "isolated owners",
             Self::RunOutcomes => "counts of the outcomes of runs",
             Self::Quotas => "quotas",
             Self::LocalDates => "local dates of runs",

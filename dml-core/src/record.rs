@@ -1,6 +1,7 @@
 //! Records: the CRDTs that db nodes store and replicate, each keyed by the ID of what it describes.
 
 mod names;
+mod owner;
 mod prefix;
 
 use alloc::vec::Vec;
@@ -96,7 +97,7 @@ pub enum Body {
 }
 
 impl Body {
-    /// Returns the ID under which the record is stored.
+    /// Returns the ID under which the record is stored, unless it is private. See [`Self::id_for`].
     pub fn id(&self) -> Digest {
         match self {
             Self::Dataset(dataset) => dataset.id(),

@@ -106,10 +106,11 @@ impl JobRequirements {
         Self { declared, estimates: BTreeMap::new() }
     }
 
-    /// Returns the stored requirements of a root record, with at least the feature level of its recipe.
+    /// Returns the stored requirements of a root record, with at least the feature level of its recipe and its owner.
     pub fn of_record(root: &Record) -> Self {
         let mut requirements = root.names.metadata().requirements();
         let level = root.body.as_ref().map(Body::feature_level).and_then(FeatureLevel::stated);
+        let level = level.max(root.owner().map(|_| crate::Feature::Isolation.level()));
         requirements.declared.level = requirements.declared.level.max(level);
         requirements
     }

@@ -4,7 +4,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::Digest;
+use crate::{id::Digest, ledger::EVERYONE};
 
 /// A record that revokes a holder's certificate. Every db node stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +14,17 @@ pub struct Revocation {
 }
 
 impl Revocation {
+    /// Returns the record that isolates a cluster: it revokes everyone's access to the new resources of others.
+    #[doc(hidden)]
+    pub fn isolation() -> Self {
+        Self { holder: EVERYONE.into() }
+    }
+
+    #[doc(hidden)]
+    pub fn is_isolation(&self) -> bool {
+        self.holder == EVERYONE
+    }
+
     /// Returns the ID under which the revocation is stored.
     pub fn id(&self) -> Digest {
         Digest::of(self.holder.as_bytes()).child("revocation")

@@ -58,7 +58,7 @@ impl<'a> Assessor<'a> {
             evaluator,
             scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params),
             weight_scale,
-            part_seed: sampling_seed(evaluator.problem, "parts"),
+            part_seed: sampling_seed(evaluator.content, "parts"),
             has_few_groups: max_folds(evaluator.dataset, evaluator.problem) < FEW_GROUPS,
         })
     }
@@ -119,7 +119,7 @@ impl<'a> Assessor<'a> {
                     parts[self.part(scorer, *row)].record(&self.scoring, &scores, at, truth[at], weight);
                 }
                 if let Some(diagnostics) = &mut diagnostics {
-                    diagnostics.sample(self.evaluator.problem, scorer.chunk, rows, &scores);
+                    diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
                 }
             },
         )

@@ -1,6 +1,6 @@
 //! The statistics behind permutation importance, prediction plots and learning curves.
 
-use dml_core::job::LearningProblem;
+use dml_core::{Digest, job::LearningProblem};
 use serde::{Deserialize, Serialize};
 
 use super::evaluate::{Evaluation, LabeledChunk, sampling_seed};
@@ -20,15 +20,9 @@ pub(super) struct Diagnostics {
 
 impl Diagnostics {
     /// Offers the predictions for some rows of a chunk to the sample.
-    pub(super) fn sample(
-        &mut self,
-        problem: &LearningProblem,
-        chunk: &LabeledChunk,
-        rows: &[usize],
-        scores: &Scores,
-    ) {
+    pub(super) fn sample(&mut self, content: Digest, chunk: &LabeledChunk, rows: &[usize], scores: &Scores) {
         let Scores::Values(values) = scores else { return };
-        let seed = sampling_seed(problem, "sample");
+        let seed = sampling_seed(content, "sample");
         for (row, value) in rows.iter().zip(values) {
             self.predictions.record(seed, chunk.first_row + *row as u64, chunk.truth[*row], *value);
         }

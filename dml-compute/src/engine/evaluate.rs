@@ -56,6 +56,8 @@ impl Evaluation {
 pub(super) struct Evaluator<'a> {
     registry: &'a Registry,
     pub(super) dataset: &'a Dataset,
+    /// The digest of the dataset's description.
+    pub(super) content: Digest,
     pub(super) problem: &'a LearningProblem,
     pub(super) models: Vec<(Model, Split)>,
     pub(super) classes: Vec<String>,
@@ -126,7 +128,7 @@ impl<'a> Evaluator<'a> {
         let splits: Vec<Split> = models.iter().map(|(_, split)| *split).collect();
         let cost = models.iter().map(|(model, _)| model.prediction_cost(registry)).max().unwrap_or(0);
         let budget = EvaluationBudget::new(dataset.rows, &splits, cost);
-        Self { registry, dataset, problem, models, classes, budget, inputs }
+        Self { registry, dataset, content: dataset.id(), problem, models, classes, budget, inputs }
     }
 
     /// Computes only the metrics, on the whole table.
@@ -189,7 +191,7 @@ impl<'a> Evaluator<'a> {
     /// Returns the rows among `rows` on which the metrics are computed.
     pub(super) fn evaluated_rows(&self, scorer: &ChunkScorer, rows: Range<usize>) -> Vec<usize> {
         let fraction = self.budget.sample_fraction().unwrap_or(1.0);
-        scorer.sample(rows, true, sampling_seed(self.problem, "evaluation"), fraction)
+        scorer.sample(rows, true, sampling_seed(self.content, "evaluation"), fraction)
     }
 
     fn empty_partials(&self) -> Vec<EvaluationPartial> {
@@ -202,7 +204,7 @@ impl<'a> Evaluator<'a> {
 
     pub(super) fn permuter(&self, budget: EvaluationBudget) -> Option<Permuter> {
         let fraction = budget.permuted_fraction(self.problem.features.len())?;
-        Some(Permuter { seed: sampling_seed(self.problem, "permutation"), fraction })
+        Some(Permuter { seed: sampling_seed(self.content, "permutation"), fraction })
     }
 
     /// Returns the serialized statistics of each model on a unit's test rows.
@@ -217,7 +219,7 @@ impl<'a> Evaluator<'a> {
                 let slice = unit.within_chunk(scorer.chunk.truth.len());
                 let record = |rows: &[usize], scores: Scores, truth: ArrayView1<f64>| {
                     partial.tally.record(&scores, truth);
-                    partial.diagnostics.sample(self.problem, scorer.chunk, rows, &scores);
+                    partial.diagnostics.sample(self.content, scorer.chunk, rows, &scores);
                 };
                 scorer.score(&self.evaluated_rows(scorer, slice.clone()), |_, _| (), record)?;
                 if let Some(permuter) = &permuter {
@@ -253,7 +255,7 @@ impl<'a> Evaluator<'a> {
         sample_rows: f64,
     ) -> Result<LearningTally, WorkError> {
         let fraction = sample_rows / self.dataset.rows as f64;
-        let seed = sampling_seed(self.problem, "learning");
+        let seed = sampling_seed(self.content, "learning");
         let model = scorer.predictor.model();
         // Each call of `staged` prepares the whole model again, so it gets several batches at once.
         let batch_rows = BATCHES_PER_THREAD * scorer.predictor.batch_rows();
@@ -386,9 +388,10 @@ impl ChunkScorer<'_> {
     }
 }
 
-/// Derives a row sampling seed from the dataset ID and the purpose of the sample.
-pub(super) fn sampling_seed(problem: &LearningProblem, purpose: &str) -> u64 {
-    problem.dataset.child(purpose).seed()
+/// Derives a row sampling seed from [`Dataset::id`] and the purpose of the sample. The ID in a [`LearningProblem`] would
+/// make results depend on the owner.
+pub(super) fn sampling_seed(content: Digest, purpose: &str) -> u64 {
+    content.child(purpose).seed()
 }
 
 /// Returns the class labels in the dataset's column summary. Some may occur only in test rows.

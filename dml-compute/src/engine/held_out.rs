@@ -59,8 +59,8 @@ impl HeldOut {
         inputs: &dyn Inputs,
     ) -> Result<Self, WorkError> {
         let classes = class_labels(&dataset, &problem, learned.to_vec());
-        let order_seed = sampling_seed(&problem, "held-out");
-        let stacking_seed = sampling_seed(&problem, "stacking");
+        let order_seed = sampling_seed(dataset.id(), "held-out");
+        let stacking_seed = sampling_seed(dataset.id(), "stacking");
         let mut chunks: Vec<usize> = (0..dataset.chunks.len()).collect();
         chunks.sort_by_key(|chunk| rng::draw(order_seed, *chunk as u64));
         let rows_per_chunk = most.div_ceil(chunks.len().clamp(1, SAMPLED_CHUNKS));

@@ -53,7 +53,7 @@ impl Evaluator<'_> {
     pub(super) fn out_of_fold(&self, max_rows: usize) -> Result<OutOfFold, WorkError> {
         let no_recipe = || WorkError::Input("out-of-fold predictions need models with a recipe".into());
         let assessor = Assessor::new(self).ok_or_else(no_recipe)?;
-        let seed = sampling_seed(self.problem, "out-of-fold");
+        let seed = sampling_seed(self.content, "out-of-fold");
         let (fraction, sample_fraction) = self.sampling_bound(seed, max_rows)?;
         let mut buffers = Vec::new();
         for model in &self.models {

@@ -53,7 +53,7 @@ impl Extended<Envelope> {
 fn request_blobs(request: &Request, prefix: Option<&PrefixRef>) -> Vec<Digest> {
     let Request::Create { body, name } = request else { return request.blobs() };
     // An edit cannot create a record, so it adds no references.
-    let is_edit = name.as_deref().is_some_and(Metadata::is_edit);
+    let is_edit = name.as_deref().is_some_and(Metadata::is_amendment);
     if is_edit || prefix.is_some() && body.as_dataset().is_some() { Vec::new() } else { body.blobs() }
 }
 
@@ -86,7 +86,7 @@ impl Node {
                 .is_some_and(|record| record.names.metadata().prefixes().any(|listed| listed == prefix))
         };
         if let Request::Create { body, .. } = request {
-            let id = body.id();
+            let id = self.created_id(ticket, body);
             (!is_listed(id))
                 .then(|| Refusal::NotFound { what: body.kind().name().into(), text: id.to_string() })
         } else if let Request::Report { lease, .. } = request {

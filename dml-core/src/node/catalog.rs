@@ -12,12 +12,14 @@ use alloc::{
 };
 use core::cmp::Reverse;
 
-use super::{Cursor, Node, Refusal, Request, Response, Ticket, replication::MergeOutcome};
+use super::{
+    Cursor, Node, Refusal, Request, Response, Ticket, isolation::owner_of, replication::MergeOutcome,
+};
 use crate::{
     id::{Digest, DigestMap},
     injected_bugs::{self, Bug},
     job::Job,
-    ledger::Stamp,
+    ledger::{Actor, Stamp},
     merge::Merge,
     parent::{self, Parent},
     record::{Body, Metadata, Names, Record, RecordKind},
@@ -121,7 +123,10 @@ impl Catalog {
     /// Returns the names of the principals whose certificates are revoked.
     pub(super) fn revoked(&self) -> impl Iterator<Item = &str> {
         let revocations = self.of_kind(RecordKind::Revocation).into_iter();
-        revocations.filter_map(|(_, id, _)| Some(self.body(&id)?.as_revocation()?.holder.as_str()))
+        let revocations = revocations.filter_map(|(_, id, _)| self.body(&id)?.as_revocation());
+        revocations
+            .filter(|revocation| !revocation.is_isolation())
+            .map(|revocation| revocation.holder.as_str())
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = Digest> {
@@ -162,7 +167,8 @@ impl Catalog {
     pub(super) fn add_units(&mut self, id: Digest, record: &Record) -> Option<MergeOutcome> {
         let local = self.records.get_mut(&id)?;
         let remote = record.job()?;
-        let is_plain = local.life == record.life && record.names.0.is_empty() && remote.failure.is_none();
+        let is_plain =
+            local.life == record.life && record.names == local.names.owner_only() && remote.failure.is_none();
         let job = local.job_mut().filter(|_| is_plain)?;
         if job.spec != remote.spec {
             return None;
@@ -370,6 +376,9 @@ impl Node {
         if let Some(edit) = name.as_deref().filter(|name| Metadata::is_edit(name)) {
             return self.add_edit(ticket, &body, edit, time_ms);
         }
+        if let Some((reader, is_granted)) = name.as_deref().and_then(Metadata::parse_share) {
+            return self.share(ticket, &body, reader, is_granted, time_ms);
+        }
         if !body.is_within_limits() {
             return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
         }
@@ -392,11 +401,11 @@ impl Node {
     /// Creates a resource without checking its dependencies.
     pub(super) fn create_now(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
         let body = reset_state(body);
-        let id = body.id();
+        let id = self.created_id(ticket, &body);
         let kind = body.kind();
         let old = self.catalog.get(&id);
         let new = old.is_none_or(|old| old.body.is_none());
-        let mut record = Record::new(body);
+        let mut record = Record::owned_by(body, self.request_owner(ticket));
         // The empty name stores the creation time, so that unnamed resources have one too.
         record.names.0.extend(new.then(|| (String::new(), time_ms)));
         let mut merged = match old {
@@ -412,7 +421,7 @@ impl Node {
         let mut is_named = false;
         if let Some(name) = name.filter(|name| !name.is_empty()) {
             is_named = merged.names.assigned_at(&name).is_none();
-            let at = self.assignment_time(id, kind, &name, time_ms);
+            let at = self.assignment_time(id, kind, merged.owner(), &name, time_ms);
             merged.names.assign(name, at);
         }
         if is_named && has_too_many_names(&merged.names) {
@@ -432,7 +441,7 @@ impl Node {
 
     /// Adds an edit to the names of an existing record, and changes nothing else.
     fn add_edit(&mut self, ticket: Ticket, body: &Body, edit: &str, time_ms: u64) {
-        let id = body.id();
+        let id = self.created_id(ticket, body);
         let root = body.parent_id().unwrap_or(id);
         if self.catalog.get(&root).is_none() {
             // The request was routed with a stale table, and is retried on another holder.
@@ -512,7 +521,8 @@ impl Node {
         };
         let root = self.catalog.root(id);
         if root != id && self.catalog.parent(&root).is_some() {
-            return self.respond(ticket, Response::Refused(Refusal::InUse { by: self.describe(root) }));
+            let by = self.describe(root, self.request_user(ticket));
+            return self.respond(ticket, Response::Refused(Refusal::InUse { by }));
         }
         let needs: Vec<Digest> = match body {
             // Revocations are permanent for every requester.
@@ -563,12 +573,21 @@ impl Node {
     }
 
     /// Returns a description of an unfinished resource, other than `id`, that depends on any of `needs`.
-    pub(super) fn find_dependent(&mut self, id: Digest, needs: &[Digest]) -> Option<String> {
+    pub(super) fn find_dependent(
+        &mut self,
+        id: Digest,
+        needs: &[Digest],
+        user: Option<&Actor>,
+    ) -> Option<String> {
         let mut unfinished = BTreeSet::new();
         for needed in needs {
             let all: Vec<Digest> =
                 self.catalog.dependents_of(*needed).filter(|dependent| *dependent != id).collect();
             for dependent in all {
+                // Two owners can train equal models, and neither may learn that. A prediction keeps its model's blob.
+                if *needed != id && !self.catalog.is_visible(dependent, user) {
+                    continue;
+                }
                 if self.is_unfinished(dependent) {
                     unfinished.insert(dependent);
                 } else {
@@ -577,14 +596,17 @@ impl Node {
             }
         }
         // Choose the smallest ID, so that the result is deterministic.
-        unfinished.first().map(|dependent| self.describe(*dependent))
+        unfinished.first().map(|dependent| self.describe(*dependent, user))
     }
 
     /// Returns a resource's type and its name or short ID, for error messages.
-    fn describe(&self, id: Digest) -> String {
+    fn describe(&self, id: Digest, user: Option<&Actor>) -> String {
         let record = self.catalog.get(&id);
         let kind = record.and_then(|record| record.body.as_ref()).map_or("record", |body| body.kind().name());
-        match record.and_then(|record| record.names.latest()) {
+        if !self.catalog.is_visible(id, user) {
+            return format!("a {kind} of another owner");
+        }
+        match record.and_then(|record| record.names.latest_for(owner_of(user))) {
             Some(name) => format!("{kind} '{name}'"),
             None => format!("{kind} {}", id.short()),
         }

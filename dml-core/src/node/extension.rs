@@ -5,15 +5,16 @@
 //! beside them in an [`Extension`]. A runtime or a node that drops extensions still works, with limits: its
 //! workers get only the jobs of the [default class](Requirements::is_default), it must not own a training whose workers
 //! report results in [parts](Extension::parts), and it knows neither the [names](Extension::names) of unreachable
-//! resources nor which disks are slow.
+//! resources nor which disks are slow. It must not be part of an isolated cluster.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::{NameDigests, PrefixRef, Request, name_index::Bearer};
+use super::{Denial, NameDigests, PrefixRef, Request, name_index::Bearer};
 use crate::{
     id::Digest,
+    ledger::Actor,
     level::FeatureLevel,
     member::NodeId,
     record::Record,
@@ -111,6 +112,18 @@ pub struct Extension {
     /// With a creation: the resource's records from a snapshot, root first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restored: Vec<Record>,
+    /// With a creation: the owner of the resource, if that is private.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// With any request: the user whose rights apply. A request without one is a node's own, and has all rights.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<Actor>,
+    /// With a refusal: set if the resource exists, but the user lacks the right.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub denial: Option<Denial>,
+    /// With a node's matches: the best of those that were left out because the user may not read them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) hidden: Option<(Option<u64>, Digest)>,
 }
 
 impl Extension {

@@ -202,7 +202,7 @@ impl Request {
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             // An edit needs the body only to identify the record.
-            Self::Create { name: Some(name), .. } if Metadata::is_edit(name) => Vec::new(),
+            Self::Create { name: Some(name), .. } if Metadata::is_amendment(name) => Vec::new(),
             Self::Create { body, .. } => body.blobs(),
             Self::Report {
                 outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },

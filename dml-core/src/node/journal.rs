@@ -9,11 +9,7 @@ use alloc::{
 };
 
 use super::catalog::Catalog;
-use crate::{
-    id::Digest,
-    merge::Merge,
-    record::{Body, Record},
-};
+use crate::{id::Digest, merge::Merge, record::Record};
 
 /// Records to write, by key. `None` removes the record.
 pub(super) type Writes = Vec<(Digest, Option<Record>)>;
@@ -51,7 +47,7 @@ impl StoredRecords {
     /// Adds the record that is stored under `key`.
     pub fn add(&mut self, key: Digest, record: Record) {
         // A patch is stored under a key that differs from its job's ID.
-        match record.body.as_ref().map(Body::id) {
+        match record.id() {
             Some(id) if id != key => self.patches.push((key, id, record)),
             Some(_) | None => self.catalog.put(key, record),
         }

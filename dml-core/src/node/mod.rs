@@ -16,6 +16,7 @@ mod dispatch;
 mod extension;
 mod handoff;
 mod interface;
+mod isolation;
 mod jobs;
 mod journal;
 mod matching;
@@ -53,6 +54,7 @@ pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,
     Route, Settings, Ticket, WorkOutcome, WorkerInfo,
 };
+pub use isolation::Denial;
 #[doc(hidden)]
 pub use journal::StoredRecords;
 pub use name_index::NameDigests;
@@ -408,6 +410,9 @@ impl Node {
 
     /// Handles a request on this node, without routing it.
     fn serve_locally(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
+        if let Some(refusal) = self.check_access(ticket, &request) {
+            return self.respond_extended(ticket, refusal);
+        }
         if let Some(refusal) = self.check_prefix(ticket, &request) {
             return self.respond(ticket, Response::Refused(refusal));
         }

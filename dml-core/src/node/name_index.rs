@@ -15,10 +15,11 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Node, Refusal};
+use super::{Node, Refusal, isolation::ScopedName};
 use crate::{
     id::{Digest, DigestMap},
     injected_bugs::AckBug,
+    ledger::Actor,
     member::NodeId,
     record::{Record, RecordKind},
     routing::{ReplicaState, RowChange},
@@ -30,13 +31,13 @@ const SAVE_DELAY: Duration = Duration::from_millis(100);
 /// The number of later bearers that are persisted for one name.
 const MAX_SAVED_BEARERS: usize = 4;
 
-/// A digest of a name and a type of resource.
+/// A digest of a name, its owner and a type of resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct NameKey(u64);
 
 impl NameKey {
-    fn new(kind: RecordKind, name: &str) -> Self {
-        let digest = Digest::of_value(&(kind, name));
+    fn new(kind: RecordKind, owner: Option<&str>, name: &str) -> Self {
+        let digest = Digest::of_value(&(kind, name)).owned_by(owner);
         Self(u64::from_le_bytes(*digest.as_bytes().first_chunk().expect("a digest has 32 bytes")))
     }
 }
@@ -62,7 +63,11 @@ impl NameDigests {
         };
         let created = record.names.created_ms();
         let entry = |(name, at): (&str, u64)| {
-            (NameKey::new(body.kind(), name), at.max(created), record.names.assigned_at(name).is_none())
+            (
+                NameKey::new(body.kind(), record.owner(), name),
+                at.max(created),
+                record.names.assigned_at(name).is_none(),
+            )
         };
         let mut names: Vec<_> = record.names.history().map(entry).collect();
         names.sort_unstable();
@@ -165,23 +170,43 @@ impl Node {
 
     /// Returns the time to record for giving a name to `root`, so that it becomes the latest bearer even if another node's
     /// clock was ahead.
-    pub(super) fn assignment_time(&self, root: Digest, kind: RecordKind, name: &str, time_ms: u64) -> u64 {
-        let latest = self.names.bearers(NameKey::new(kind, name)).find(|(_, other)| *other != root);
+    pub(super) fn assignment_time(
+        &self,
+        root: Digest,
+        kind: RecordKind,
+        owner: Option<&str>,
+        name: &str,
+        time_ms: u64,
+    ) -> u64 {
+        let latest = self.names.bearers(NameKey::new(kind, owner, name)).find(|(_, other)| *other != root);
         latest.map_or(time_ms, |(at, _)| time_ms.max(at.saturating_add(1)))
     }
 
     /// Returns the latest bearer of a name among those that a lookup may have missed: the resources with an inactive holder
     /// or, if a node did not respond (`has_gap`), all of them.
-    pub(super) fn missable_bearer(&self, kind: RecordKind, text: &str, has_gap: bool) -> Option<Bearer> {
+    pub(super) fn missable_bearer(
+        &self,
+        kind: RecordKind,
+        text: &str,
+        user: Option<&Actor>,
+        has_gap: bool,
+    ) -> Option<Bearer> {
+        ScopedName::meanings(text, user).into_iter().find_map(|scoped| {
+            let (at, root) = self.missable_in_scope(kind, &scoped, has_gap)?;
+            Some((scoped.rank(at), root))
+        })
+    }
+
+    fn missable_in_scope(&self, kind: RecordKind, scoped: &ScopedName<'_>, has_gap: bool) -> Option<Bearer> {
         if !has_gap && self.peers.values().all(|peer| peer.active)
             || AckBug::IgnoresUnreachableNames.is_injected()
         {
             return None;
         }
         let key = if kind == RecordKind::Model {
-            NameKey::new(RecordKind::Training, text.rsplit_once('/')?.0)
+            NameKey::new(RecordKind::Training, scoped.owner, scoped.name.rsplit_once('/')?.0)
         } else {
-            NameKey::new(kind, text)
+            NameKey::new(kind, scoped.owner, scoped.name)
         };
         self.names.bearers(key).find(|(_, root)| {
             let holders = self.routing.holders(root);

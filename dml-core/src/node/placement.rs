@@ -88,7 +88,7 @@ impl Node {
             .iter()
             .filter(|(id, peer)| peer.active && !peer.disk.is_excused && !except.contains(id));
         eligible
-            .filter(|(id, _)| self.may_hold(**id, root))
+            .filter(|(id, _)| self.may_hold(**id, root) && !self.awaits_isolation(**id, root))
             .map(|(id, peer)| Candidate {
                 id: *id,
                 place: peer.member.owner_rank(),

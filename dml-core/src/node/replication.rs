@@ -302,7 +302,7 @@ impl Node {
     /// Returns `true` if a record is this generation's root or a child of the root, and its ID matches its
     /// content.
     pub(super) fn belongs(&self, root: Digest, life: u64, id: Digest, record: &Record) -> bool {
-        let names_itself = record.body.as_ref().is_none_or(|body| body.id() == id);
+        let names_itself = record.id().is_none_or(|own| own == id);
         if id == root {
             return names_itself && record.life == life;
         }

@@ -12,13 +12,15 @@ impl Node {
     /// Merges the `records` of the resource `body` into its current generation, or into a new one if it does not exist.
     /// Unlike a creation, this needs no dataset, because a finished resource can outlive its own.
     pub(super) fn restore(&mut self, ticket: Ticket, body: &Body, mut records: Vec<Record>, time_ms: u64) {
-        let root = body.id();
+        let root = self.created_id(ticket, body);
         let mut saved = records.remove(0);
         let is_child = |record: &Record| {
             let is_valid = |child: &Body| child.parent_id() == Some(root) && child.is_within_limits();
             record.v == record::VERSION && record.body.as_ref().is_some_and(is_valid)
         };
-        if saved.body.as_ref() != Some(body) || body.parent_id().is_some() || !records.iter().all(is_child) {
+        let is_root =
+            saved.body.as_ref() == Some(body) && saved.id() == Some(root) && body.parent_id().is_none();
+        if !is_root || !records.iter().all(is_child) {
             let refusal = Refusal::NotFound { what: "valid saved resource".into(), text: root.to_string() };
             return self.respond(ticket, Response::Refused(refusal));
         }

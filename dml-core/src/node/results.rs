@@ -137,7 +137,7 @@ impl Node {
         let Some(job) = self.catalog.job(&id) else { return };
         let Some(record) = self.catalog.get(&id) else { return };
         let body = Body::Job(Job { progress, ..Job::new(job.spec.clone()) });
-        let delta = Record { life: record.life, ..Record::new(body) };
+        let delta = Record { life: record.life, ..Record::owned_by(body, record.owner()) };
         let outcome = self.merge_record(id, delta.clone());
         self.counters.pieces += u64::from(outcome != MergeOutcome::Unchanged);
         self.counters.repeated += u64::from(outcome == MergeOutcome::Unchanged);

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     id::Digest,
+    ledger::Actor,
     member::NodeId,
     record::{Metadata, RecordKind},
     routing::ReplicaState,
@@ -139,12 +140,12 @@ enum Destination {
     OwnerOfRoot(Digest),
 }
 
-fn destination(request: &Request) -> Destination {
+fn destination(request: &Request, owner: Option<&str>) -> Destination {
     match request {
-        Request::Create { body, name: Some(name) } if Metadata::is_edit(name) => {
-            Destination::OwnerOfRoot(body.parent_id().unwrap_or_else(|| body.id()))
+        Request::Create { body, name: Some(name) } if Metadata::is_amendment(name) => {
+            Destination::OwnerOfRoot(body.parent_id().unwrap_or_else(|| body.id_for(owner)))
         }
-        Request::Create { body, .. } => Destination::OwnerOfRoot(body.id()),
+        Request::Create { body, .. } => Destination::OwnerOfRoot(body.id_for(owner)),
         Request::Watch { id, .. } | Request::Cancel { id } => Destination::OwnerOfRecord(*id),
         Request::Delete { id, .. } | Request::Redeem { id } => Destination::OwnerOfRecord(*id),
         Request::Route { id } | Request::Leases { id } => Destination::OwnerOfRecord(*id),
@@ -156,7 +157,7 @@ fn destination(request: &Request) -> Destination {
 }
 
 /// Returns the type of resource that a request refers to, for error messages.
-fn resource_type(request: &Request) -> &'static str {
+pub(super) fn resource_type(request: &Request) -> &'static str {
     if let Request::Cancel { .. } = request {
         RecordKind::Training.name()
     } else if let Request::Redeem { .. } = request {
@@ -180,9 +181,17 @@ impl Node {
         self.rpc.extensions.get(&ticket).cloned().unwrap_or_default()
     }
 
+    pub(super) fn request_user(&self, ticket: Ticket) -> Option<&Actor> {
+        self.rpc.extensions.get(&ticket)?.user.as_ref()
+    }
+
+    pub(super) fn request_owner(&self, ticket: Ticket) -> Option<&str> {
+        self.rpc.extensions.get(&ticket)?.owner.as_deref()
+    }
+
     /// Routes a request from a client or worker.
     pub(super) fn route_request(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
-        match destination(&request) {
+        match destination(&request, self.request_owner(ticket)) {
             Destination::Here => {
                 if let Request::Renew { worker, leases } = request {
                     if let Some(resources) = self.request_extension(ticket).resources {
@@ -206,7 +215,7 @@ impl Node {
             }
             Destination::Everyone => {
                 let then = Continuation::Respond(ticket, request.clone());
-                self.gather(request, then);
+                self.gather(request, self.request_user(ticket).cloned(), then);
             }
             Destination::OwnerOfRoot(root) => {
                 self.route_to_holder(ticket, root, request, time_ms, HolderSearch::default())
@@ -244,7 +253,7 @@ impl Node {
                 _ => self.respond(ticket, self.route(id, root)),
             };
         }
-        let creates = matches!(&request, Request::Create { name, .. } if !name.as_deref().is_some_and(Metadata::is_edit));
+        let creates = matches!(&request, Request::Create { name, .. } if !name.as_deref().is_some_and(Metadata::is_amendment));
         let mut holders = self.active_holders(&root);
         if !search.located.is_empty() {
             holders.retain(|id| search.located.contains(id));
@@ -387,7 +396,8 @@ impl Node {
             self.rpc.writes.insert(ticket);
         }
         self.rpc.inbound_by_sender.insert((from, peer_ticket), ticket);
-        if let Some(part) = self.local_part(&request) {
+        let user = self.request_user(ticket).cloned();
+        if let Some(part) = self.local_part(&request, user.as_ref()) {
             return self.respond_extended(ticket, part);
         }
         if let Request::Locate { id } = request {
@@ -402,7 +412,7 @@ impl Node {
             let lost = self.renew_locally(&worker, leases);
             return self.respond(ticket, Response::Lost(lost));
         }
-        let root = match destination(&request) {
+        let root = match destination(&request, self.request_owner(ticket)) {
             Destination::OwnerOfRoot(root) => Some(root),
             Destination::OwnerOfRecord(id) => Some(self.catalog.root(id)),
             Destination::Here | Destination::Everyone => None,

@@ -60,7 +60,7 @@ impl Node {
             let is_old = since + self.settings.bury_after <= self.now;
             let is_candidate =
                 is_old && old.len() < MAX_PROPOSAL_SIZE && self.owner(&root) == Some(self.me.id);
-            if is_candidate && self.find_dependent(root, &[root]).is_none() {
+            if is_candidate && self.find_dependent(root, &[root], None).is_none() {
                 old.insert((root, life));
             }
         }
@@ -116,7 +116,7 @@ impl Node {
             // Work on a deleted dataset fails when it finds the tombstone. Without the tombstone, it would be
             // retried forever.
             gone && !self.peers.values().any(|peer| peer.outbox.is_queued_or_in_flight(root))
-                && self.find_dependent(*root, &[*root]).is_none()
+                && self.find_dependent(*root, &[*root], None).is_none()
         });
         self.send(from, Message::Buriable { dead });
     }

@@ -1,6 +1,7 @@
 //! The metadata of a resource, which is stored among its names as annotations of the form `!@KEY=VALUE`.
 
 use alloc::{format, string::String};
+use core::ops::Bound;
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -24,7 +25,7 @@ const PREFIX: &str = "prefix";
 /// To store a value, assign the resource the hidden name that one of the `*_name` functions returns. A value that is
 /// absent or unreadable reads as its default. Some values are generic because higher layers define their types.
 #[derive(Debug, Clone, Copy)]
-pub struct Metadata<'a>(&'a Names);
+pub struct Metadata<'a>(pub(super) &'a Names);
 
 impl<'a> Metadata<'a> {
     /// Returns the notes about a dataset's latest upload.
@@ -67,9 +68,10 @@ impl<'a> Metadata<'a> {
         Self::encode(INPUTS, inputs)
     }
 
-    /// Returns the owner of a token.
+    /// Returns the owner of a token or of a private resource.
     pub fn owner(self) -> Option<&'a str> {
-        self.latest(OWNER)
+        // Lists ask this of every record, so it must not scan all names.
+        self.with_prefix("!@owner=").max_by_key(|(_, at)| *at).map(|(owner, _)| owner)
     }
 
     /// Returns the name that stores the [owner](Self::owner).
@@ -99,6 +101,17 @@ impl<'a> Metadata<'a> {
 
     pub(crate) fn is_annotation(name: &str) -> bool {
         name.starts_with(MARKER)
+    }
+
+    /// Returns `true` for a name that only changes an existing record.
+    pub(crate) fn is_amendment(name: &str) -> bool {
+        Self::is_edit(name) || Self::parse_share(name).is_some()
+    }
+
+    /// Returns the rest of each name that starts with `prefix`, with its time.
+    pub(super) fn with_prefix(self, prefix: &'static str) -> impl Iterator<Item = (&'a str, u64)> {
+        let names = self.0.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        names.map_while(move |(name, at)| Some((name.strip_prefix(prefix)?, *at)))
     }
 
     pub(crate) fn is_edit(name: &str) -> bool {

@@ -5,6 +5,7 @@
 mod job;
 mod metadata;
 mod params;
+mod readers;
 #[cfg(test)]
 mod tests;
 

@@ -11,8 +11,9 @@ use core::cmp::Reverse;
 use super::{Catalog, Cursor};
 use crate::{
     id::Digest,
-    node::{Node, RecordEntry, Response},
-    record::{Names, RecordKind},
+    ledger::Actor,
+    node::{Node, RecordEntry, Response, isolation::ScopedName},
+    record::{Names, Record, RecordKind},
 };
 
 /// The minimum length of an ID prefix. Shorter text is more likely a mistyped name or the name of a deleted
@@ -26,13 +27,14 @@ impl Node {
         after: Option<Cursor>,
         limit: usize,
         search: Option<&str>,
+        user: Option<&Actor>,
     ) -> Response {
         let limit = limit.max(1);
         // Fetch one extra entry to detect whether there is a next page.
         let count = limit.saturating_add(1);
         let mut page = match search {
-            Some(text) => self.catalog.search(kind, text, after, count),
-            None => self.catalog.newest(kind, after, count),
+            Some(text) => self.catalog.search(kind, text, after, count, user),
+            None => self.catalog.newest(kind, after, count, user),
         };
         let more = page.len() > limit;
         page.truncate(limit);
@@ -43,24 +45,49 @@ impl Node {
 }
 
 impl Catalog {
-    /// Returns the resources of this type that match `text`: by name, with the time at which it was assigned,
-    /// or by ID prefix, with `None`.
-    pub(in crate::node) fn find(&self, kind: RecordKind, text: &str) -> Vec<(Digest, Option<u64>)> {
+    /// Returns `true` if `user` may read the resource that a record belongs to.
+    pub(in crate::node) fn is_visible(&self, id: Digest, user: Option<&Actor>) -> bool {
+        user.is_none_or(|user| self.get(&self.root(id)).is_some_and(|root| root.is_readable_by(user)))
+    }
+
+    /// Returns `true` if any list would show a record.
+    pub(in crate::node) fn has_listed(&self) -> bool {
+        !self.by_kind.is_empty()
+    }
+
+    /// Returns the resources of this type that match `text`: by name, with their [rank](ScopedName::rank),
+    /// or by ID prefix, with `None`. They include those that `user` may not read.
+    pub(in crate::node) fn find(
+        &self,
+        kind: RecordKind,
+        text: &str,
+        user: Option<&Actor>,
+    ) -> Vec<(Digest, Option<u64>)> {
         // A full ID is never a name, so no search is needed.
         if let Ok(id) = text.parse::<Digest>() {
             return self.is_kind(kind, id).then_some((id, None)).into_iter().collect();
         }
+        let named =
+            ScopedName::meanings(text, user).into_iter().flat_map(|scoped| self.bearers(kind, &scoped));
+        named.chain(self.with_id_prefix(kind, text).map(|id| (id, None))).collect()
+    }
+
+    /// Returns the resources of this type that have a name, with their ranks.
+    fn bearers(&self, kind: RecordKind, scoped: &ScopedName<'_>) -> Vec<(Digest, Option<u64>)> {
+        let text = scoped.name;
+        let is_in_scope = |id: &Digest| self.get(id).and_then(Record::owner) == scoped.owner;
         let named = if kind == RecordKind::Model {
             // A model's name is derived from that of its training.
             let training = text.rsplit_once('/').map_or("", |(training, _)| training);
-            self.models(self.with_name(training))
+            self.models(self.with_name(training).filter(is_in_scope))
         } else {
-            let resources = self.with_name(text).filter(|id| self.is_kind(kind, *id));
+            let resources = self.with_name(text).filter(|id| is_in_scope(id) && self.is_kind(kind, *id));
             resources.filter_map(|id| self.named_entry(id)).collect()
         };
         let named = named.into_iter();
-        let named = named.filter_map(|(created, id, name)| Some((id, Some(name.get(text)?.max(created)))));
-        named.chain(self.with_id_prefix(kind, text).map(|id| (id, None))).collect()
+        named
+            .filter_map(|(created, id, name)| Some((id, Some(scoped.rank(name.get(text)?.max(created))))))
+            .collect()
     }
 
     /// Returns the resources that have or had this name.
@@ -109,8 +136,14 @@ impl Catalog {
     }
 
     /// Returns up to `count` resources of this type after the cursor, newest first. The cost depends on the
-    /// page size, not on the size of the catalog.
-    fn newest(&self, kind: RecordKind, after: Option<Cursor>, count: usize) -> Vec<Cursor> {
+    /// page size, and on the resources in between that `user` may not read.
+    fn newest(
+        &self,
+        kind: RecordKind,
+        after: Option<Cursor>,
+        count: usize,
+        user: Option<&Actor>,
+    ) -> Vec<Cursor> {
         let is_after_cursor =
             |resource: &Cursor| after.is_none_or(|after| sort_key(resource) > sort_key(&after));
         let listed = if kind == RecordKind::Model { RecordKind::Training } else { kind };
@@ -120,7 +153,7 @@ impl Catalog {
         let from = self.by_kind.range((listed, since, id)..).take_while(|(kind, _, _)| *kind == listed);
         let mut found: Vec<Cursor> = Vec::new();
         let mut sorted = 0;
-        for &(_, Reverse(created_ms), id) in from {
+        for &(_, Reverse(created_ms), id) in from.filter(|(.., id)| self.is_visible(*id, user)) {
             if found.last().is_some_and(|last| last.created_ms != created_ms) {
                 found[sorted..].sort_by_key(sort_key);
                 sorted = found.len();
@@ -130,7 +163,10 @@ impl Catalog {
             }
             if kind == RecordKind::Model {
                 found.extend(
-                    self.finished_models(id).into_iter().map(|id| Cursor { created_ms, id }).filter(is_after_cursor),
+                    self.finished_models(id)
+                        .into_iter()
+                        .map(|id| Cursor { created_ms, id })
+                        .filter(is_after_cursor),
                 );
             } else {
                 found.extend(Some(Cursor { created_ms, id }).filter(is_after_cursor));
@@ -146,9 +182,17 @@ impl Catalog {
 
     /// Returns a page like [`Self::newest`], restricted to resources with `text` in a name. It scans all
     /// names.
-    fn search(&self, kind: RecordKind, text: &str, after: Option<Cursor>, count: usize) -> Vec<Cursor> {
+    fn search(
+        &self,
+        kind: RecordKind,
+        text: &str,
+        after: Option<Cursor>,
+        count: usize,
+        user: Option<&Actor>,
+    ) -> Vec<Cursor> {
         let text = text.to_lowercase();
         let resources = self.of_kind(kind).into_iter().filter(|(.., name)| name.contains(&text));
+        let resources = resources.filter(|(_, id, _)| self.is_visible(*id, user));
         let resources = resources.map(|(created_ms, id, _)| Cursor { created_ms, id });
         let mut found: Vec<Cursor> = resources
             .filter(|resource| after.is_none_or(|after| sort_key(resource) > sort_key(&after)))

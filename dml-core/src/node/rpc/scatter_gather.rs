@@ -7,9 +7,10 @@ use crate::{
     id::Digest,
     injected_bugs::AckBug,
     lease::Lease,
+    ledger::Actor,
     member::NodeId,
     node::{
-        Extended, Extension, Node, Refusal, Request, Response, Ticket, aggregate::merge_responses,
+        Denial, Extended, Extension, Node, Refusal, Request, Response, Ticket, aggregate::merge_responses,
         name_index::Bearer,
     },
     record::RecordKind,
@@ -34,6 +35,7 @@ impl ScatterGather {
         self.parts.extend(response.map(|response| (from, response)));
         self.extension.merge_workers(extension.workers);
         self.extension.missable = self.extension.missable.max(extension.missable);
+        self.extension.hidden = self.extension.hidden.max(extension.hidden);
     }
 }
 
@@ -52,25 +54,26 @@ pub(super) enum Continuation {
 impl Node {
     /// Sends a request to every active node, including this one, and runs `then` once all have responded or
     /// timed out.
-    pub(super) fn gather(&mut self, request: Request, then: Continuation) {
+    pub(super) fn gather(&mut self, request: Request, user: Option<Actor>, then: Continuation) {
         self.rpc.last_ticket += 1;
         let gather = self.rpc.last_ticket;
-        let local = self.local_part(&request);
+        let local = self.local_part(&request, user.as_ref());
         let (parts, extension) =
             local.map(|part| (alloc::vec![(self.me.id, part.value)], part.extension)).unwrap_or_default();
         let others = self.active_peers();
         self.rpc
             .gathers
             .insert(gather, ScatterGather { waiting: others.len(), parts, extension, silent: 0, then });
+        let request = Extended::new(request, Extension { user, ..Extension::default() });
         for id in others {
-            self.send_request(id, request.clone().into(), 0, RpcPurpose::Part(gather));
+            self.send_request(id, request.clone(), 0, RpcPurpose::Part(gather));
         }
         self.finish_gather(gather);
     }
 
     /// Asks all nodes for the record `id`, and routes the request to those that have it.
     pub(super) fn locate(&mut self, ticket: Ticket, id: Digest, request: Request, time_ms: u64) {
-        self.gather(Request::Locate { id }, Continuation::Resume(ticket, id, request, time_ms));
+        self.gather(Request::Locate { id }, None, Continuation::Resume(ticket, id, request, time_ms));
     }
 
     /// Performs a creation if any node has its dataset.
@@ -82,7 +85,7 @@ impl Node {
         time_ms: u64,
     ) {
         let find = Request::Find { kind: RecordKind::Dataset, text: dataset.to_string() };
-        self.gather(find, Continuation::Create(ticket, dataset, request, time_ms));
+        self.gather(find, None, Continuation::Create(ticket, dataset, request, time_ms));
     }
 
     /// Deletes a resource, unless a node reports that any of `needs`, which are deleted with it, is in use.
@@ -90,24 +93,32 @@ impl Node {
         if needs.is_empty() {
             return self.delete_now(ticket, id);
         }
-        self.gather(Request::Users { of: needs, except: id }, Continuation::Delete(ticket, id));
+        let user = self.request_user(ticket).cloned();
+        self.gather(Request::Users { of: needs, except: id }, user, Continuation::Delete(ticket, id));
     }
 
     /// Returns this node's part of the response to a scatter-gather request, if it has one.
-    pub(super) fn local_part(&mut self, request: &Request) -> Option<Extended<Response>> {
+    pub(super) fn local_part(
+        &mut self,
+        request: &Request,
+        user: Option<&Actor>,
+    ) -> Option<Extended<Response>> {
         let part = match request {
             Request::Find { kind, text } => {
-                let extension =
-                    Extension { missable: self.missable_bearer(*kind, text, false), ..Extension::default() };
-                return Some(Extended::new(Response::Matches(self.catalog.find(*kind, text)), extension));
+                let mut found = self.catalog.find(*kind, text, user);
+                let hidden = found.extract_if(.., |(id, _)| !self.catalog.is_visible(*id, user));
+                let hidden = hidden.map(|(id, rank)| (rank, id)).max();
+                let missable = self.missable_bearer(*kind, text, user, false);
+                let extension = Extension { missable, hidden, ..Extension::default() };
+                return Some(Extended::new(Response::Matches(found), extension));
             }
             Request::List { kind, after, limit, search } => {
-                self.list(*kind, *after, *limit, search.as_deref())
+                self.list(*kind, *after, *limit, search.as_deref(), user)
             }
             Request::Workers => {
                 return Some(Extended::new(Response::Workers(self.workers()), self.worker_resources()));
             }
-            Request::Users { of, except } => Response::Users(self.find_dependent(*except, of)),
+            Request::Users { of, except } => Response::Users(self.find_dependent(*except, of, user)),
             Request::Locate { id } => match self.catalog.get(id) {
                 Some(_) => Response::Found(self.catalog.root(*id)),
                 None => return None,
@@ -136,13 +147,20 @@ impl Node {
             return;
         };
         let has_gap = silent > 0;
-        let (nodes, parts): (Vec<NodeId>, Vec<Response>) = parts.into_iter().unzip();
+        let (nodes, mut parts): (Vec<NodeId>, Vec<Response>) = parts.into_iter().unzip();
         match then {
             Continuation::Respond(ticket, request) => {
                 if let Some(refusal) =
-                    self.check_complete(&request, &parts, extension.missable.take(), silent)
+                    self.check_complete(ticket, &request, &parts, extension.missable.take(), silent)
                 {
                     return self.respond(ticket, Response::Refused(refusal));
+                }
+                // A name means the same to all its readers, so it must not fall back to an earlier bearer that is shared.
+                if let Some((rank, _)) = extension.hidden.take()
+                    && matches(&parts).all(|(_, other)| *other < rank)
+                {
+                    parts.clear();
+                    extension.denial = Some(Denial::Hidden);
                 }
                 let mut response = merge_responses(&request, parts);
                 if let Response::Refused(Refusal::NotFound { what, text }) = response {
@@ -216,6 +234,7 @@ impl Node {
     /// Returns an error if the parts of a list or of a lookup by name may lack what the response should be.
     fn check_complete(
         &self,
+        ticket: Ticket,
         request: &Request,
         parts: &[Response],
         missable: Option<Bearer>,
@@ -228,7 +247,7 @@ impl Node {
                 .then_some(Refusal::NoAnswer);
         };
         let found = matches(parts).filter_map(|(id, at)| Some(((*at)?, *id))).max();
-        let missable = missable.max(self.missable_bearer(*kind, text, silent > 0));
+        let missable = missable.max(self.missable_bearer(*kind, text, self.request_user(ticket), silent > 0));
         match missable.filter(|(at, root)| found.is_none_or(|found| *at > found.0 && *root != found.1)) {
             Some((_, root)) => Some(self.missed_bearer_refusal(root)),
             None => (could_hide_write && found.is_some()).then_some(Refusal::NoAnswer),
