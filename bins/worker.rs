@@ -90,7 +90,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     if node.check {
         return health_check::check(options.listen, node.identity.as_deref(), Role::Worker).await;
     }
-    let resources = options.resources.resources()?;
+    let mut resources = options.resources.resources()?;
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Worker));
@@ -111,6 +111,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         let key = credentials.and_then(Credentials::into_key).map(Arc::new);
         identity::renewal::spawn(identity, file, key, options.join.clone(), Some(link.clone()));
     }
+    resources.identity.clone_from(&identity);
     let tls = identity.as_ref().map(Identity::accept).transpose()?;
     let mut settings = worker::Options {
         address: Some(address),

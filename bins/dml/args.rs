@@ -273,17 +273,17 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[arg(value_name = "NAME[@VERSION]")]
         name: String,
     },
-    /// Show a resource's replicas, owner and leases, and why it is waiting
+    /// Show the cluster's alerts, or a resource's replicas and why it is waiting
     ///
     /// To explain a model's predictions, use `dml predict --explain`.
     #[command(
-        after_help = "Examples:\n  dml status penguins-species\n  dml --cluster http://127.0.0.1:7300 status 973329b735d3",
+        after_help = "Examples:\n  dml status\n  dml status penguins-species\n  dml --cluster http://127.0.0.1:7300 status 973329b735d3",
         visible_alias = "explain"
     )]
     Status {
-        /// The name or ID of a dataset, training, study, model or prediction
+        /// The name or ID of a dataset, training, study, model or prediction [default: the whole cluster]
         #[arg(value_name = "NAME-or-ID")]
-        id: String,
+        id: Option<String>,
     },
     /// Run a cluster in this process and serve its REST API and web console
     #[command(after_help = "Examples:

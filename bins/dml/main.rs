@@ -20,6 +20,7 @@ mod examples;
 mod explain;
 mod features;
 mod file;
+mod health;
 mod input;
 mod leaderboard;
 mod ledger;
@@ -229,7 +230,8 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         }
         Command::Token { command } => token::run(session, command).await,
         Command::Annotate(options) => annotate::run(session, options).await,
-        Command::Status { id } => explain::run(session, &id).await,
+        Command::Status { id: None } => health::run(session).await,
+        Command::Status { id: Some(id) } => explain::run(session, &id).await,
         Command::Lineage { name } => lineage::run(session, &name).await,
         Command::Logs(options) => logs::run(session, options).await,
         Command::Top(options) => top::run(session, &options).await,

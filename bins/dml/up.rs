@@ -46,17 +46,20 @@ pub(crate) async fn run(
     // address.
     let address = listen::advertised_address(None, local_addr, &[]).await.unwrap_or(local_addr);
     let mut tls = None;
+    let mut served_as = None;
     if let Some(file) = &connection.identity {
         let credentials = identity::read(file)?;
         let identity =
             identity::for_node(&credentials, Principal::worker(), address, options.server.certificate())?;
         tls = Some(identity.accept()?);
+        served_as = Some(identity.clone());
         renewal::spawn(identity, file.clone(), credentials.into_key().map(Arc::new), Vec::new(), None);
     }
     let workers = usize::from(options.workers);
     let cores = std::thread::available_parallelism().map_or(1, Into::into);
     let slots = options.slots.map_or((cores / workers).max(1), usize::from);
-    let resources = options.resources.resources().map_err(CliError::usage)?;
+    let mut resources = options.resources.resources().map_err(CliError::usage)?;
+    resources.identity = served_as;
     let data = (!options.in_memory).then(|| connection.data.clone());
     let settings = cluster::Options {
         data: data.clone(),

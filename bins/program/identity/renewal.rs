@@ -69,11 +69,13 @@ impl Renewal {
                 let file = self.file.display();
                 tracing::warn!(%error, %file, "cannot use the changed --identity file; keeping the current certificate");
             }
+            let in_file = self.identity.validity();
             let tenth = self.identity.lifetime() / 10;
             if Instant::now() >= next_attempt && (self.identity.needs_renewal() || !self.is_saved) {
                 self.renew_and_save().await;
                 next_attempt = Instant::now() + tenth.min(RETRY_INTERVAL);
             }
+            self.identity.set_outdated_file((!self.is_saved).then_some(in_file));
             sleep(tenth.min(CHECK_INTERVAL)).await;
         }
     }
@@ -94,6 +96,7 @@ impl Renewal {
         };
         if loaded.to_pem() != self.identity.to_pem() {
             self.identity.replace(&loaded)?;
+            self.identity.set_outdated_file(None);
             self.is_saved = true;
             tracing::info!(expires = %expiry(&loaded), "loaded a new certificate from the --identity file");
         }

@@ -63,6 +63,10 @@ class Logs(Routes):
 class Admin(Routes):
     """The state of a cluster, its db nodes and its credentials."""
 
+    def health(self) -> View:
+        """Returns the ``alerts`` that need attention, the use of the ledger and the disks, and the time of the last snapshot."""
+        return self._workers.json("GET", "/v1/health")
+
     def backlog(self) -> View:
         """Returns the waiting and running work by scheduling class."""
         return self._workers.json("GET", "/v1/backlog")

@@ -154,6 +154,7 @@ def test_the_state_of_the_cluster(cluster):
     cluster.admin.rebalance()
     assert cluster.admin.replication()["is_replicated"]
     assert cluster.admin.ledger()["state"] == "unused"
+    assert "DmlSnapshotMissing" in [alert["name"] for alert in cluster.admin.health()["alerts"]]
     assert cluster.admin.backlog() == cluster.request("GET", "/v1/backlog")
     assert all("node" in usage for usage in cluster.admin.usage())
     with pytest.raises(dml.Problem, match="unknown-node"):

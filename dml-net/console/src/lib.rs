@@ -16,6 +16,7 @@ mod extract;
 mod file_upload;
 mod files;
 mod format;
+mod health;
 mod jobs;
 mod layout;
 mod leaderboard;

@@ -6,7 +6,7 @@ use dml_net_protocol::view::{DatasetView, NodeView, Paging, Role, TrainingDetail
 use maud::{Markup, html};
 
 use crate::{
-    cluster, datasets,
+    cluster, datasets, health,
     layout::{Layout, PageResult},
     list::List,
     trainings,
@@ -16,14 +16,20 @@ use crate::{
 const RECENT_ITEMS: usize = 8;
 
 pub(super) async fn page(Extension(client): Extension<Client>, layout: Layout) -> PageResult {
-    let nodes = client.nodes().await.map_err(layout.error_page())?;
+    let (nodes, health) = tokio::join!(client.nodes(), client.health());
+    let nodes = nodes.map_err(layout.error_page())?;
     let recent = Paging::newest(RECENT_ITEMS);
     let trainings = client.list_trainings(&recent).await.map_err(layout.error_page())?.items;
     let datasets = client.datasets(&recent).await.map_err(layout.error_page())?.items;
-    Ok(layout.page("Overview", render(&nodes, &trainings, &datasets)))
+    Ok(layout.page("Overview", render(&nodes, &health::section(&health), &trainings, &datasets)))
 }
 
-fn render(nodes: &[NodeView], trainings: &[TrainingDetails], datasets: &[DatasetView]) -> Markup {
+fn render(
+    nodes: &[NodeView],
+    health: &Markup,
+    trainings: &[TrainingDetails],
+    datasets: &[DatasetView],
+) -> Markup {
     let with_role = |role: Role| nodes.iter().filter(move |node| node.role == role);
     let active_count = |role| with_role(role).filter(|node| node.active).count();
     let workers = active_count(Role::Worker);
@@ -38,6 +44,7 @@ fn render(nodes: &[NodeView], trainings: &[TrainingDetails], datasets: &[Dataset
                 li { a href="cluster" { strong { (workers) } @if workers == 1 { " worker" } @else { " workers" } } }
                 li { a href="trainings" { strong { (busy) " of " (slots) } " slots in use" } }
             }
+            (health)
             @if !trainings.is_empty() {
                 div.page-head { h2 { "Recent trainings" } a href="trainings" { "All trainings" } }
                 (List::preview(trainings.iter().map(trainings::row).collect()))

@@ -11,7 +11,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::{
     identity::Caller,
-    telemetry::metrics::{MetricsPage, add_process_metrics},
+    telemetry::metrics::{MetricsPage, add_certificate_metrics, add_process_metrics},
 };
 
 use crate::{Db, authorization, backlog, nodes};
@@ -50,6 +50,7 @@ pub(super) async fn page(
         metrics.messages_unknown.get(),
     );
     metrics.requests.add_to(&mut page);
+    add_certificate_metrics(&mut page, db.state.identity.as_ref());
     add_process_metrics(&mut page);
     Ok(page)
 }

@@ -103,6 +103,7 @@ fn base_router(db: Db) -> Router {
         .merge(activity::router())
         .merge(crate::backlog::router())
         .merge(crate::changes::router())
+        .merge(crate::health::router())
         .merge(log_search::router())
         .merge(crate::storage::router())
         .route(LEVEL, get(async || Json(dml_core::FeatureLevel::CURRENT)))

@@ -18,6 +18,8 @@ mod compute_errors;
 #[doc(hidden)]
 pub mod format;
 #[doc(hidden)]
+pub mod health;
+#[doc(hidden)]
 pub mod inference;
 #[doc(hidden)]
 pub mod json;

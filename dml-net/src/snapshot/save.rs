@@ -76,6 +76,14 @@ pub(super) async fn run(store: &Store, client: &Client, prune: bool) -> Result<R
     index.omissions.clone_from(&report.omissions);
     store.write(INDEX, index.encode()).await?;
     report.notes.extend(format_1::set_aside(store).await?);
+    if actor.is_admin
+        && is_complete
+        && let Err(error) = client.record_snapshot().await
+    {
+        report
+            .notes
+            .push(format!("the snapshot is complete, but the cluster may alert that it is missing: {error}"));
+    }
     Ok(report)
 }
 

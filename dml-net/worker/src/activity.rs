@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use dml_net_client::link::Link;
 use dml_net_protocol::view::NodeUsage;
-use dml_net_transport::telemetry::activity::{ActivityReport, Sampler, SpanRecorder, temp_disk_space};
+use dml_net_transport::telemetry::activity::{ActivityReport, Sampler, temp_disk_space};
+
+use crate::metrics::WorkerMetrics;
 
 /// Interval between reports while there are work units. An idle worker reports only its samples.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -18,16 +20,19 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct ActivityReporter<'a> {
     pub(super) worker: &'a str,
     pub(super) link: &'a Link,
-    pub(super) spans: &'a SpanRecorder,
+    pub(super) metrics: &'a WorkerMetrics,
 }
 
 impl ActivityReporter<'_> {
     /// Reports at regular intervals. Never returns.
     pub(super) async fn run(&self) {
-        let mut sampler = Sampler::new(self.worker.into(), temp_disk_space);
+        let mut sampler = Sampler::new(self.worker.into(), self.metrics.identity.clone(), temp_disk_space);
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             let usage = if sampler.is_due() { sampler.sample().await } else { None };
+            if let Some(sample) = usage.as_ref().and_then(|usage| usage.samples.last()) {
+                *self.metrics.disk.lock().expect("lock poisoned") = sample.disk;
+            }
             if !self.report(usage).await {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
@@ -41,14 +46,17 @@ impl ActivityReporter<'_> {
 
     /// Sends a report unless it would be empty. Returns `false` if that failed.
     async fn report(&self, usage: Option<NodeUsage>) -> bool {
-        let report =
-            ActivityReport { worker: self.worker.into(), usage, spans: self.spans.unreported(self.worker) };
+        let report = ActivityReport {
+            worker: self.worker.into(),
+            usage,
+            spans: self.metrics.spans.unreported(self.worker),
+        };
         if report.usage.is_none() && report.spans.is_empty() {
             return true;
         }
         let sent = self.link.report_activity(&report).await;
         match &sent {
-            Ok(()) => self.spans.acknowledge(&report.spans),
+            Ok(()) => self.metrics.spans.acknowledge(&report.spans),
             Err(error) => tracing::debug!(%error, "failed to report activity"),
         }
         sent.is_ok()

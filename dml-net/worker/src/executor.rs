@@ -38,7 +38,7 @@ pub(super) async fn run(shared: Arc<WorkerState>) {
     // `Worker::stop` waits for this receiver, and thus for the last report.
     let _stop = shared.stop.subscribe();
     let reporter =
-        ActivityReporter { worker: &shared.options.name, link: &shared.link, spans: &shared.metrics.spans };
+        ActivityReporter { worker: &shared.options.name, link: &shared.link, metrics: &shared.metrics };
     // The timers end with this future. Otherwise the leases of abandoned work would be renewed forever.
     tokio::select! {
         () = claim_work(&shared) => {}

@@ -104,6 +104,7 @@ impl WorkerState {
         if let Some(storage) = &resources.storage {
             link.set_storage(storage.clone());
         }
+        let metrics = WorkerMetrics { identity: resources.identity.clone(), ..WorkerMetrics::default() };
         let onnx = resources.onnx.clone();
         let workflows = resources.workflows.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
@@ -120,7 +121,6 @@ impl WorkerState {
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));
         let draining = watch::Sender::new(false);
         let stop = watch::Sender::new(false);
-        let metrics = WorkerMetrics::default();
         Arc::new(Self { options, link, engine, cache, slots, metrics, serving, steps, draining, stop })
     }
 

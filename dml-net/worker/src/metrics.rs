@@ -1,10 +1,17 @@
 //! A worker's Prometheus metrics.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use dml_net_transport::telemetry::{
-    activity::SpanRecorder,
-    metrics::{Counter, DurationHistogram, MetricsPage, RequestMetrics, add_process_metrics},
+use dml_net_protocol::view::DiskUsage;
+use dml_net_transport::{
+    identity::Identity,
+    telemetry::{
+        activity::SpanRecorder,
+        metrics::{
+            Counter, DurationHistogram, MetricsPage, RequestMetrics, add_certificate_metrics,
+            add_process_metrics,
+        },
+    },
 };
 
 use crate::WorkerState;
@@ -20,6 +27,9 @@ pub struct WorkerMetrics {
     /// Duration of work units, regardless of their outcome.
     pub(super) took: DurationHistogram,
     pub(super) spans: SpanRecorder,
+    pub(super) identity: Option<Identity>,
+    /// The latest sample of the disk for temporary files, so that a scrape never waits for that disk.
+    pub(super) disk: Mutex<Option<DiskUsage>>,
 }
 
 /// Builds the response to `GET /metrics`.
@@ -80,6 +90,15 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
         "Db nodes ever known to this worker, by whether they responded to the last request",
         [([("state", "active")], active as u64), ([("state", "silent")], silent as u64)],
     );
+    if let Some(disk) = *metrics.disk.lock().expect("lock poisoned") {
+        page.gauge(
+            "dml_worker_disk_free_bytes",
+            "Free space on the disk for temporary files",
+            disk.total - disk.used,
+        );
+        page.gauge("dml_worker_disk_total_bytes", "Size of the disk for temporary files", disk.total);
+    }
+    add_certificate_metrics(&mut page, metrics.identity.as_ref());
     metrics.requests.add_to(&mut page);
     add_process_metrics(&mut page);
     page

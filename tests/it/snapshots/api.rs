@@ -25,8 +25,9 @@ use dml::{
 use serde_json::{Value, json};
 
 /// The routes that show the machines, or the stored form of what the others show. Every other route must survive a restore.
-const NOT_STATE: [&str; 15] = [
+const NOT_STATE: &[&str] = &[
     "/healthz",
+    "/v1/health",
     "/readyz",
     "/metrics",
     "/v2/health",

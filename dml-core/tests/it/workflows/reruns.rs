@@ -18,7 +18,7 @@ use super::{
 /// A rerun in the log, and the state that it adds. Never change this file.
 const FIXTURE: &str = include_str!("rerun-3.json");
 
-pub(super) pub(super) fn upgraded(mut model: Model) -> Model {
+pub(super) fn upgraded(mut model: Model) -> Model {
     let mut batch = Batch::new(model.wall_ms(), model.quota, Vec::new());
     batch.barrier = Some(Feature::Reruns.level());
     model.ledger.apply(&batch);

@@ -1,15 +1,20 @@
-//! The [`Client`] calls that read the resource usage of nodes and the timelines of jobs.
+//! The [`Client`] calls that read the cluster's health, the resource usage of nodes and the timelines of jobs.
 
 use dml_net_protocol::{
     compile_once,
     routes::{escape, query},
-    view::{JobTiming, NodeUsage, Page, Timeline},
+    view::{HealthView, JobTiming, NodeUsage, Page, Timeline},
 };
 
 use crate::{Client, ClientError};
 
 #[compile_once]
 impl Client {
+    /// Returns what needs attention, such as failing workflows, full disks or an old snapshot.
+    pub async fn health(&self) -> Result<HealthView, ClientError> {
+        self.get("/v1/health").await
+    }
+
     /// Returns the recent resource usage of up to 100 nodes or, if `nodes` is empty, the latest sample of every node.
     /// Nodes without samples are left out.
     pub async fn usage(&self, nodes: &[&str]) -> Result<Vec<NodeUsage>, ClientError> {

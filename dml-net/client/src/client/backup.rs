@@ -8,6 +8,7 @@ use dml_core::{
 use dml_net_protocol::{
     backup::{BACKUP, LEDGER, LedgerExport, ListedResource, RECORDS, RestoredRecord, SavedResource},
     compile_once,
+    health::SNAPSHOT_COMPLETED,
     routes::escape,
     view::{Page, Paging},
 };
@@ -27,6 +28,12 @@ impl Client {
     #[doc(hidden)]
     pub async fn export_ledger(&self, is_stale: bool) -> Result<LedgerExport, ClientError> {
         self.get(&format!("{LEDGER}?stale={is_stale}")).await
+    }
+
+    /// Tells the cluster that a complete snapshot has just ended.
+    #[doc(hidden)]
+    pub async fn record_snapshot(&self) -> Result<(), ClientError> {
+        self.send_empty(Method::POST, SNAPSHOT_COMPLETED).await.map(drop)
     }
 
     /// Lists all resources of a type.

@@ -12,6 +12,7 @@ mod batch;
 mod cache;
 mod cluster_changes;
 mod content;
+mod health;
 mod hedge;
 mod ledger;
 mod level;

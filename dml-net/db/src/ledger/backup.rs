@@ -44,7 +44,7 @@ impl Context {
     }
 
     /// Returns the local replica once it has applied all acknowledged writes, or `None` if there is no ledger.
-    async fn current_replica(&self) -> Result<Option<Arc<Replica>>, Problem> {
+    pub(super) async fn current_replica(&self) -> Result<Option<Arc<Replica>>, Problem> {
         let attempt = || async {
             let Some(replica) = self.find_or_create(false).await? else { return Ok(None) };
             let index = match self.leader_of(&replica)? {

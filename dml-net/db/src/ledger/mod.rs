@@ -10,6 +10,7 @@ mod bootstrap;
 mod context;
 mod disk;
 mod format;
+mod health;
 mod local;
 mod maintenance;
 mod message;

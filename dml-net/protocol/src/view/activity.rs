@@ -6,6 +6,7 @@ use dml_core::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::CertificateValidity;
 use crate::Literal;
 
 /// The recent resource usage of a node's process.
@@ -18,6 +19,9 @@ pub struct NodeUsage {
     pub cpus: u32,
     /// The memory limit of the container or machine, in bytes. Null if it is unknown.
     pub memory_limit: Option<u64>,
+    /// The node's certificate. Absent if it has none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub certificate: Option<CertificateValidity>,
     /// The samples, oldest first.
     pub samples: Vec<UsageSample>,
 }

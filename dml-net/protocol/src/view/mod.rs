@@ -9,6 +9,7 @@ mod deployment;
 #[cfg(feature = "compute")]
 mod ensemble;
 mod files;
+mod health;
 mod ledger;
 mod level;
 #[cfg(feature = "compute")]
@@ -71,6 +72,7 @@ pub use dml_compute::plan::{
 #[cfg(feature = "compute")]
 pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
+pub use health::{Alert, AlertSeverity, CertificateValidity, HealthView};
 pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
 };

@@ -12,7 +12,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::telemetry::{activity::ActivityQuery, metrics::MetricsPage};
 
-use super::{Cluster, nodes::resolve_any_id};
+use super::{Cluster, health, nodes::resolve_any_id};
 use crate::{
     Requester, deployments,
     lookup::{db_request, unexpected_response},
@@ -69,11 +69,13 @@ impl Cluster<'_> {
         Ok(cx.worker.link.backlog(&pool).await?)
     }
 
-    /// Returns the metrics of this worker, and of the deployments that the user may see.
+    /// Returns the metrics of this worker, and of the deployments and workflows that the user may see.
     pub async fn metrics(&self, user: &Requester) -> Result<MetricsPage, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let mut page = dml_net_worker::metrics::page(&ledger.cx.worker);
-        deployments::metrics::add_to(&mut page, &ledger).await;
+        let report = ledger.cx.worker.link.health(&user.actor);
+        let (report, ()) = tokio::join!(report, deployments::metrics::add_to(&mut page, &ledger));
+        health::metrics::add_to(&mut page, report.as_ref().ok());
         Ok(page)
     }
 }

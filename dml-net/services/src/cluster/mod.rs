@@ -2,6 +2,7 @@
 
 mod activity;
 mod changes;
+mod health;
 mod logs;
 mod nodes;
 

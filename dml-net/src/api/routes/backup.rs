@@ -11,6 +11,7 @@ use dml_net_protocol::{
         BLOB, LEDGER, LIST, LedgerExport, ListedResource, MAX_ITEM_BYTES, RECORD, RECORDS, RecordQuery,
         RestoredRecord, SavedResource,
     },
+    health::SNAPSHOT_COMPLETED,
     json::{Json, JsonBody},
     permission::Permission::{Admin, Read},
     problem::Problem,
@@ -76,6 +77,13 @@ pub(super) fn declare(api: &mut Operations) {
         .idempotency_key()
         .request_body(stored())
         .no_content("The ledger has the item.");
+    api.post(SNAPSHOT_COMPLETED, Admin, record_snapshot, "Records that a complete snapshot has just ended")
+        .description("For `dml snapshot`. Requires an administrator if the cluster uses authentication.")
+        .no_content("The time is recorded.");
+}
+
+async fn record_snapshot(Call(services, user): Call) -> Result<StatusCode, Problem> {
+    services.cluster().record_snapshot(&user).await.map(no_content)
 }
 
 async fn ledger(

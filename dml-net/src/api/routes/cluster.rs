@@ -7,7 +7,10 @@ use dml_net_protocol::{
     permission::Permission::{Admin, DbNode, Public, Read},
     problem::Problem,
     routes::{LOG_SEARCH, METRICS, NODE_LOG_SEARCH},
-    view::{BacklogQuery, BacklogView, JobTiming, NodeDetails, NodeUsage, Page, RoutingDetails, Timeline},
+    view::{
+        BacklogQuery, BacklogView, HealthView, JobTiming, NodeDetails, NodeUsage, Page, RoutingDetails,
+        Timeline,
+    },
 };
 use dml_net_transport::{
     identity::admin_proof::credential,
@@ -40,6 +43,9 @@ const MAX_QUERY_BYTES: usize = 512 << 10;
 pub(super) fn declare(api: &mut Operations) {
     api.get("/v1/nodes", Read, nodes, "Lists all known nodes, including those that failed or left")
         .json::<Page<NodeDetails>>("200", "The nodes.");
+    api.get("/v1/health", Read, health, "Shows what needs attention in the cluster")
+        .description("Only an administrator gets the alerts on other owners and their workflows.")
+        .json::<HealthView>("200", "The alerts and the main figures.");
     api.get("/v1/routing/{id}", Read, routing, "Shows a resource's replicas, owner and leases")
         .view::<RoutingDetails>();
     let summary = "Shows the waiting and running work, and the workers that it needs";
@@ -105,6 +111,10 @@ pub(super) fn declare(api: &mut Operations) {
 
 async fn nodes(Call(services, user): Call) -> JsonResult<Page<NodeDetails>> {
     services.cluster().nodes(&user).await.map(Json)
+}
+
+async fn health(Call(services, user): Call) -> JsonResult<HealthView> {
+    services.cluster().health(&user).await.map(Json)
 }
 
 async fn routing(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<RoutingDetails> {

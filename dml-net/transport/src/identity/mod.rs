@@ -21,12 +21,17 @@ mod tls;
 mod verifier;
 
 use std::{
-    sync::Arc,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
     time::{Duration, SystemTime},
 };
 
 use dml_core::{ErrorCode, NodeId};
-use dml_net_protocol::{problem::Problem, view::Role};
+use dml_net_protocol::{
+    literal,
+    problem::Problem,
+    view::{CertificateValidity, Role},
+};
 use tokio_rustls::rustls::{
     self, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig,
     client::WantsClientCert,
@@ -124,6 +129,14 @@ struct IdentityInner {
     ca: CertificateDer<'static>,
     slot: Arc<CertificateSlot>,
     revoked: RevocationList,
+    /// The certificate that a restart would load, if a renewed one could not be saved.
+    outdated_file: Mutex<Option<CertificateValidity>>,
+}
+
+impl fmt::Debug for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Identity").field(&self.0.principal).finish()
+    }
 }
 
 /// The contents of an identity file.
@@ -173,7 +186,13 @@ impl Identity {
         let chain = vec![certificate.clone(), ca.clone()];
         let certified = Arc::new(CertifiedKey::from_der(chain, key.clone_key().into(), &provider())?);
         let slot = Arc::new(CertificateSlot::new(Leaf { certificate, key, fields, certified }));
-        Ok(Self(Arc::new(IdentityInner { principal, ca, slot, revoked: RevocationList::default() })))
+        Ok(Self(Arc::new(IdentityInner {
+            principal,
+            ca,
+            slot,
+            revoked: RevocationList::default(),
+            outdated_file: Mutex::default(),
+        })))
     }
 
     fn leaf(&self) -> Arc<Leaf> {
@@ -188,6 +207,22 @@ impl Identity {
     /// Returns the time from the certificate's issue to its expiry.
     pub fn lifetime(&self) -> Duration {
         self.leaf().fields.lifetime()
+    }
+
+    /// Returns the validity to monitor: that of the certificate in use, or of an older one that a restart would load.
+    #[doc(hidden)]
+    pub fn validity(&self) -> CertificateValidity {
+        let expires = self.expires().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let expires_ms = expires.as_millis() as u64;
+        let lifetime_ms = self.lifetime().as_millis() as u64;
+        let in_use = literal!(CertificateValidity { expires_ms, lifetime_ms });
+        self.0.outdated_file.lock().unwrap_or_else(PoisonError::into_inner).unwrap_or(in_use)
+    }
+
+    /// States that the identity's file still has an older certificate, or with `None` that it is current.
+    #[doc(hidden)]
+    pub fn set_outdated_file(&self, validity: Option<CertificateValidity>) {
+        *self.0.outdated_file.lock().unwrap_or_else(PoisonError::into_inner) = validity;
     }
 
     /// Returns the certificate's names and lifetime.

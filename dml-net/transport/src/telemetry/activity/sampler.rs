@@ -13,6 +13,8 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
+use crate::identity::Identity;
+
 /// Interval between samples.
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -25,6 +27,7 @@ const DISK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Takes samples at regular intervals.
 pub struct Sampler {
     node: String,
+    identity: Option<Identity>,
     /// `None` on a platform that does not report on processes.
     system: Option<System>,
     /// The time and the consumed CPU milliseconds of the previous reading.
@@ -38,13 +41,18 @@ pub struct Sampler {
 #[compile_once]
 impl Sampler {
     /// Creates the sampler of a node. `read_disk` may block.
-    pub fn new(node: String, read_disk: impl Fn() -> Option<DiskSpace> + Send + Sync + 'static) -> Self {
+    pub fn new(
+        node: String,
+        identity: Option<Identity>,
+        read_disk: impl Fn() -> Option<DiskSpace> + Send + Sync + 'static,
+    ) -> Self {
         let now = Instant::now();
         let mut system = System::new().ok();
         let (cpu_ms, _) = system.as_mut().and_then(read_process).unwrap_or_default();
         let due = now + FIRST_SAMPLE_DELAY;
         Self {
             node,
+            identity,
             system,
             previous: (now, cpu_ms),
             due,
@@ -70,6 +78,7 @@ impl Sampler {
             node: self.node.clone(),
             cpus: std::thread::available_parallelism().map_or(1, |cpus| cpus.get() as u32),
             memory_limit: dml_memory_limit::process_limit(),
+            certificate: self.identity.as_ref().map(Identity::validity),
             samples: vec![literal!(UsageSample {
                 age_ms: 0,
                 cpu: (cores * 1000.0).round() / 1000.0,

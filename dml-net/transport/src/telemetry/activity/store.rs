@@ -9,7 +9,7 @@ use std::{
 use dml_net_protocol::{
     format::abbreviate,
     literal,
-    view::{NodeUsage, UsageSample},
+    view::{CertificateValidity, NodeUsage, UsageSample},
 };
 use dml_store::Store;
 use tokio::time::Instant;
@@ -19,6 +19,7 @@ use super::{
     sampler::{SAMPLE_INTERVAL, Sampler},
     wire::{ActivityQuery, ActivityReport, ActivityResult},
 };
+use crate::identity::Identity;
 
 /// Time for which samples are kept.
 pub(super) const USAGE_WINDOW: Duration = Duration::from_secs(15 * 60);
@@ -46,17 +47,18 @@ struct History {
 struct NodeSamples {
     cpus: u32,
     memory_limit: Option<u64>,
+    certificate: Option<CertificateValidity>,
     /// The samples, oldest first, each with the time of receipt.
     samples: VecDeque<(Instant, UsageSample)>,
 }
 
 impl ActivityStore {
     /// Creates the store of a db node, and samples that node until the store is dropped.
-    pub fn start(node: String, data: Weak<dyn Store>) -> Arc<Self> {
+    pub fn start(node: String, identity: Option<Identity>, data: Weak<dyn Store>) -> Arc<Self> {
         let activity = Arc::new(Self::default());
         let weak = Arc::downgrade(&activity);
         tokio::spawn(async move {
-            let mut sampler = Sampler::new(node.clone(), move || data.upgrade()?.room().ok()?);
+            let mut sampler = Sampler::new(node.clone(), identity, move || data.upgrade()?.room().ok()?);
             loop {
                 let usage = sampler.sample().await;
                 let Some(activity) = weak.upgrade() else { return };
@@ -122,6 +124,7 @@ impl History {
         let known = self.nodes.entry(node).or_default();
         known.cpus = usage.cpus;
         known.memory_limit = usage.memory_limit;
+        known.certificate = usage.certificate;
         known.samples.extend(usage.samples.last().map(|sample| (Instant::now(), *sample)));
         if known.samples.len() > MAX_SAMPLES {
             known.samples.pop_front();
@@ -138,6 +141,7 @@ impl History {
                 node: node.clone(),
                 cpus: known.cpus,
                 memory_limit: known.memory_limit,
+                certificate: known.certificate,
                 samples: known
                     .samples
                     .iter()

@@ -107,8 +107,9 @@ async fn samples_are_bounded_and_expire() {
     for memory in 0..1_000 {
         advance(SECOND).await;
         let samples = vec![literal!(UsageSample { age_ms: 0, cpu: 0.5, memory, disk: None })];
+        let node = "another".into();
         let usage =
-            Some(literal!(NodeUsage { node: "another".into(), cpus: 2, memory_limit: None, samples }));
+            Some(literal!(NodeUsage { node, cpus: 2, memory_limit: None, certificate: None, samples }));
         store.record(ActivityReport { worker: "w".into(), usage, spans: Vec::new() });
     }
     let history = ActivityQuery::UsageHistory(vec!["w".into()]);

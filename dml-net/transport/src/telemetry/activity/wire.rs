@@ -53,7 +53,11 @@ impl ActivityResult {
         for part in parts {
             for node in part.usage {
                 let merged = usage.entry(node.node.clone());
-                merged.and_modify(|merged| merged.samples.extend(&node.samples)).or_insert(node);
+                let add = |merged: &mut NodeUsage| {
+                    merged.samples.extend(&node.samples);
+                    merged.certificate = merged.certificate.max(node.certificate);
+                };
+                merged.and_modify(add).or_insert(node);
             }
             for timing in part.timings {
                 timings.entry(timing.id).and_modify(|merged| merged.add(&timing)).or_insert(timing);

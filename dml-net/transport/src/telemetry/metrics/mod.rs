@@ -10,7 +10,7 @@ mod requests;
 use std::time::Duration;
 
 pub use page::MetricsPage;
-pub use process::add_process_metrics;
+pub use process::{add_certificate_metrics, add_process_metrics};
 pub use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram;
 pub(crate) use requests::{REQUEST_ID, request_id};

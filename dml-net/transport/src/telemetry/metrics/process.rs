@@ -1,10 +1,11 @@
-//! Process metrics, under the names that the official Prometheus clients use.
+//! The metrics of every node's process. Those that the official Prometheus clients have keep their names.
 
 use std::fs;
 
 use dml_net_protocol::VERSION;
 
 use super::MetricsPage;
+use crate::identity::Identity;
 
 /// Adds the build information and, where `/proc` is available, resident memory and open file descriptors.
 pub fn add_process_metrics(page: &mut MetricsPage) {
@@ -19,6 +20,21 @@ pub fn add_process_metrics(page: &mut MetricsPage) {
         "dml_build_info",
         "Program version and db node protocol version; always 1",
         [([("version", env!("CARGO_PKG_VERSION")), ("protocol", protocol.as_str())], 1)],
+    );
+}
+
+/// Adds the validity of the node's certificate, if it has one.
+pub fn add_certificate_metrics(page: &mut MetricsPage, identity: Option<&Identity>) {
+    let Some(validity) = identity.map(Identity::validity) else { return };
+    page.gauge(
+        "dml_certificate_expiry_timestamp_seconds",
+        "Unix time at which the node's certificate expires",
+        validity.expires_ms / 1000,
+    );
+    page.gauge(
+        "dml_certificate_lifetime_seconds",
+        "Time from the issue of the node's certificate to its expiry",
+        validity.lifetime_ms / 1000,
     );
 }
 

@@ -1,0 +1,46 @@
+//! Asks a db node for the cluster's health, and tells it of snapshots.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use dml_core::ledger::Actor;
+use dml_net_protocol::{
+    compile_once,
+    health::{HealthReport, REPORT, SNAPSHOT_COMPLETED},
+    ledger::level_too_low,
+    problem::Problem,
+};
+use dml_net_transport::rpc::{JSON, RpcRequest};
+use tokio::time::timeout;
+
+use super::{FAST_RETRY_TIMEOUT, Link, LinkError};
+
+/// The time limit of a report. It leaves a scrape well within Prometheus's default of 10 s.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[compile_once]
+impl Link {
+    #[doc(hidden)]
+    pub async fn health(&self, user: &Actor) -> Result<HealthReport, Problem> {
+        let body = serde_json::to_vec(user).expect("an actor is plain data");
+        let rpc = RpcRequest::post(REPORT, JSON, body.into());
+        let response = timeout(REPORT_TIMEOUT, self.call(&rpc, FAST_RETRY_TIMEOUT)).await;
+        let response = response.map_err(|_| Problem::unavailable("no db node responded in time"))?;
+        let bytes = response.map_err(describe)?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed health report").into())
+    }
+
+    #[doc(hidden)]
+    pub async fn record_snapshot(&self) -> Result<(), Problem> {
+        let rpc = RpcRequest::post(SNAPSHOT_COMPLETED, JSON, Bytes::new());
+        self.call(&rpc, FAST_RETRY_TIMEOUT).await.map(drop).map_err(describe)
+    }
+}
+
+fn describe(error: LinkError) -> Problem {
+    // A db node without the route responds with an empty 404.
+    if matches!(error, LinkError::Garbled(_)) {
+        return level_too_low("no reachable db node tracks the cluster's health: upgrade the db nodes");
+    }
+    error.into()
+}

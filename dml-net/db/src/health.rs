@@ -1,0 +1,125 @@
+//! A db node's report on the cluster's health, and its record of the last snapshot.
+//!
+//! The time of that snapshot is a max-register on every node, which each report synchronizes. It is not in the ledger, so that
+//! taking a snapshot neither needs a quorum nor creates a ledger.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use axum::{Router, extract::State, routing::post};
+use dml_core::ledger::Actor;
+use dml_net_protocol::{
+    clock::now,
+    health::{HealthReport, REPORT, SNAPSHOT_COMPLETED},
+    json::Json,
+};
+use dml_net_transport::rpc::{JSON, RpcRequest, call};
+use dml_store::{Store, StoreError};
+use futures_util::future::join_all;
+use tokio::{task::spawn_blocking, time::timeout};
+
+use crate::Db;
+
+/// Takes another node's time of the last snapshot, and returns the merged one.
+const SNAPSHOT_TIME: &str = "/v1/health/snapshot-time";
+
+/// The setting that holds that time, as decimal milliseconds since the Unix epoch.
+const SNAPSHOT_KEY: &str = "snapshot";
+
+/// The timeout for another node, and for the disk.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A time further ahead came from a wrong clock. It is ignored, because it would hide that snapshots have stopped.
+const MAX_SKEW: Duration = Duration::from_secs(3600);
+
+/// The time at which the last complete snapshot ended, or 0.
+pub(super) struct SnapshotTime(AtomicU64);
+
+impl SnapshotTime {
+    pub(super) fn load(store: &dyn Store) -> Result<Self, StoreError> {
+        let saved = store.setting(SNAPSHOT_KEY)?.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        Ok(Self(AtomicU64::new(saved.unwrap_or(0))))
+    }
+
+    fn get(&self) -> u64 {
+        plausible(self.0.load(Ordering::Relaxed))
+    }
+
+    /// Adopts a time if it is later, and returns whether it was.
+    fn raise(&self, time_ms: u64) -> bool {
+        let later = |own| (plausible(time_ms) > plausible(own)).then_some(time_ms);
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later).is_ok()
+    }
+}
+
+fn plausible(time_ms: u64) -> u64 {
+    if Duration::from_millis(time_ms) > now() + MAX_SKEW { 0 } else { time_ms }
+}
+
+pub(super) fn router() -> Router<Db> {
+    Router::new()
+        .route(REPORT, post(report))
+        .route(SNAPSHOT_COMPLETED, post(record_snapshot))
+        .route(SNAPSHOT_TIME, post(receive_time))
+}
+
+async fn report(State(db): State<Db>, Json(user): Json<Actor>) -> Json<HealthReport> {
+    let (report, time_ms) = tokio::join!(db.state.ledger.health(&user), synchronize(&db));
+    Json(HealthReport { last_snapshot_ms: (time_ms > 0).then_some(time_ms), ..report })
+}
+
+async fn record_snapshot(State(db): State<Db>) -> Json<u64> {
+    merge(&db, now().as_millis() as u64).await;
+    Json(synchronize(&db).await)
+}
+
+async fn receive_time(State(db): State<Db>, Json(time_ms): Json<u64>) -> Json<u64> {
+    Json(merge(&db, time_ms).await)
+}
+
+/// Exchanges the time of the last snapshot with the active nodes, and returns the latest.
+async fn synchronize(db: &Db) -> u64 {
+    let request = RpcRequest::post(SNAPSHOT_TIME, JSON, db.state.snapshot_time.get().to_string().into());
+    let others = db.neighbors().into_iter().filter(|other| other.health.is_active());
+    let peers: Vec<_> =
+        others.filter_map(|other| db.state.message_sender.as_ref()?.peer(other.member.id)).collect();
+    let responses = join_all(peers.iter().map(|peer| call(peer, &request, SYNC_TIMEOUT))).await;
+    let latest = responses
+        .into_iter()
+        .flatten()
+        .filter_map(|(_, bytes)| serde_json::from_slice(&bytes).ok())
+        .map(plausible)
+        .max();
+    merge(db, latest.unwrap_or(0)).await
+}
+
+/// Stores a time if it is later than this node's, and returns the later one.
+async fn merge(db: &Db, time_ms: u64) -> u64 {
+    if db.state.snapshot_time.raise(time_ms) {
+        let store = db.state.blobs.store();
+        let save = spawn_blocking(move || store.set_setting(SNAPSHOT_KEY, time_ms.to_string().as_bytes()));
+        // A lost time can only cause an alert, and never hide one.
+        if let Ok(Ok(Err(error))) = timeout(SYNC_TIMEOUT, save).await {
+            tracing::warn!(%error, "failed to persist the time of the last snapshot");
+        }
+    }
+    db.state.snapshot_time.get()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_time_only_rises_and_a_wrong_clock_does_not_pin_it() {
+        let store = dml_store::MemoryStore::default();
+        for (stored, loaded) in [("1700000000000", 1_700_000_000_000), ("99000000000000", 0)] {
+            store.set_setting("snapshot", stored.as_bytes()).unwrap();
+            let time = SnapshotTime::load(&store).unwrap();
+            assert_eq!(time.get(), loaded);
+            assert_eq!([1_700_000_000_001, 5, u64::MAX].map(|other| time.raise(other)), [true, false, false]);
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! The health of the cluster.
+
+mod alerts;
+pub(super) mod metrics;
+
+use dml_core::Scope;
+use dml_net_protocol::{
+    clock::now, compile_once, health::fraction, literal, problem::Problem, view::HealthView,
+};
+use dml_net_transport::telemetry::activity::ActivityQuery;
+
+use super::Cluster;
+use crate::Requester;
+
+#[compile_once]
+impl Cluster<'_> {
+    /// Returns what needs attention. Only an administrator learns of other owners and their workflows.
+    pub async fn health(&self, user: &Requester) -> Result<HealthView, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let link = &cx.worker.link;
+        let query = ActivityQuery::LatestUsage;
+        let (report, nodes, activity) =
+            tokio::join!(link.health(&user.actor), link.cluster_details(), link.activity(&query));
+        let report = report?;
+        let nodes = nodes?;
+        let usage = activity?.usage;
+        let now_ms = now().as_millis() as u64;
+        let own = user.actor.owner.as_str();
+
+        let mut alerts = alerts::of_ledger(&report);
+        let mut disks = Vec::new();
+        let mut expiries = Vec::new();
+        for node in &nodes {
+            // The samples of a node outlast it.
+            let usage = usage.iter().find(|usage| node.active && usage.node == node.id);
+            let sampled = usage
+                .and_then(|usage| usage.samples.last()?.disk)
+                .map(|disk| fraction(disk.used, disk.total));
+            let disk_use =
+                node.disk.map(|disk| fraction(disk.total.saturating_sub(disk.free), disk.total)).or(sampled);
+            alerts.extend(alerts::of_node(node, disk_use));
+            disks.extend(disk_use);
+            if let Some(certificate) = usage.and_then(|usage| usage.certificate) {
+                alerts.extend(certificate.alert(&node.id, now_ms));
+                expiries.push(certificate.expires_ms);
+            }
+        }
+        alerts.extend(alerts::of_snapshot(report.last_snapshot_ms, now_ms));
+        alerts.extend(alerts::of_workflows(&report, &user.actor));
+        alerts.sort_by_key(|alert| alert.severity);
+        let share = report.shares.iter().find(|share| share.owner == own);
+        Ok(literal!(HealthView {
+            alerts,
+            ledger_use: fraction(report.ledger.bytes, report.ledger.quota),
+            share_use: share.map(|share| fraction(share.bytes, share.limit)),
+            disk_use: disks.into_iter().reduce(f64::max),
+            last_snapshot_ms: report.last_snapshot_ms,
+            certificate_expires_ms: expiries.into_iter().min(),
+        }))
+    }
+
+    /// Records that a complete snapshot has just ended.
+    pub async fn record_snapshot(&self, user: &Requester) -> Result<(), Problem> {
+        let cx = self.0.authorize(user, Scope::Admin)?;
+        cx.worker.link.record_snapshot().await
+    }
+}
