@@ -4,6 +4,7 @@ use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
 };
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +76,16 @@ impl UnitCounts {
         self.waiting += available.saturating_sub(leased) as u64;
         self.running += available.min(leased) as u64;
     }
+}
+
+/// An owner's use of workers. Of the owners that wait, the one with the least gets the next slot.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OwnerLoad {
+    /// The slots that its work occupies.
+    pub slots: u32,
+    /// The slot time by which it is ahead of an owner that has had none.
+    pub service: Duration,
 }
 
 /// Rounds a memory estimate up to four significant bits, so that similar jobs share a scheduling class.

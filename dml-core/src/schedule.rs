@@ -3,8 +3,13 @@
 //! Jobs are ordered by priority, then by fewest grants, then by whether the worker has cached their dataset,
 //! then by age. Jobs with no available work unit are parked, so that choosing a job does not scan all open
 //! jobs. Each scheduling class has its own queue, so that a worker never scans jobs that it cannot run.
+//!
+//! Each owner has its own queues too. The caller decides whose turn it is.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+};
 use core::cmp::Reverse;
 
 pub use crate::compat::schedule::*;
@@ -24,13 +29,16 @@ pub struct SchedulingParams {
     pub dataset: Digest,
 }
 
+/// The owner, which is empty for a common resource, and the scheduling class of the jobs in a queue.
+pub(crate) type QueueId = (String, Requirements);
+
 /// An open job.
 struct OpenJob {
     params: SchedulingParams,
     /// The training, study or prediction that the job belongs to.
     root: Digest,
-    class: Requirements,
-    /// The number of work units granted, counted from the minimum among open jobs when this one opened.
+    queue: QueueId,
+    /// The number of work units granted, counted from the minimum among its owner's open jobs when this one opened.
     grants: u64,
     /// Set if the job may have an available work unit.
     ready: bool,
@@ -49,13 +57,13 @@ type QueueKey = (Reverse<i32>, u64, u64, Digest);
 #[derive(Default)]
 pub struct Scheduler {
     open: BTreeMap<Digest, OpenJob>,
-    /// The number of open jobs with each grant count.
-    grant_counts: BTreeMap<u64, usize>,
-    /// The queue of each class that has a ready job.
-    ready: BTreeMap<Requirements, ClassQueue>,
+    /// The number of open jobs with each owner and grant count.
+    grant_counts: BTreeMap<(String, u64), usize>,
+    /// The queues that have a ready job.
+    ready: BTreeMap<QueueId, ClassQueue>,
 }
 
-/// The ready jobs of one scheduling class.
+/// An owner's ready jobs of one scheduling class.
 #[derive(Default)]
 struct ClassQueue {
     jobs: BTreeSet<QueueKey>,
@@ -76,8 +84,9 @@ impl ClassQueue {
     }
 }
 
-/// A summary of the ready jobs of one scheduling class.
+/// A summary of an owner's ready jobs of one scheduling class.
 pub(crate) struct ReadyClass<'a> {
+    pub(crate) owner: &'a str,
     pub(crate) class: &'a Requirements,
     pub(crate) jobs: u32,
     /// The job that is next in turn, and its priority.
@@ -102,9 +111,21 @@ impl Scheduler {
         params: SchedulingParams,
         class: Requirements,
     ) {
-        let least = self.grant_counts.keys().next().copied().unwrap_or(0);
+        self.open_in_queue(job, root, params, (String::new(), class));
+    }
+
+    pub(crate) fn open_in_queue(
+        &mut self,
+        job: Digest,
+        root: Digest,
+        params: SchedulingParams,
+        queue: QueueId,
+    ) {
+        let (owner, _) = &queue;
+        let mut counts = self.grant_counts.range((owner.clone(), 0)..=(owner.clone(), u64::MAX));
+        let least = counts.next().map_or(0, |((_, grants), _)| *grants);
         let grants = self.remove(&job).map_or(least, |open| open.grants);
-        self.insert(job, OpenJob { params, root, class, grants, ready: true });
+        self.insert(job, OpenJob { params, root, queue, grants, ready: true });
     }
 
     /// Removes a job.
@@ -140,23 +161,38 @@ impl Scheduler {
         except: &[Digest],
         accepts: impl Fn(&Requirements, i32) -> bool,
     ) -> Option<Digest> {
+        self.next_accepted(have, except, &|_, class, priority| accepts(class, priority))
+    }
+
+    /// Like [`Self::next_matching`], and also passes the owner to `accepts`.
+    pub(crate) fn next_accepted(
+        &self,
+        have: &[Digest],
+        except: &[Digest],
+        accepts: &dyn Fn(&str, &Requirements, i32) -> bool,
+    ) -> Option<Digest> {
         let is_eligible = |(.., job): &QueueKey| except.is_empty() || !except.contains(&self.open[job].root);
-        let candidates = self.ready.iter().filter_map(|(class, queue)| {
-            queue.next(have, is_eligible).filter(|(Reverse(priority), ..)| accepts(class, *priority))
+        let candidates = self.ready.iter().filter_map(|((owner, class), queue)| {
+            queue.next(have, is_eligible).filter(|(Reverse(priority), ..)| accepts(owner, class, *priority))
         });
         candidates.min().map(|(.., job)| job)
     }
 
     /// Returns the class and the priority of an open job.
     pub(crate) fn class_of(&self, job: &Digest) -> Option<(&Requirements, i32)> {
-        self.open.get(job).map(|open| (&open.class, open.params.priority))
+        self.open.get(job).map(|open| (&open.queue.1, open.params.priority))
+    }
+
+    /// Returns the owner of an open job.
+    pub(crate) fn owner_of(&self, job: &Digest) -> Option<&str> {
+        self.open.get(job).map(|open| open.queue.0.as_str())
     }
 
     /// Returns the classes that may have work available.
     pub(crate) fn ready_classes(&self) -> impl Iterator<Item = ReadyClass<'_>> {
-        self.ready.iter().filter_map(|(class, queue)| {
+        self.ready.iter().filter_map(|((owner, class), queue)| {
             let &(Reverse(priority), .., first) = queue.jobs.first()?;
-            Some(ReadyClass { class, jobs: queue.jobs.len() as u32, first, priority })
+            Some(ReadyClass { owner, class, jobs: queue.jobs.len() as u32, first, priority })
         })
     }
 
@@ -195,27 +231,28 @@ impl Scheduler {
 
     fn insert(&mut self, job: Digest, open: OpenJob) {
         if open.ready {
-            let queue = self.ready.entry(open.class.clone()).or_default();
+            let queue = self.ready.entry(open.queue.clone()).or_default();
             queue.jobs.insert(open.queue_key(job));
             queue.by_dataset.insert((open.params.dataset, open.queue_key(job)));
         }
-        *self.grant_counts.entry(open.grants).or_default() += 1;
+        *self.grant_counts.entry((open.queue.0.clone(), open.grants)).or_default() += 1;
         self.open.insert(job, open);
     }
 
     fn remove(&mut self, job: &Digest) -> Option<OpenJob> {
         let open = self.open.remove(job)?;
-        if let Some(queue) = self.ready.get_mut(&open.class) {
+        if let Some(queue) = self.ready.get_mut(&open.queue) {
             queue.jobs.remove(&open.queue_key(*job));
             queue.by_dataset.remove(&(open.params.dataset, open.queue_key(*job)));
             if queue.jobs.is_empty() {
-                self.ready.remove(&open.class);
+                self.ready.remove(&open.queue);
             }
         }
-        let level = self.grant_counts.get_mut(&open.grants).expect("every open job was counted");
+        let count = (open.queue.0.clone(), open.grants);
+        let level = self.grant_counts.get_mut(&count).expect("every open job was counted");
         *level -= 1;
         if *level == 0 {
-            self.grant_counts.remove(&open.grants);
+            self.grant_counts.remove(&count);
         }
         Some(open)
     }

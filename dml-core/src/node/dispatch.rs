@@ -1,6 +1,11 @@
 //! Work dispatch: claims, leases and lease expiry.
 
-use alloc::{collections::BTreeMap, format, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    format,
+    string::String,
+    vec::Vec,
+};
 use core::{cmp::Reverse, time::Duration};
 
 use super::{
@@ -13,7 +18,9 @@ use crate::{
     job::{Job, Progress},
     lease::{Lease, MAX_LOST_LEASES, Slot, WorkUnit},
     member::NodeId,
+    record::Record,
     resources::JobRequirements,
+    rng,
 };
 
 /// A claim that waits for work.
@@ -22,14 +29,22 @@ pub(super) struct PendingClaim {
     pub(super) deadline: Duration,
     /// Set while the claim is forwarded to another node.
     pub(super) forwarded: bool,
-    /// The peers that had no work for a preempting claim. Offers do not say which resources their jobs belong
-    /// to, so these peers would otherwise be asked again and again.
-    declined_by: Vec<NodeId>,
+    /// The owner for which it was last forwarded, if only one.
+    forwarded_for: Option<String>,
+    /// The peers that had no work for a preempting claim, of one owner or of any. Offers do not say which resources
+    /// their jobs belong to, so these peers would otherwise be asked again and again.
+    declined_by: Vec<(NodeId, Option<String>)>,
 }
 
 impl PendingClaim {
     pub(super) fn new(claim: Claim, deadline: Duration) -> Self {
-        Self { claim, deadline, forwarded: false, declined_by: Vec::new() }
+        Self { claim, deadline, forwarded: false, forwarded_for: None, declined_by: Vec::new() }
+    }
+
+    fn was_declined(&self, peer: NodeId, offer: &ClassOffer) -> bool {
+        self.declined_by
+            .iter()
+            .any(|(id, owner)| *id == peer && owner.as_ref().is_none_or(|owner| *owner == offer.class.owner))
     }
 }
 
@@ -70,19 +85,27 @@ impl Node {
                 return self.end_claim_if(is_due, ticket);
             }
             let claim = waiting.claim.clone();
-            let extension = self.with_reservation(ticket, &claim);
+            let mut extension = self.with_reservation(ticket, &claim);
+            if self.requesting_peer(ticket).is_none() {
+                extension.next_owner = self.next_owner(ticket, &claim, &extension);
+            }
             let Some(source) = self.next_source(ticket, &claim, &extension) else {
                 return self.end_claim_if(is_due, ticket);
             };
             if source.node != self.me.id {
-                self.claims.entry(ticket).and_modify(|waiting| waiting.forwarded = true);
+                self.claims.entry(ticket).and_modify(|waiting| {
+                    waiting.forwarded = true;
+                    waiting.forwarded_for.clone_from(&extension.next_owner);
+                });
                 self.forward_claim(source.node, Extended::new(claim, extension), ticket, source.jobs);
                 continue;
             }
             // If this assigns nothing, it has parked every job that the claim accepts, so the loop ends.
             let work = self.assign(&claim, &extension);
             if !work.is_empty() {
-                self.stride_pass += stride(&work, source.jobs);
+                if extension.next_owner.is_none() {
+                    self.stride_pass += stride(&work, source.jobs);
+                }
                 let classes = self.classes_of(&work);
                 self.grant(ticket, Extended::new(work, classes));
             }
@@ -95,12 +118,12 @@ impl Node {
             return;
         }
         self.claims.remove(&ticket);
+        let Extension { preemption, next_owner: owner, .. } = self.request_extension(ticket);
         // The peer clears this node's offer when an ordinary claim gets no work, so the next offer must be sent
         // even if it is unchanged.
-        let requester =
-            self.requesting_peer(ticket).filter(|_| self.request_extension(ticket).preemption.is_none());
+        let requester = self.requesting_peer(ticket).filter(|_| preemption.is_none());
         if let Some(peer) = requester.and_then(|id| self.peers.get_mut(&id)) {
-            peer.offers_sent.clear();
+            peer.offers_sent.retain(|offer| owner.as_ref().is_some_and(|owner| *owner != offer.class.owner));
         }
         self.respond(ticket, Response::Work(Vec::new()));
     }
@@ -121,6 +144,7 @@ impl Node {
             let remote = self.peers.values().filter(|peer| peer.active).flat_map(|peer| &peer.offers);
             let offers: Vec<&ClassOffer> = local.iter().chain(remote).collect();
             extension.reserved_for = None;
+            extension.next_owner = None;
             let filter = ClaimFilter::new(claim, &extension);
             extension.reserved_for =
                 self.reservations.update(self.now, self.settings.lease, &claim.worker, &filter, &offers);
@@ -128,31 +152,72 @@ impl Node {
         extension
     }
 
+    /// Chooses the owner with the least load on the worker, if several have work for it. Equal shares of each worker add up
+    /// to equal shares of the cluster, so db nodes exchange no accounts.
+    fn next_owner(&mut self, ticket: Ticket, claim: &Claim, extension: &Extension) -> Option<String> {
+        let filter = ClaimFilter::new(claim, extension);
+        let mut owners: BTreeSet<&str> = self.scheduler.ready_classes().map(|ready| ready.owner).collect();
+        owners.retain(|wanted| {
+            let accepts =
+                |owner: &str, class: &_, priority| owner == *wanted && filter.accepts(owner, class, priority);
+            self.scheduler.next_accepted(&[], filter.excluded_roots(), &accepts).is_some()
+        });
+        let waiting = &self.claims[&ticket];
+        for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.active) {
+            let accepted = peer
+                .offers
+                .iter()
+                .filter(|offer| filter.accepts_offer(offer) && !waiting.was_declined(*id, offer));
+            owners.extend(accepted.map(|offer| offer.class.owner.as_str()));
+        }
+        if owners.len() < 2 {
+            return None;
+        }
+        // Owners with equal loads are served round robin.
+        let next = owners
+            .into_iter()
+            .min_by_key(|owner| (filter.load(owner), *owner <= self.last_served.as_str()))?;
+        self.last_served = next.into();
+        Some(self.last_served.clone())
+    }
+
     /// Chooses the source with the highest priority, then the lowest pass value. A claim that a peer forwarded is
     /// only served locally.
     fn next_source(&mut self, ticket: Ticket, claim: &Claim, extension: &Extension) -> Option<WorkSource> {
         let filter = ClaimFilter::new(claim, extension);
-        let accepts = |class: &_, priority| filter.accepts(class, priority);
+        let accepts = |owner: &str, class: &_, priority| filter.accepts(owner, class, priority);
         let mut sources = Vec::new();
-        let next_job = self.scheduler.next_matching(&[], filter.excluded_roots(), accepts);
+        let next_job = self.scheduler.next_accepted(&[], filter.excluded_roots(), &accepts);
         if let Some((_, priority)) = next_job.and_then(|job| self.scheduler.class_of(&job)) {
-            let accepted =
-                self.scheduler.ready_classes().filter(|ready| accepts(ready.class, ready.priority));
+            let accepted = self
+                .scheduler
+                .ready_classes()
+                .filter(|ready| accepts(ready.owner, ready.class, ready.priority));
             let source = WorkSource { node: self.me.id, jobs: accepted.map(|ready| ready.jobs).sum() };
             sources.push(((Reverse(priority), self.stride_pass, self.me.owner_rank()), source));
         }
         if self.requesting_peer(ticket).is_some() {
             return sources.pop().map(|(_, source)| source);
         }
-        let declined_by = &self.claims[&ticket].declined_by;
-        for (id, peer) in self.peers.iter().filter(|(id, peer)| peer.active && !declined_by.contains(id)) {
-            let accepted =
-                peer.offers.iter().filter(|offer| accepts(&offer.class.requirements, offer.class.priority));
+        let waiting = &self.claims[&ticket];
+        for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.active) {
+            let accepted = peer
+                .offers
+                .iter()
+                .filter(|offer| filter.accepts_offer(offer) && !waiting.was_declined(*id, offer));
             if let Some(priority) = accepted.clone().map(|offer| offer.class.priority).max() {
                 let jobs = accepted.fold(0, |jobs: u32, offer| jobs.saturating_add(offer.jobs));
                 let key = (Reverse(priority), peer.stride_pass, peer.member.owner_rank());
                 sources.push((key, WorkSource { node: *id, jobs }));
             }
+        }
+        // Pass values do not distinguish owners, so one owner's sources draw lots, with better odds for more jobs.
+        if extension.next_owner.is_some() {
+            let lot = |source: &WorkSource| {
+                rng::mix(rng::mix(ticket) ^ source.node.number()) / u64::from(source.jobs.max(1))
+            };
+            let winner = sources.into_iter().min_by_key(|((priority, ..), source)| (*priority, lot(source)));
+            return winner.map(|(_, source)| source);
         }
         // A source without suitable work keeps up with the others, so that it cannot build up credit.
         let least_pass = sources.iter().map(|((_, pass, _), _)| *pass).min()?;
@@ -172,17 +237,20 @@ impl Node {
         work: Extended<Vec<Assignment>>,
     ) -> Vec<Assignment> {
         let ForwardedClaim { ticket, offers_received, jobs, is_preempting } = forwarded;
+        let owner = self.claims.get_mut(&ticket).and_then(|waiting| waiting.forwarded_for.take());
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.stride_pass += stride(&work.value, jobs);
+            if owner.is_none() {
+                peer.stride_pass += stride(&work.value, jobs);
+            }
             // Keep an offer that arrived in the meantime, because it may be newer than this response.
             if work.value.is_empty() && !is_preempting && peer.offers_received == offers_received {
-                peer.offers.clear();
+                peer.offers.retain(|offer| owner.as_ref().is_some_and(|owner| *owner != offer.class.owner));
             }
         }
         let Some(waiting) = self.claims.get_mut(&ticket) else { return work.value };
         waiting.forwarded = false;
         if work.value.is_empty() && is_preempting {
-            waiting.declined_by.push(from);
+            waiting.declined_by.push((from, owner));
         }
         // With no slots, the worker has left in the meantime.
         if work.value.is_empty() || waiting.claim.slots == 0 {
@@ -197,8 +265,8 @@ impl Node {
         let mut filter = ClaimFilter::new(claim, extension);
         let mut work = Vec::new();
         while let Some(id) =
-            self.scheduler.next_matching(&claim.have, filter.excluded_roots(), |class, priority| {
-                filter.accepts(class, priority)
+            self.scheduler.next_accepted(&claim.have, filter.excluded_roots(), &|owner, class, priority| {
+                filter.accepts(owner, class, priority)
             })
         {
             let job = self.catalog.job(&id);
@@ -221,6 +289,10 @@ impl Node {
             self.scheduler.record_grant(&id);
             filter.take(self.scheduler.class_of(&id).expect("the job is open").0);
             work.extend(self.assignment(lease));
+            // The next slot may be another owner's. The worker claims again at once.
+            if extension.next_owner.is_some() {
+                break;
+            }
         }
         work
     }
@@ -230,7 +302,8 @@ impl Node {
         let classes = work.iter().filter_map(|assignment| {
             let job = assignment.lease.slot.job;
             let (requirements, priority) = self.scheduler.class_of(&job)?;
-            let class = JobClass { requirements: requirements.clone(), priority };
+            let owner = self.scheduler.owner_of(&job)?.into();
+            let class = JobClass { requirements: requirements.clone(), priority, owner };
             (class != JobClass::default()).then_some((job, class))
         });
         Extension { classes: classes.collect(), ..Extension::default() }
@@ -326,11 +399,13 @@ impl Node {
     pub(super) fn open_job(&mut self, id: Digest, requirements: &JobRequirements) {
         if let Some(job) = self.catalog.job(&id) {
             let params = self.catalog.scheduling_params(id, job);
-            self.scheduler.open_in_class(
+            let root = self.catalog.root(id);
+            let owner = self.catalog.get(&root).and_then(Record::owner).unwrap_or_default();
+            self.scheduler.open_in_queue(
                 id,
-                self.catalog.root(id),
+                root,
                 params,
-                requirements.of_job(&job.spec.role),
+                (owner.into(), requirements.of_job(&job.spec.role)),
             );
         }
     }

@@ -18,7 +18,7 @@ use crate::{
     level::FeatureLevel,
     member::NodeId,
     record::Record,
-    resources::{Requirements, WorkerResources},
+    resources::{OwnerLoad, Requirements, WorkerResources},
 };
 
 /// A value with its [`Extension`].
@@ -68,6 +68,12 @@ pub struct Extension {
     /// With a claim: set if the worker has no free slot, and would suspend a work unit to make one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preemption: Option<Preemption>,
+    /// With a claim: the use of the worker by each [owner](JobClass::owner) that has any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub loads: BTreeMap<String, OwnerLoad>,
+    /// With a forwarded claim: the owner that gets the next work unit, if several are waiting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next_owner: Option<String>,
     /// With a forwarded claim: the class for which the worker is reserved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) reserved_for: Option<JobClass>,
@@ -155,23 +161,35 @@ pub struct Preemption {
     pub min_priority: i32,
     /// The trainings, studies and predictions that already have their share of the worker.
     pub except: Vec<Digest>,
+    /// The owners that already have their share of the worker, each with the lowest priority at which it would suspend one of
+    /// its own units, if any.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub served_owners: BTreeMap<String, Option<i32>>,
 }
 
 impl Preemption {
     /// Creates the terms of a preemption.
     pub fn new(min_priority: i32, except: Vec<Digest>) -> Self {
-        Self { min_priority, except }
+        Self { min_priority, except, served_owners: BTreeMap::new() }
+    }
+
+    pub(super) fn admits(&self, owner: &str, priority: i32) -> bool {
+        let lowest = self.served_owners.get(owner).copied().unwrap_or(Some(self.min_priority));
+        lowest.is_some_and(|lowest| priority >= lowest)
     }
 }
 
-/// The scheduling class and the priority of a job.
+/// The scheduling class, the priority and the owner of a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobClass {
     /// The resources that each work unit needs.
     pub requirements: Requirements,
-    /// The priority. Higher values run first.
+    /// The priority. Among the jobs of one owner, higher values run first.
     pub priority: i32,
+    /// The owner of the job's resource, or empty if that is common to all.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub owner: String,
 }
 
 /// The work that a node has available in one scheduling class.

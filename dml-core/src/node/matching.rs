@@ -7,7 +7,10 @@ use super::{
     Claim,
     extension::{ClassOffer, Extension, JobClass},
 };
-use crate::{id::Digest, resources::Requirements};
+use crate::{
+    id::Digest,
+    resources::{OwnerLoad, Requirements},
+};
 
 /// The work that a claim can still accept.
 pub(super) struct ClaimFilter<'a> {
@@ -22,9 +25,21 @@ impl<'a> ClaimFilter<'a> {
         Self { extension, free_slots: claim.slots, free_memory }
     }
 
-    /// Returns `true` if the worker can start a work unit of this class and priority now.
-    pub(super) fn accepts(&self, class: &Requirements, priority: i32) -> bool {
-        self.is_eligible(class, priority) && self.has_space_for(class) && self.is_unreserved(class, priority)
+    /// Returns `true` if the worker can start a work unit of this owner, class and priority now.
+    pub(super) fn accepts(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
+        self.extension.next_owner.as_deref().is_none_or(|next| next == owner)
+            && self.is_eligible(owner, class, priority)
+            && self.has_space_for(class)
+            && self.is_unreserved(owner, class, priority)
+    }
+
+    pub(super) fn accepts_offer(&self, offer: &ClassOffer) -> bool {
+        self.accepts(&offer.class.owner, &offer.class.requirements, offer.class.priority)
+    }
+
+    /// Returns an owner's use of the worker.
+    pub(super) fn load(&self, owner: &str) -> OwnerLoad {
+        self.extension.loads.get(owner).copied().unwrap_or_default()
     }
 
     /// Returns the resources whose jobs the worker does not accept.
@@ -39,7 +54,7 @@ impl<'a> ClaimFilter<'a> {
     }
 
     /// Returns `true` if the worker would accept the class once enough of its work units have finished.
-    fn is_eligible(&self, class: &Requirements, priority: i32) -> bool {
+    fn is_eligible(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
         let can_hold = match &self.extension.resources {
             Some(resources) => resources.can_hold(class),
             None if self.extension.is_current => {
@@ -47,7 +62,7 @@ impl<'a> ClaimFilter<'a> {
             }
             None => class.is_default(),
         };
-        can_hold && self.extension.preemption.as_ref().is_none_or(|terms| priority >= terms.min_priority)
+        can_hold && self.extension.preemption.as_ref().is_none_or(|terms| terms.admits(owner, priority))
     }
 
     fn has_space_for(&self, class: &Requirements) -> bool {
@@ -55,13 +70,19 @@ impl<'a> ClaimFilter<'a> {
     }
 
     /// Returns `true` unless the work unit would take resources that are being collected for another class.
-    fn is_unreserved(&self, class: &Requirements, priority: i32) -> bool {
+    fn is_unreserved(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
         let Some(reserved) = &self.extension.reserved_for else { return true };
         // The default class takes no memory, so it cannot delay a job that waits only for memory.
         let is_harmless = class.is_default()
             && reserved.requirements.slots == 1
             && !self.has_space_for(&reserved.requirements);
-        *class == reserved.requirements || priority > reserved.priority || is_harmless
+        // A stream of large jobs must not keep a worker from the other owners.
+        let overrides = if owner == reserved.owner {
+            priority > reserved.priority
+        } else {
+            self.load(owner).service < self.load(&reserved.owner).service
+        };
+        *class == reserved.requirements || overrides || is_harmless
     }
 }
 
@@ -98,7 +119,7 @@ impl Reservations {
         let mut unserved: Vec<&JobClass> =
             offers.iter().filter(|offer| offer.unserved).map(|offer| &offer.class).collect();
         self.waiting.retain(|waiting, _| unserved.iter().any(|class| class.requirements == *waiting));
-        unserved.retain(|class| filter.is_eligible(&class.requirements, class.priority));
+        unserved.retain(|class| filter.is_eligible(&class.owner, &class.requirements, class.priority));
         for class in unserved.iter().filter(|class| !filter.has_space_for(&class.requirements)) {
             self.waiting
                 .entry(class.requirements.clone())
@@ -110,7 +131,9 @@ impl Reservations {
                 waiting.worker.as_ref().is_some_and(|(other, until)| other != worker && now < *until);
             (now >= waiting.since + RESERVE_AFTER && !is_taken).then_some((class, waiting.since))
         });
-        let (oldest, _) = overdue.min_by_key(|(class, since)| (Reverse(class.priority), *since))?;
+        let (oldest, _) = overdue.min_by_key(|(class, since)| {
+            (filter.load(&class.owner).service, Reverse(class.priority), *since)
+        })?;
         self.waiting.get_mut(&oldest.requirements)?.worker = Some((worker.into(), now + timeout));
         Some(oldest.clone())
     }

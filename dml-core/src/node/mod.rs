@@ -159,6 +159,8 @@ pub struct Node {
     removal: Removal,
     /// This node's pass value for stride scheduling. See `dispatch.rs`.
     stride_pass: u64,
+    /// The owner whose jobs last got a contested slot.
+    last_served: String,
     /// All counters except those for leases, which [`Leases`] keeps.
     counters: NodeCounters,
 }
@@ -233,6 +235,7 @@ impl Node {
             handoffs: Handoffs::default(),
             removal: Removal::default(),
             stride_pass: 0,
+            last_served: String::new(),
             counters: NodeCounters::default(),
             me,
         };

@@ -12,7 +12,7 @@ use crate::{
     resources::{Requirements, UnitCounts},
 };
 
-/// The maximum number of classes in an offer. Those with the lowest priorities are left out.
+/// The maximum number of classes in an offer. Each owner's lowest priorities are left out first.
 const MAX_OFFERED_CLASSES: usize = 256;
 
 impl Node {
@@ -33,14 +33,25 @@ impl Node {
     /// Returns the work that this node has available.
     pub(super) fn local_offers(&self) -> Vec<ClassOffer> {
         let offers = self.scheduler.ready_classes().map(|ready| ClassOffer {
-            class: JobClass { requirements: ready.class.clone(), priority: ready.priority },
+            class: JobClass {
+                requirements: ready.class.clone(),
+                priority: ready.priority,
+                owner: ready.owner.into(),
+            },
             jobs: ready.jobs,
             unserved: !ready.class.is_default() && self.leases.for_job(ready.first).next().is_none(),
         });
         let mut offers: Vec<ClassOffer> = offers.collect();
         offers.sort_by_key(|offer| Reverse(offer.class.priority));
-        offers.truncate(MAX_OFFERED_CLASSES);
-        offers
+        let mut counts = BTreeMap::new();
+        let mut ranked = Vec::new();
+        for offer in offers {
+            let rank: &mut usize = counts.entry(offer.class.owner.clone()).or_default();
+            *rank += 1;
+            ranked.push((*rank, offer));
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().take(MAX_OFFERED_CLASSES).map(|(_, offer)| offer).collect()
     }
 
     /// Sends an offer to each peer whose knowledge of this node's work is outdated.
@@ -67,7 +78,7 @@ impl Node {
     /// Records a peer's offer of work.
     pub(super) fn on_offer(&mut self, from: NodeId, summary: Offer, mut offers: Vec<ClassOffer>) {
         if offers.is_empty() && summary.jobs > 0 {
-            let class = JobClass { requirements: Requirements::default(), priority: summary.priority };
+            let class = JobClass { priority: summary.priority, ..JobClass::default() };
             offers = vec![ClassOffer { class, jobs: summary.jobs, unserved: false }];
         }
         offers.truncate(MAX_OFFERED_CLASSES);

@@ -3,26 +3,20 @@
 use alloc::{collections::BTreeMap, string::String};
 use core::time::Duration;
 
+use crate::resources::OwnerLoad;
+
 /// The slot time that is charged for starting an attempt, so that instant steps take turns too.
 const GRANT_COST: Duration = Duration::from_millis(1);
-
-/// An owner's use of the workers. The owner with the least is next.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Load {
-    slots: u32,
-    /// The slot time by which it is ahead of the owners that wait.
-    service: Duration,
-}
 
 /// The load of each owner that has any.
 #[derive(Debug, Default)]
 pub(super) struct Shares {
-    loads: BTreeMap<String, Load>,
+    loads: BTreeMap<String, OwnerLoad>,
     charged_at: Duration,
 }
 
 impl Shares {
-    pub(super) fn load(&self, owner: &str) -> Load {
+    pub(super) fn load(&self, owner: &str) -> OwnerLoad {
         self.loads.get(owner).copied().unwrap_or_default()
     }
 
@@ -42,7 +36,7 @@ impl Shares {
         let least = waiting.map(|owner| self.load(owner).service).min().unwrap_or_default();
         self.loads.retain(|_, load| {
             load.service = load.service.saturating_sub(least);
-            *load != Load::default()
+            *load != OwnerLoad::default()
         });
     }
 

@@ -4,6 +4,8 @@
 //! predictions, and suspends a unit to run it. Higher priorities run first. Within a priority, the resource that
 //! has had the least time runs first (least attained service), so a short job finishes almost as if it were alone
 //! and long jobs alternate. A suspended unit keeps its memory, its lease and its progress.
+//!
+//! Owners come before all of that, also by least attained service, so a priority orders only one owner's work.
 
 use std::{
     cmp::Reverse,
@@ -17,6 +19,7 @@ use dml_core::{
     Digest, WorkerResources,
     lease::{Lease, Slot},
     node::{Extension, JobClass, Preemption},
+    resources::OwnerLoad,
 };
 use tokio::{sync::watch, time::Instant};
 
@@ -55,6 +58,8 @@ struct SlotState {
     units: BTreeMap<Slot, ActiveUnit>,
     /// The slot time that each resource has had recently, by root ID.
     service: BTreeMap<Digest, Duration>,
+    /// The same by owner, less that of a new one. It outlasts the gap between two work units.
+    owner_service: BTreeMap<String, Duration>,
     /// The time up to which `service` is counted.
     charged_at: Instant,
 }
@@ -93,8 +98,12 @@ pub(super) struct UnitPermit {
 
 impl SlotTable {
     pub(super) fn new(idle: WorkerResources, engine: Arc<Engine>) -> Self {
-        let state =
-            SlotState { units: BTreeMap::new(), service: BTreeMap::new(), charged_at: Instant::now() };
+        let state = SlotState {
+            units: BTreeMap::new(),
+            service: BTreeMap::new(),
+            owner_service: BTreeMap::new(),
+            charged_at: Instant::now(),
+        };
         Self { idle, engine, state: Mutex::new(state), has_units: watch::Sender::new(false) }
     }
 
@@ -122,13 +131,15 @@ impl SlotTable {
     /// Returns the number of slots to claim and the claim's extension, or `None` if the worker can take no work.
     /// The unit in `finishing` is about to be reported, so it counts as gone.
     pub(super) fn claim_terms(&self, finishing: Option<Slot>) -> Option<(u32, Extension)> {
-        let state = self.lock();
+        let mut state = self.lock();
+        state.charge();
         let units = state.units.iter().filter(|(slot, _)| Some(**slot) != finishing);
         let units: Vec<&ActiveUnit> = units.map(|(_, unit)| unit).collect();
         let resources = self.resources_with(units.iter().copied());
         let free_slots = resources.slots - resources.busy;
         let mut extension = Extension::default();
         extension.resources = Some(resources);
+        extension.loads = state.loads(&units);
         if free_slots == 0 {
             extension.preemption = Some(preemption(units, self.idle.slots)?);
         }
@@ -223,7 +234,34 @@ impl SlotTable {
 }
 
 /// Returns the jobs for which a worker whose slots are all taken by `units` would suspend one, if any.
-fn preemption(mut units: Vec<&ActiveUnit>, slots: u32) -> Option<Preemption> {
+fn preemption(units: Vec<&ActiveUnit>, slots: u32) -> Option<Preemption> {
+    if units.iter().all(|unit| unit.class.owner.is_empty()) {
+        return preemption_by_priority(units, slots);
+    }
+    // One owner alone can hold `2 * slots + MAX_SHARING_UNITS`, and the others must still get in.
+    if slots_of(&units) >= 3 * slots + MAX_SHARING_UNITS || !units.iter().any(|unit| unit.is_long()) {
+        return None;
+    }
+    let mut by_owner: BTreeMap<&str, Vec<&ActiveUnit>> = BTreeMap::new();
+    for unit in units {
+        by_owner.entry(&unit.class.owner).or_default().push(unit);
+    }
+    let share = slots.div_ceil(by_owner.len() as u32);
+    let mut terms = Preemption::new(i32::MIN, Vec::new());
+    for (owner, units) in by_owner.into_iter().filter(|(_, units)| slots_of(units) >= share) {
+        let own = preemption_by_priority(units, share);
+        terms.served_owners.insert(owner.into(), own.as_ref().map(|own| own.min_priority));
+        terms.except.extend(own.into_iter().flat_map(|own| own.except));
+    }
+    Some(terms)
+}
+
+fn slots_of(units: &[&ActiveUnit]) -> u32 {
+    units.iter().map(|unit| unit.class.requirements.slots).sum()
+}
+
+/// Like [`preemption`], among the units of one owner that has `slots`.
+fn preemption_by_priority(mut units: Vec<&ActiveUnit>, slots: u32) -> Option<Preemption> {
     let mut taken = 0;
     units.sort_by_key(|unit| Reverse(unit.class.priority));
     let last_running = units.iter().find(|unit| {
@@ -231,7 +269,7 @@ fn preemption(mut units: Vec<&ActiveUnit>, slots: u32) -> Option<Preemption> {
         taken >= slots
     })?;
     let priority = last_running.class.priority;
-    let extra = units.iter().map(|unit| unit.class.requirements.slots).sum::<u32>() - slots;
+    let extra = slots_of(&units) - slots;
     if extra >= slots + MAX_SHARING_UNITS || !units.iter().any(|unit| unit.is_long()) {
         return None;
     }
@@ -259,9 +297,32 @@ impl SlotState {
             } else {
                 unit.waiting_time = Duration::ZERO;
                 unit.running_time += elapsed;
-                *self.service.entry(unit.lease.root).or_default() += elapsed * unit.class.requirements.slots;
+                let slot_time = elapsed * unit.class.requirements.slots;
+                *self.service.entry(unit.lease.root).or_default() += slot_time;
+                *self.owner_service.entry(unit.class.owner.clone()).or_default() += slot_time;
             }
         }
+        // With many slots, the lag must cover a whole time slice on all of them.
+        let max_lag = MAX_LAG
+            .max(TIME_SLICE * self.units.values().map(|unit| unit.class.requirements.slots).sum::<u32>());
+        let floor =
+            self.owner_service.values().max().map_or(Duration::ZERO, |most| most.saturating_sub(max_lag));
+        self.owner_service.retain(|_, service| {
+            *service = service.saturating_sub(floor);
+            !service.is_zero()
+        });
+    }
+
+    /// Returns each owner's service and its slots among `units`.
+    fn loads(&self, units: &[&ActiveUnit]) -> BTreeMap<String, OwnerLoad> {
+        let mut loads: BTreeMap<String, OwnerLoad> = BTreeMap::new();
+        for (owner, service) in &self.owner_service {
+            loads.entry(owner.clone()).or_default().service = *service;
+        }
+        for unit in units {
+            loads.entry(unit.class.owner.clone()).or_default().slots += unit.class.requirements.slots;
+        }
+        loads
     }
 
     /// Cancels the work units that have been suspended for too long, which releases them.
@@ -272,7 +333,7 @@ impl SlotState {
         self.units.values().filter(is_stalled).for_each(|unit| unit.interrupt.cancel());
     }
 
-    /// Fills the slots in order of priority, service and age, and suspends the remaining work units.
+    /// Fills the slots in order of the owner's service, priority, service and age, and suspends the other work units.
     fn choose_running(&mut self, slots: u32) {
         let floor = self.service.values().max().map_or(Duration::ZERO, |most| most.saturating_sub(MAX_LAG));
         // A resource at the floor is like a new one, so only the others need to be remembered.
@@ -284,8 +345,10 @@ impl SlotState {
             self.service.entry(unit.lease.root).or_insert(floor);
         }
         let mut units: Vec<&ActiveUnit> = self.units.values().collect();
-        units
-            .sort_by_key(|unit| (Reverse(unit.class.priority), self.service[&unit.lease.root], unit.started));
+        units.sort_by_key(|unit| {
+            let owner_service = self.owner_service.get(&unit.class.owner).copied();
+            (owner_service, Reverse(unit.class.priority), self.service[&unit.lease.root], unit.started)
+        });
         let mut taken = 0;
         for unit in units {
             unit.interrupt.set_suspended(taken >= slots);
@@ -411,6 +474,40 @@ mod tests {
             sleep(TIME_SLICE / 2).await;
         }
         assert!((90..=110).contains(&turns), "{turns}");
+    }
+
+    fn start_as(table: &Arc<SlotTable>, owner: &str, root: &str, priority: i32) -> UnitPermit {
+        let mut class = JobClass::default();
+        class.owner = owner.into();
+        class.priority = priority;
+        table.admit(lease(root, 0), Duration::from_secs(20), class).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_owner_with_one_job_gets_as_much_time_as_one_with_many_urgent_ones() {
+        let table = table(1);
+        let _many = ["1", "2", "3", "4", "5"].map(|root| start_as(&table, "a", root, 9));
+        sleep(LONG_UNIT).await;
+        let terms = preemption_terms(&table).unwrap();
+        assert_eq!((terms.min_priority, terms.served_owners["a"]), (i32::MIN, None));
+        let single = start_as(&table, "b", "6", 0);
+        let [share] = shares([&single]).await;
+        assert!((48..=52).contains(&share), "{share}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_owner_can_take_busy_slots_up_to_its_share() {
+        let table = table(4);
+        let _first = ["1", "2", "3", "4"].map(|root| start_as(&table, "a", root, 9));
+        sleep(LONG_UNIT).await;
+        let is_served = || preemption_terms(&table).unwrap().served_owners.contains_key("b");
+        let one = start_as(&table, "b", "5", 0);
+        assert!(!is_served());
+        let two = start_as(&table, "b", "6", 0);
+        assert!(is_served());
+        assert_eq!(shares([&one, &two]).await, [100, 100]);
+        let loads = table.claim_terms(None).unwrap().1.loads;
+        assert!(loads["b"].slots == 2 && loads["b"].service < loads["a"].service);
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@
 use super::{net::TestCluster, *};
 use crate::{
     record::Metadata,
-    resources::{JobRequirements, Requirements, WorkerResources},
+    resources::{JobRequirements, OwnerLoad, Requirements, WorkerResources},
 };
 
 const GIB: u64 = 1 << 30;
@@ -67,7 +67,10 @@ fn a_job_goes_only_to_a_worker_with_its_labels() {
         assert_eq!(claim_roots(net, node, "cpu", 4, worker(&["ssd"], GIB)), []);
         assert_eq!(claim_roots(net, node, "gpu", 1, worker(&["gpu", "ssd"], GIB)), [labeled]);
         let classes: Vec<&JobClass> = net.extensions[&net.tickets].classes.values().collect();
-        assert_eq!(classes, [&JobClass { requirements: needs(&["gpu"], 1, 0), priority: 5 }]);
+        assert_eq!(
+            classes,
+            [&JobClass { requirements: needs(&["gpu"], 1, 0), priority: 5, ..JobClass::default() }]
+        );
     });
 }
 
@@ -265,4 +268,54 @@ proptest! {
         }
         prop_assert!(classes.keys().all(|id| !net.nodes[&1].is_unfinished(*id)));
     }
+}
+
+/// Like [`submit`], for a training of `owner` with many work units.
+fn submit_as(net: &mut TestCluster, owner: &str, priority: i32, declared: Requirements) -> Digest {
+    let extension = Extension { owner: Some(owner.into()), ..Extension::default() };
+    let mut training = Training { priority, ..training(&[SINGLE_UNIT], net.tickets) };
+    training.spec.prepare.units = 99;
+    let name = Some(Metadata::requirements_name(&JobRequirements::new(declared)));
+    let ticket = net.send_extended(1, Request::Create { body: Body::Training(training), name }, extension);
+    let response = net.replies.remove(&ticket);
+    let Some(Response::Created { id, .. }) = response else { panic!("{response:?}") };
+    id
+}
+
+/// Returns the claim extension of a worker on which `owner` is a second ahead.
+fn used_by(owner: &str) -> Extension {
+    let load = OwnerLoad { slots: 0, service: core::time::Duration::from_secs(1) };
+    Extension { loads: [(owner.into(), load)].into(), ..worker(&[], GIB) }
+}
+
+#[test]
+fn more_jobs_and_a_higher_priority_give_an_owner_no_more_slots() {
+    from_both_nodes(|net, node| {
+        let many = [5, 5, 5, 9].map(|priority| submit_as(net, "a", priority, Requirements::default()));
+        let single = submit_as(net, "b", 0, Requirements::default());
+        for expected in [many[3], single, many[3], single] {
+            assert_eq!(claim_roots(net, node, "idle", 4, worker(&[], GIB)), [expected]);
+        }
+        for _ in 0..2 {
+            assert_eq!(claim_roots(net, node, "used", 4, used_by("a")), [single]);
+        }
+        let mut terms = Preemption::new(i32::MIN, Vec::new());
+        terms.served_owners.insert("a".into(), Some(10));
+        let busy = Extension { preemption: Some(terms), ..used_by("b") };
+        assert_eq!(claim_roots(net, node, "busy", 1, busy), [single]);
+        net.request(1, Request::Cancel { id: single });
+        assert_eq!(claim_roots(net, node, "used", 4, used_by("a")), [many[3]; 4], "no slot stays idle");
+    });
+}
+
+#[test]
+fn a_reservation_yields_to_an_owner_that_has_had_less_time_and_not_to_its_priority() {
+    from_both_nodes(|net, node| {
+        submit_as(net, "a", 0, needs(&[], 4, 0));
+        let small = submit_as(net, "b", 9, Requirements::default());
+        assert_eq!(claim_roots(net, node, "w", 1, used_by("b")), [small]);
+        net.advance(2);
+        assert_eq!(claim_roots(net, node, "w", 1, used_by("b")), []);
+        assert_eq!(claim_roots(net, node, "w", 1, used_by("a")), [small]);
+    });
 }
