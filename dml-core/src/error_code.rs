@@ -102,6 +102,9 @@ error_codes! {
     "Authentication and authorization errors" {
         NoToken "no-token" [401] "The cluster requires a token or a client certificate."
         UnknownToken "unknown-token" [401, 403] "The token is unknown, revoked or expired."
+        LoginFailed "login-failed" [401] "A [sign-in](../operations/sso.md) has expired or was refused. Start it again."
+        ProviderUnavailable "provider-unavailable" [503]
+            "The [identity provider](../operations/sso.md#key-rotation-and-outages) does not respond, or is misconfigured."
         Revoked "revoked" [403] "The client certificate is revoked."
         OutOfScope "out-of-scope" [403] "The token's scope does not permit this request."
         NoAdministrator "no-administrator" [403]

@@ -15,7 +15,7 @@ pub mod worker;
 /// HTTP between nodes: peers, the server, TLS identity and the cluster handshake. Also clients for other servers.
 pub mod transport {
     pub use dml_net_client::source;
-    pub use dml_net_transport::{handshake, identity, peer, s3, server};
+    pub use dml_net_transport::{handshake, identity, oidc, peer, s3, server};
 }
 
 pub use dml_net_client::{autoscale, client, link};

@@ -7,7 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::crypto::{GetRandomFailed, ring::default_provider};
 
-/// A token secret: `dml_` followed by 64 random hexadecimal digits. It never appears in logs or errors.
+/// A token secret: `dml_` followed by 64 random hexadecimal digits, or a token of the cluster's identity provider. It
+/// never appears in logs or errors.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
@@ -18,12 +19,39 @@ const PREFIX: &str = "dml_";
 /// Number of hexadecimal digits after the prefix.
 const DIGITS: usize = 64;
 
+/// The start of a deployment token, which leaves 192 random bits. Any client can send it, since it has the usual format.
+const DEPLOYMENT_PREFIX: &str = "dml_dddddddddddddddd";
+
 impl Secret {
+    /// The maximum length of an identity provider's token, in bytes.
+    pub const MAX_BYTES: usize = 15_000;
+
     /// Generates a secret with a cryptographically secure RNG.
     pub fn random() -> Result<Self, GetRandomFailed> {
         let mut bytes = [0; DIGITS / 2];
         default_provider().secure_random.fill(&mut bytes)?;
         Ok(Self(bytes.iter().fold(PREFIX.into(), |text, byte| text + &format!("{byte:02x}"))))
+    }
+
+    /// Generates the secret of a deployment token.
+    #[doc(hidden)]
+    pub fn random_for_deployments() -> Result<Self, GetRandomFailed> {
+        let Self(random) = Self::random()?;
+        Ok(Self([DEPLOYMENT_PREFIX, &random[DEPLOYMENT_PREFIX.len()..]].concat()))
+    }
+
+    /// Returns the text whose digest the cluster stores, if this is a deployment token.
+    ///
+    /// That text is not a valid secret. A node that does not know about deployment tokens therefore finds no record
+    /// for one, whatever a client sends, and cannot mistake it for an unrestricted token.
+    #[doc(hidden)]
+    pub fn deployment_key(&self) -> Option<String> {
+        self.0.starts_with(DEPLOYMENT_PREFIX).then(|| format!("deployments:{}", self.0))
+    }
+
+    /// Returns `true` for a token of an identity provider, and `false` for one that the cluster issued.
+    pub fn is_external(&self) -> bool {
+        !self.0.starts_with(PREFIX)
     }
 
     /// Parses an `Authorization` header: either `Bearer SECRET`, or Basic authentication with the secret as the
@@ -51,13 +79,20 @@ impl fmt::Debug for Secret {
 
 /// The error for a string that is not a valid token secret. It omits the input, which may be sensitive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a token is {PREFIX} followed by {DIGITS} hexadecimal digits, as printed by `dml token add`")]
+#[error(
+    "a token is {PREFIX} followed by {DIGITS} hexadecimal digits, as printed by `dml token add`, or a JWT of up to 15,000 bytes"
+)]
 pub struct ParseSecretError;
 
 impl FromStr for Secret {
     type Err = ParseSecretError;
 
     fn from_str(text: &str) -> Result<Self, ParseSecretError> {
+        if !text.starts_with(PREFIX) {
+            let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~+@".contains(&byte));
+            let is_jwt = is_plain && text.len() <= Self::MAX_BYTES && text.split('.').count() >= 3;
+            return is_jwt.then(|| Self(text.into())).ok_or(ParseSecretError);
+        }
         let digits =
             text.strip_prefix(PREFIX).filter(|digits| digits.len() == DIGITS).ok_or(ParseSecretError)?;
         let is_lower_hex = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
@@ -85,6 +120,15 @@ mod tests {
         let invalid =
             [token.clone(), "Bearer".into(), "Basic ?".into(), encoded(token.clone()), encoded("a:b".into())];
         assert!(invalid.iter().all(|header| Secret::from_authorization(header).is_none()));
+    }
+
+    #[test]
+    fn the_stored_key_of_a_deployment_token_is_stable_and_cannot_be_presented() {
+        let text = format!("dml_{}{}", "d".repeat(16), "0".repeat(48));
+        let key = text.parse::<Secret>().unwrap().deployment_key().unwrap();
+        assert_eq!(key, format!("deployments:{text}"));
+        assert_eq!(key.parse::<Secret>(), Err(ParseSecretError));
+        assert_eq!(Secret::random().unwrap().deployment_key(), None);
     }
 
     #[test]

@@ -11,6 +11,7 @@ pub mod external;
 pub mod gzip;
 pub mod handshake;
 pub mod identity;
+pub mod oidc;
 pub mod peer;
 #[doc(hidden)]
 pub mod proxy;

@@ -14,6 +14,7 @@ mod ledger;
 mod level;
 #[cfg(feature = "compute")]
 mod lineage;
+mod login;
 mod max_failed;
 #[cfg(feature = "compute")]
 mod model;
@@ -79,6 +80,7 @@ pub use ledger::{
 pub use level::{LevelView, NodeLevel};
 #[cfg(feature = "compute")]
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
+pub use login::{LoginView, NewSession, SessionView, UserView};
 pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};
