@@ -32,8 +32,6 @@ const FILE: &str = "records.redb";
 const NEW_FILE: &str = "records.redb.new";
 /// Records are read only at startup, so the cache needs to hold little more than the pages that a checkpoint changes.
 const CACHE_BYTES: usize = 2 << 20;
-/// The number of rows that a scan holds in memory.
-const SCAN_BATCH_ROWS: usize = 256;
 /// Map from row number to the concatenation of ID, checksum and value.
 const RECORDS: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("records by number");
 /// Map from ID to checksum and value: the layout of formats 1 and 2.
@@ -93,7 +91,7 @@ impl RecordTable {
 
     /// Visits all records in row order, after verifying their checksums.
     pub(crate) fn visit_records(&self, visit: &mut dyn FnMut(Digest, &[u8])) -> Result<(), StoreError> {
-        // Lock before scanning, so that no checkpoint runs between two batches or makes the rebuilt index stale.
+        // Lock before scanning, so that a concurrent checkpoint cannot make the rebuilt index stale.
         let mut cached_index = self.lock_index();
         let index = self.scan(|id, stored| {
             visit(id, &self.verify_value(id.as_bytes(), stored)?);
@@ -109,26 +107,26 @@ impl RecordTable {
         mut visit: impl FnMut(Digest, &[u8]) -> Result<(), StoreError>,
     ) -> Result<RowIndex, StoreError> {
         let mut index = RowIndex::default();
-        loop {
-            // `visit` runs outside this operation, which may be repeated.
-            let rows = self.with_database(|database| {
-                let table = database.begin_read()?.open_table(RECORDS)?;
-                let mut rows = Vec::new();
-                for entry in table.range(index.next_row..)?.take(SCAN_BATCH_ROWS) {
-                    let (row, value) = entry?;
-                    let (id, stored) = value.value().split_first_chunk().ok_or_else(truncated_record)?;
-                    rows.push((row.value(), Digest::from_bytes(*id), stored.to_vec()));
+        // A repeated operation continues after the rows that have been visited.
+        let mut visited = 0;
+        let outcome = self.with_database(|database| {
+            let table = database.begin_read()?.open_table(RECORDS)?;
+            for (position, entry) in table.iter()?.enumerate() {
+                let (row, value) = entry?;
+                if position < visited {
+                    continue;
                 }
-                Ok(rows)
-            })?;
-            if rows.is_empty() {
-                return Ok(index);
+                visited = position + 1;
+                let (id, stored) = value.value().split_first_chunk().ok_or_else(truncated_record)?;
+                let id = Digest::from_bytes(*id);
+                index.insert(id, row.value());
+                if let Err(error) = visit(id, stored) {
+                    return Ok(Err(error));
+                }
             }
-            for (row, id, stored) in rows {
-                index.insert(id, row);
-                visit(id, &stored)?;
-            }
-        }
+            Ok(Ok(()))
+        })?;
+        outcome.map(|()| index)
     }
 
     fn lock_index(&self) -> MutexGuard<'_, Option<RowIndex>> {
@@ -182,7 +180,7 @@ impl RecordTable {
     /// by the next operation, so recovering from a full disk needs no restart.
     fn with_database<T>(
         &self,
-        operation: impl Fn(&Database) -> Result<T, redb::Error>,
+        mut operation: impl FnMut(&Database) -> Result<T, redb::Error>,
     ) -> Result<T, StoreError> {
         let mut retries = 3;
         loop {
