@@ -121,6 +121,9 @@ pub(crate) mod member {
 
 pub(crate) mod node {
     #[doc(hidden)]
+    #[deprecated(since = "0.3.0", note = "a resource may have any number of names")]
+    pub const MAX_NAMES: usize = 64;
+    #[doc(hidden)]
     #[deprecated(since = "0.2.0", note = "renamed to `Envelope`")]
     pub type Letter = crate::node::Envelope;
     #[doc(hidden)]

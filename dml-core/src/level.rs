@@ -75,6 +75,10 @@ pub enum Feature {
     CheckAndCompare,
     /// Reruns, and the record of a workflow's finished intervals.
     Reruns,
+    /// Records that drop replaced metadata, overridden edits and old removed names.
+    CompactedNames,
+    /// Names in the ledger with more than 64 aliases.
+    ManyAliases,
     /// The local dates of a run's interval.
     LocalDates,
     /// Feature sets of format 2, which has revised SQL functions.
@@ -99,6 +103,8 @@ impl Feature {
             | Self::EmptyTables
             | Self::CheckAndCompare
             | Self::Reruns
+            | Self::CompactedNames
+            | Self::ManyAliases
             | Self::LocalDates
             | Self::FeatureSet2
             | Self::Isolation
@@ -119,6 +125,8 @@ impl fmt::Display for Feature {
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
             Self::Reruns => "reruns",
+            Self::CompactedNames => "compacted names",
+            Self::ManyAliases => "more than 64 aliases",
             Self::Isolation => "isolated owners",
             Self::RunOutcomes => "counts of the outcomes of runs",
             Self::Quotas => "quotas",

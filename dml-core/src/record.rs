@@ -1,5 +1,6 @@
 //! Records: the CRDTs that db nodes store and replicate, each keyed by the ID of what it describes.
 
+mod compaction;
 mod names;
 mod owner;
 mod prefix;

@@ -22,7 +22,7 @@ use crate::{
     ledger::{Actor, Stamp},
     merge::Merge,
     parent::{self, Parent},
-    record::{Body, Metadata, Names, Record, RecordKind},
+    record::{Body, Metadata, Record, RecordKind},
     routing::ReplicaState,
     schedule::SchedulingParams,
     study::Study,
@@ -30,15 +30,8 @@ use crate::{
 };
 use archive::Archives;
 
-/// The maximum number of names per resource.
-pub const MAX_NAMES: usize = 64;
-
-/// The maximum number of name entries per resource, including removed names. It allows a new name every day
-/// for several years.
-const MAX_NAME_ENTRIES: usize = 4096;
-
-/// The maximum size of a resource's annotations, including replaced values.
-const MAX_ANNOTATION_BYTES: usize = 256 << 10;
+/// The maximum size of one name, which may hold metadata or an edit.
+const MAX_NAME_BYTES: usize = 256 << 10;
 
 /// Records and their indices. All changes go through methods such as [`Catalog::put`], which keep the indices
 /// consistent.
@@ -354,12 +347,6 @@ fn names(record: &Record) -> impl Iterator<Item = &str> {
     record.names.0.keys().map(String::as_str).filter(is_name)
 }
 
-fn has_too_many_names(names: &Names) -> bool {
-    names.all().count() > MAX_NAMES
-        || names.0.len() > MAX_NAME_ENTRIES
-        || names.metadata().bytes() > MAX_ANNOTATION_BYTES
-}
-
 /// Clears the progress and the cancellation count of a submitted body, which a creation must not set.
 fn reset_state(body: Body) -> Body {
     match body {
@@ -373,6 +360,9 @@ fn reset_state(body: Body) -> Body {
 /// Handlers for the requests that modify records.
 impl Node {
     pub(super) fn create(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
+        if name.as_ref().is_some_and(|name| name.len() > MAX_NAME_BYTES) {
+            return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
+        }
         if let Some(edit) = name.as_deref().filter(|name| Metadata::is_edit(name)) {
             return self.add_edit(ticket, &body, edit, time_ms);
         }
@@ -418,15 +408,12 @@ impl Node {
             None => record,
         };
         self.adopt_prefix(ticket, &mut merged.names, time_ms);
-        let mut is_named = false;
         if let Some(name) = name.filter(|name| !name.is_empty()) {
-            is_named = merged.names.assigned_at(&name).is_none();
+            let time_ms = time_ms.max(merged.names.earliest_assignment());
             let at = self.assignment_time(id, kind, merged.owner(), &name, time_ms);
             merged.names.assign(name, at);
         }
-        if is_named && has_too_many_names(&merged.names) {
-            return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
-        }
+        self.compact_names(&id, &mut merged.names);
         if let Some(body) = &mut merged.body
             && Parent::of(body).is_some_and(Parent::is_cancelled)
         {
@@ -455,9 +442,7 @@ impl Node {
         // Without its own entry, the creation time would be that of the first edit.
         names.0.insert(String::new(), names.created_ms());
         names.assign(edit.into(), time_ms);
-        if has_too_many_names(&names) {
-            return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
-        }
+        self.compact_names(&root, &mut names);
         self.catalog.update(id, |record| record.names = names);
         self.on_record_changed(id);
         self.respond_when_replicated(ticket, Response::Done, id);

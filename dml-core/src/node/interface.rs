@@ -487,8 +487,8 @@ pub enum Refusal {
         "the request has more folds, models or work units than a db node can schedule: split it into smaller requests"
     )]
     TooManyUnits,
-    /// The resource has reached the limit on names.
-    #[error("the resource has too many names: use one of its existing names")]
+    /// One entry of metadata is too large, or the resource has reached a limit of a db node below feature level 3.
+    #[error("the resource has too many names or too much metadata: upgrade every db node, or send less")]
     TooManyNames,
 }
 

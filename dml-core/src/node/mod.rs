@@ -20,6 +20,7 @@ mod isolation;
 mod jobs;
 mod journal;
 mod matching;
+mod name_compaction;
 mod name_index;
 mod offers;
 mod outbox;
@@ -48,7 +49,6 @@ use alloc::{
 use core::time::Duration;
 
 pub use bucket::PrefixRef;
-pub use catalog::MAX_NAMES;
 pub use extension::{Extended, Extension, JobClass, Preemption};
 pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,

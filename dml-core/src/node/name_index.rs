@@ -53,13 +53,16 @@ pub struct NameDigests {
     life: u64,
     /// Each name with the time of its assignment and whether that was removed, in the order of the keys.
     names: Vec<(NameKey, u64, bool)>,
+    /// The time before which an assignment that is not among `names` has been removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    horizon: Option<u64>,
 }
 
 impl NameDigests {
     /// Returns `None` for a live resource that never had a name.
     pub(super) fn of(root: Digest, record: &Record) -> Option<Self> {
         let Some(body) = &record.body else {
-            return Some(Self { root, life: record.life, names: Vec::new() });
+            return Some(Self { root, life: record.life, names: Vec::new(), horizon: None });
         };
         let created = record.names.created_ms();
         let entry = |(name, at): (&str, u64)| {
@@ -71,7 +74,11 @@ impl NameDigests {
         };
         let mut names: Vec<_> = record.names.history().map(entry).collect();
         names.sort_unstable();
-        (!names.is_empty()).then_some(Self { root, life: record.life, names })
+        (!names.is_empty()).then_some(Self { root, life: record.life, names, horizon: record.names.horizon() })
+    }
+
+    fn has_forgotten(&self, &(key, at, _): &(NameKey, u64, bool)) -> bool {
+        Some(at) < self.horizon && self.names.binary_search_by_key(&key, |(key, ..)| *key).is_err()
     }
 
     fn assigned(&self) -> impl Iterator<Item = (NameKey, Bearer)> {
@@ -96,7 +103,10 @@ impl NameIndex {
             Some(old) if old.life > new.life => return,
             Some(old) if *old == new => return self.changed.extend(new.assigned().map(|(key, _)| key)),
             Some(old) if old.life == new.life => {
-                new.names.extend(&old.names);
+                let kept: Vec<_> = old.names.iter().copied().filter(|name| !new.has_forgotten(name)).collect();
+                new.names.retain(|name| !old.has_forgotten(name));
+                new.names.extend(kept);
+                new.horizon = new.horizon.max(old.horizon);
                 new.names.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.cmp(a)));
                 new.names.dedup_by_key(|(key, ..)| *key);
             }

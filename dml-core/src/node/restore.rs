@@ -26,12 +26,18 @@ impl Node {
         }
         saved.v = record::VERSION;
         saved.names.clear_prefixes();
+        saved.names.clear_horizon();
         let old = self.catalog.get(&root);
         let new = old.is_none_or(|old| old.body.is_none());
         let mut merged = match old {
             // The cluster's own cancellations and progress are more recent.
             Some(old) if !new => {
                 let mut merged = old.clone();
+                // Saved names may lie before the horizon, so only a new generation can give them their own times.
+                if old.names.horizon().is_some_and(|horizon| horizon > 0) {
+                    merged.life += 2;
+                    merged.names.clear_horizon();
+                }
                 merged.names.merge(saved.names.clone());
                 // A name that has been removed since returns too.
                 saved.names.all().for_each(|name| merged.names.assign(name.into(), 0));
@@ -45,8 +51,16 @@ impl Node {
             None => Record { life: 1, ..saved },
         };
         self.adopt_prefix(ticket, &mut merged.names, time_ms);
+        if merged.names.horizon().is_some() {
+            merged.names.compact();
+        }
         let life = merged.life;
+        let is_new_generation = old.is_some_and(|old| old.life < life);
         self.catalog.put(root, merged);
+        if is_new_generation {
+            // The other holders drop their jobs with the earlier generation.
+            self.catalog.resource_records(root).into_iter().for_each(|id| self.add_pending_delta(id, None));
+        }
         let mut changed = BTreeSet::from([root]);
         for child in records {
             if let Some(id) =

@@ -14,7 +14,7 @@ use crate::merge::{self, Merge};
 /// - The empty key holds the creation time and is not a name.
 /// - A name that starts with `!` can be looked up, but is hidden.
 /// - `!-NAME` marks `NAME` as removed, and holds the time of the assignment that was removed. `NAME` itself stays in
-///   the map, because a merge with a stale replica would restore it.
+///   the map until a db node compacts it, because a merge with a stale replica would restore it.
 /// - Other hidden names hold the [metadata](Self::metadata). Nodes that predate it replicate them like any name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -46,7 +46,7 @@ impl Names {
     /// Returns each visible name that the resource has or had, with the time of its latest assignment.
     pub(crate) fn history(&self) -> impl Iterator<Item = (&str, u64)> {
         let entries = self.0.iter().map(|(name, at)| (name.as_str(), *at));
-        entries.filter(|(name, _)| !name.is_empty() && !name.starts_with('!'))
+        entries.filter(|(name, _)| is_visible(name))
     }
 
     /// Returns the time of the latest assignment of `name` that was removed.
@@ -69,16 +69,9 @@ impl Names {
         }
         has_other
     }
-}
 
-/// Returns the key that marks `name` as removed.
-fn removal_key(name: &str) -> String {
-    format!("!-{name}")
-}
-
-impl Merge for Names {
-    /// Takes the union of the names, keeping the latest assignment time of each and the earliest creation time.
-    fn merge(&mut self, other: Self) -> bool {
+    /// Adds the entries of `other`, keeping the latest assignment time of each name and the earliest creation time.
+    pub(super) fn union(&mut self, other: Self) -> bool {
         let mut changed = false;
         for (name, at) in other.0 {
             changed |= match self.0.get_mut(&name) {
@@ -88,6 +81,30 @@ impl Merge for Names {
             };
         }
         changed
+    }
+}
+
+pub(super) fn is_visible(name: &str) -> bool {
+    !name.is_empty() && !name.starts_with('!')
+}
+
+/// Returns the key that marks `name` as removed.
+fn removal_key(name: &str) -> String {
+    format!("!-{name}")
+}
+
+/// The inverse of [`removal_key`].
+pub(super) fn removed_name(key: &str) -> Option<&str> {
+    key.strip_prefix("!-")
+}
+
+impl Merge for Names {
+    /// Takes the union of the names, without the entries that compaction has dropped.
+    fn merge(&mut self, other: Self) -> bool {
+        match self.horizon().or(other.horizon()) {
+            Some(_) if !other.0.is_empty() => self.merge_compacted(&other),
+            Some(_) | None => self.union(other),
+        }
     }
 }
 

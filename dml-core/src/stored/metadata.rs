@@ -1,6 +1,6 @@
 //! The metadata of a resource, which is stored among its names as annotations of the form `!@KEY=VALUE`.
 
-use alloc::{format, string::String};
+use alloc::{format, string::String, vec::Vec};
 use core::ops::Bound;
 
 use serde::{Serialize, de::DeserializeOwned};
@@ -15,6 +15,9 @@ const FORMATS: &str = "formats";
 const REQUIREMENTS: &str = "requires";
 const INPUTS: &str = "inputs";
 const OWNER: &str = "owner";
+
+/// The keys whose replaced values compaction drops.
+const REGISTERS: [&str; 4] = [NOTES, FORMATS, REQUIREMENTS, INPUTS];
 
 // All values of these keys apply.
 const EDIT: &str = "edit";
@@ -121,6 +124,18 @@ impl<'a> Metadata<'a> {
     /// Returns the total size of all annotations, including replaced values.
     pub(crate) fn bytes(self) -> usize {
         self.0.0.keys().filter(|name| Self::is_annotation(name)).map(String::len).sum()
+    }
+
+    /// Returns the names that store replaced values and overridden edits.
+    pub(crate) fn superseded(self) -> Vec<String> {
+        let overridden = super::edit::overridden(self.edits());
+        let mut superseded: Vec<String> = overridden.into_iter().map(Self::edit_name).collect();
+        for key in REGISTERS {
+            let Some(latest) = self.latest(key) else { continue };
+            let is_replaced = |name: &&String| value_of(name, key).is_some_and(|value| value != latest);
+            superseded.extend(self.0.0.keys().filter(is_replaced).cloned());
+        }
+        superseded
     }
 
     pub(crate) fn latest(self, key: &str) -> Option<&'a str> {

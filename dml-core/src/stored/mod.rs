@@ -2,6 +2,7 @@
 //!
 //! Several of these encodings are hashed into IDs, so none may change. Other modules use only the typed views.
 
+mod edit;
 mod job;
 mod metadata;
 mod params;

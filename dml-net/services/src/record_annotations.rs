@@ -1,7 +1,8 @@
 //! The description and tags of datasets, trainings, studies, models and predictions.
 //!
-//! A record holds them as a grow-only set of [edits](Metadata::edits). Each has a Lamport timestamp, so an edit overrides
-//! those that its author had seen, whatever the clocks say. Concurrent edits of different tags both take effect.
+//! A record holds them as a set of [edits](Metadata::edits). Each has a Lamport timestamp, so an edit overrides
+//! those that its author had seen, whatever the clocks say. Concurrent edits of different tags both take effect. Db nodes
+//! drop the edits that later ones override.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +12,11 @@ use dml_core::{
     record::{Metadata, Names},
 };
 use dml_net_protocol::{
-    format::size,
     literal,
     problem::Problem,
     view::{Annotated, AnnotationChange, Annotations},
 };
 use serde::{Deserialize, Serialize};
-
-/// Maximum number of edits of a record. Together with [`MAX_EDIT_BYTES`], it leaves half of the record's capacity to
-/// names and other annotations.
-const MAX_EDITS: usize = 2048;
-
-/// Maximum size of all edits of a record.
-const MAX_EDIT_BYTES: usize = 128 << 10;
 
 #[derive(Serialize, Deserialize)]
 struct Edit {
@@ -62,15 +55,6 @@ pub(super) fn next_edit(names: &Names, mut change: AnnotationChange) -> Result<O
 
     let sequence = edits(names).last().map_or(0, |last| last.sequence.saturating_add(1));
     let edit = serde_json::to_string(&Edit { sequence, change }).expect("tags have string keys");
-    let stored_bytes: usize = names.metadata().edits().map(str::len).sum();
-    if names.metadata().edits().count() >= MAX_EDITS || stored_bytes + edit.len() > MAX_EDIT_BYTES {
-        let detail = format!(
-            "all changes to a resource's description and tags are limited to {MAX_EDITS} requests and {}, \
-             and this one was not saved: shorten it, or keep the text in a file",
-            size(MAX_EDIT_BYTES as u64)
-        );
-        return Err(Problem::of(ErrorCode::BadField, detail));
-    }
     Ok(Some(Metadata::edit_name(&edit)))
 }
 

@@ -59,7 +59,7 @@ fn create_ignores_progress_and_checks_dependencies() {
 }
 
 #[test]
-fn names_are_optional_and_limited() {
+fn names_are_optional_and_limited_in_size() {
     let mut fixture = TestNode::new();
     let create = |name: Option<String>| Request::Create { body: Body::Dataset(sample_dataset(0)), name };
     fixture.request(create(None));
@@ -68,21 +68,8 @@ fn names_are_optional_and_limited() {
         1000
     );
     fixture.request(create(Some(String::new())));
-    (0..MAX_NAMES).for_each(|n| drop(fixture.request(create(Some(format!("name {n}"))))));
-    assert_eq!(fixture.refusal(create(Some("one more".into()))), Refusal::TooManyNames);
-    assert!(matches!(
-        fixture.request(create(Some("name 1".into()))),
-        Some(Response::Created { new: false, .. })
-    ));
-    // Replacing a name does not increase the count.
-    for day in 0..100 {
-        let old = if day == 0 { "name 0".into() } else { format!("day {}", day - 1) };
-        fixture.request(Request::Delete { id: sample_dataset(0).id(), name: Some(old) });
-        let created = fixture.request(create(Some(format!("day {day}"))));
-        assert!(matches!(created, Some(Response::Created { .. })), "day {day}");
-    }
-    // Restoring a removed name does increase it.
-    assert_eq!(fixture.refusal(create(Some("name 0".into()))), Refusal::TooManyNames);
+    assert_eq!(fixture.node.record(&sample_dataset(0).id()).unwrap().names.latest(), None);
+    assert_eq!(fixture.refusal(create(Some("x".repeat(257 << 10)))), Refusal::TooManyNames);
 }
 
 #[test]
