@@ -221,6 +221,11 @@ impl Ledger {
         Ok(number.unwrap_or(0))
     }
 
+    /// Returns the limit on the aliases of a name. After the barrier, only the quota limits them.
+    fn max_aliases(&self) -> usize {
+        if self.level() < Feature::ManyAliases.level() { MAX_ITEMS } else { usize::MAX }
+    }
+
     fn set_alias(&mut self, key: &Key, alias: &str, expect: Option<u64>, step: AliasMove) -> Outcome {
         let entry = self.entry(key)?;
         let current = entry.header.aliases.get(alias).and_then(|alias| alias.version);
@@ -239,11 +244,12 @@ impl Ledger {
         if step.version == current {
             return Ok(target);
         }
+        let max_aliases = self.max_aliases();
         self.update_header(key, |header| {
             if !header.aliases.contains_key(alias) && header.aliases.len() >= MAX_ITEMS {
                 // Removed aliases are kept only for their history, so they make way for new ones.
                 header.aliases.retain(|_, alias| alias.version.is_some());
-                if header.aliases.len() >= MAX_ITEMS {
+                if header.aliases.len() >= max_aliases {
                     return Err(Rejection::TooMany);
                 }
             }
@@ -297,6 +303,7 @@ impl Ledger {
         version.content.as_ref().map_or(Ok(()), |content| self.check_content(content))?;
         let is_new = self.entry(key).is_err();
         self.insert(key, version.clone());
+        let max_aliases = self.max_aliases();
         self.update_header(key, |header| {
             header.last_number = header.last_number.max(saved.last_number);
             // An existing name has newer settings than the backup. In particular, revoked readers stay revoked.
@@ -306,7 +313,7 @@ impl Ledger {
             }
             for (name, alias) in &saved.aliases {
                 let belongs_here = alias.version.map_or(is_new, |target| target == version.number);
-                if belongs_here && header.aliases.len() < MAX_ITEMS {
+                if belongs_here && header.aliases.len() < max_aliases {
                     header.aliases.entry(name.clone()).or_insert_with(|| alias.clone());
                 }
             }

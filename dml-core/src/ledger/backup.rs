@@ -48,7 +48,7 @@ impl SavedItem {
                 versions
                     .into_iter()
                     .rev()
-                    .map(|version| SavedState::Versions(header.clone(), vec![version]))
+                    .map(|version| SavedState::Versions(header.for_version(version.number), vec![version]))
                     .collect()
             }
             SavedState::Workflow(mut workflow) => {

@@ -257,6 +257,9 @@ impl Operation {
         if let Self::Workflow(change) = self {
             return change.level();
         }
+        if matches!(self, Self::Restore { header, .. } if header.aliases.len() > super::entry::MAX_ITEMS) {
+            return Feature::ManyAliases.level();
+        }
         if let Self::Import(_) = self { Feature::Restore.level() } else { FeatureLevel::UNSTATED }
     }
 

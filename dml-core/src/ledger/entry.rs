@@ -16,7 +16,7 @@ use super::{
 /// The reader that stands for all owners.
 pub const EVERYONE: &str = "*";
 
-/// The maximum number of tags, of aliases and of readers.
+/// The maximum number of tags and of readers, and that of aliases before [`ManyAliases`](crate::Feature::ManyAliases).
 pub(super) const MAX_ITEMS: usize = 64;
 
 /// The number of moves that an alias remembers.
@@ -217,6 +217,20 @@ impl Header {
         self.aliases.iter().filter_map(|(name, alias)| Some((name.as_str(), alias.version?)))
     }
 
+    /// Returns the copy that accompanies one of many versions. If there are many aliases too, it lacks those of other versions.
+    pub(super) fn for_version(&self, number: u64) -> Self {
+        let is_needed = |(_, alias): &(&String, &Alias)| {
+            self.aliases.len() <= MAX_ITEMS || alias.version.is_none_or(|target| target == number)
+        };
+        let aliases = self.aliases.iter().filter(is_needed);
+        Self {
+            last_number: self.last_number,
+            annotations: self.annotations.clone(),
+            aliases: aliases.map(|(name, alias)| (name.clone(), alias.clone())).collect(),
+            readers: self.readers.clone(),
+        }
+    }
+
     /// Returns a copy in which aliases have no history.
     pub(super) fn without_history(&self) -> Self {
         let current = |(name, version): (&str, u64)| {
@@ -231,7 +245,7 @@ impl Header {
     }
 
     pub(super) fn check(&self) -> Result<(), InvalidInput> {
-        if self.aliases.len().max(self.readers.len()) > MAX_ITEMS {
+        if self.readers.len() > MAX_ITEMS {
             return Err(InvalidInput::TooMany);
         }
         if !is_version_number(self.last_number) || !self.aliases.values().all(Alias::is_valid) {

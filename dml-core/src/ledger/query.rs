@@ -110,7 +110,7 @@ pub struct Item {
     pub version: Version,
     /// Set if no later version exists.
     pub is_newest: bool,
-    /// The name's aliases, annotations and readers.
+    /// The name's aliases, annotations and readers. Of more than 64 aliases, an earlier version has only its own.
     pub header: Header,
 }
 
@@ -251,6 +251,10 @@ impl Ledger {
 
 fn item(key: &Key, entry: &Entry, version: &Version, history: bool) -> Item {
     let is_newest = entry.versions.last().is_some_and(|newest| newest.number == version.number);
-    let header = if history && is_newest { entry.header.clone() } else { entry.header.without_history() };
+    let header = match (is_newest, history) {
+        (true, true) => entry.header.clone(),
+        (true, false) => entry.header.without_history(),
+        (false, _) => entry.header.for_version(version.number).without_history(),
+    };
     Item { key: key.clone(), version: version.clone(), is_newest, header }
 }

@@ -280,6 +280,29 @@ fn run_numbered(harness: &mut Harness, (kind, name, number): (u8, u8, u64)) {
     }
 }
 
+#[test]
+fn aliases_are_unlimited_after_the_barrier_and_survive_a_restore() {
+    let barrier = Batch { barrier: Some(FeatureLevel::CURRENT), ..Batch::new(0, u64::MAX, Vec::new()) };
+    let mut original = Harness::new();
+    for day in 1..=100 {
+        let alias = || Operation::SetAlias { alias: format!("day-{day}"), version: Some(day), expect: None };
+        assert_eq!(original.put("f", None), Ok(day));
+        if day == 65 {
+            assert_eq!(original.run("f", alias()), Err(Rejection::TooMany), "as an earlier replica decides");
+            original.ledger.apply(&barrier);
+        }
+        assert_eq!(original.run("f", alias()), Ok(day));
+    }
+    let mut restored = Harness { actor: Actor::new("a", "laptop", true), ..Harness::new() };
+    restored.ledger.apply(&barrier);
+    for part in original.ledger.export(&original.actor).into_iter().flat_map(SavedItem::into_parts) {
+        restored.run("f", Operation::Import(part.state)).unwrap();
+    }
+    for day in 1..=100 {
+        assert_eq!(restored.get("f", &format!("day-{day}")), Ok(day));
+    }
+}
+
 proptest! {
     #[test]
     fn snapshots_and_backups_reproduce_the_state(steps in prop::collection::vec((0u8..11, 0u8..2, 0u64..5), 0..60)) {
