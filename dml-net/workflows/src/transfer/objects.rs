@@ -25,9 +25,6 @@ use crate::{connection::Bucket, context::StepContext, step::StepError};
 /// The `x-amz-meta-dml-export` metadata key, which holds the idempotency key of the export that wrote an object.
 const EXPORT_METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("dml-export"));
 
-/// Maximum number of keys that a sensor looks at in one poll.
-const MAX_LISTED_KEYS: usize = 100_000;
-
 /// Returns `true` below a directory such as `_temporary`, which a table's reader skips too.
 fn is_in_hidden_directory(name: &str) -> bool {
     name.rsplit('/').skip(1).any(|directory| directory.starts_with(['.', '_']) && !directory.contains('='))
@@ -77,16 +74,10 @@ impl Location<'_, Bucket> {
             return Ok(self.head().await?.map(|object| object.meta));
         }
         let url = literal!(S3Url { bucket: self.target.name.clone(), path: self.key()? });
-        let mut objects =
-            self.target.settings.list(&url).map_err(|failure| self.explain(&failure))?.enumerate();
+        let mut objects = self.target.settings.list(&url).map_err(|failure| self.explain(&failure))?;
         let mut skipped = None;
         let mut newest: Option<ObjectMeta> = None;
-        while let Some((position, object)) = objects.next().await {
-            if position == MAX_LISTED_KEYS {
-                let why =
-                    format!("{} has more than {MAX_LISTED_KEYS} objects: use a longer prefix", self.url()?);
-                return Err(StepError::permanent(why));
-            }
+        while let Some(object) = objects.next().await {
             let object = object.map_err(|error| self.failed(&error))?;
             if object.is_folder_marker() || is_in_hidden_directory(&object.name) {
                 continue;
