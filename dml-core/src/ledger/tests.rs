@@ -296,7 +296,7 @@ fn aliases_are_unlimited_after_the_barrier_and_survive_a_restore() {
     let mut restored = Harness { actor: Actor::new("a", "laptop", true), ..Harness::new() };
     restored.ledger.apply(&barrier);
     for part in original.ledger.export(&original.actor).into_iter().flat_map(SavedItem::into_parts) {
-        restored.run("f", Operation::Import(part.state)).unwrap();
+        restored.run("f", Operation::Import(part.state.into())).unwrap();
     }
     for day in 1..=100 {
         assert_eq!(restored.get("f", &format!("day-{day}")), Ok(day));

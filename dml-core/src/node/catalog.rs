@@ -30,6 +30,9 @@ use crate::{
 };
 use archive::Archives;
 
+/// The number of resources that a node reports for a reused name, which a recurring job gives to thousands.
+pub(super) const MAX_BEARERS: usize = 16;
+
 /// The maximum size of one name, which may hold metadata or an edit.
 const MAX_NAME_BYTES: usize = 256 << 10;
 
@@ -115,7 +118,7 @@ impl Catalog {
 
     /// Returns the names of the principals whose certificates are revoked.
     pub(super) fn revoked(&self) -> impl Iterator<Item = &str> {
-        let revocations = self.of_kind(RecordKind::Revocation).into_iter();
+        let revocations = self.listed(RecordKind::Revocation);
         let revocations = revocations.filter_map(|(_, id, _)| self.body(&id)?.as_revocation());
         revocations
             .filter(|revocation| !revocation.is_isolation())

@@ -109,6 +109,9 @@ pub struct Extension {
     /// With a node's matches for a name: the latest bearer that it knows of and that the lookup may have missed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) missable: Option<Bearer>,
+    /// With a training that was found by a reused name: the last few that received the name, latest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bearers: Vec<Digest>,
     /// With a write that has too few replicas: the nodes that did not acknowledge it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lagging: Vec<NodeId>,

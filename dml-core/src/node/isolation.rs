@@ -43,6 +43,11 @@ impl<'a> ScopedName<'a> {
     pub(super) fn rank(&self, time_ms: u64) -> u64 {
         time_ms | u64::from(self.owner.is_some()) << 63
     }
+
+    /// Returns `true` for the [rank](Self::rank) of a private resource.
+    pub(super) fn is_private(rank: u64) -> bool {
+        rank >> 63 == 1
+    }
 }
 
 pub(super) fn owner_of(user: Option<&Actor>) -> &str {

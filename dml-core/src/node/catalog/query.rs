@@ -3,17 +3,17 @@
 use alloc::{
     boxed::Box,
     format,
-    string::{String, ToString},
+    string::ToString,
     vec::Vec,
 };
 use core::cmp::Reverse;
 
-use super::{Catalog, Cursor};
+use super::{Catalog, Cursor, MAX_BEARERS};
 use crate::{
     id::Digest,
     ledger::Actor,
     node::{Node, RecordEntry, Response, isolation::ScopedName},
-    record::{Names, Record, RecordKind},
+    record::{Record, RecordKind},
 };
 
 /// The minimum length of an ID prefix. Shorter text is more likely a mistyped name or the name of a deleted
@@ -32,10 +32,8 @@ impl Node {
         let limit = limit.max(1);
         // Fetch one extra entry to detect whether there is a next page.
         let count = limit.saturating_add(1);
-        let mut page = match search {
-            Some(text) => self.catalog.search(kind, text, after, count, user),
-            None => self.catalog.newest(kind, after, count, user),
-        };
+        let search = search.map(str::to_lowercase);
+        let mut page = self.catalog.newest(kind, after, count, search.as_deref(), user);
         let more = page.len() > limit;
         page.truncate(limit);
         let next = page.last().copied().filter(|_| more);
@@ -72,22 +70,25 @@ impl Catalog {
         named.chain(self.with_id_prefix(kind, text).map(|id| (id, None))).collect()
     }
 
-    /// Returns the resources of this type that have a name, with their ranks.
+    /// Returns the resources of this type that received a name last, with their ranks.
     fn bearers(&self, kind: RecordKind, scoped: &ScopedName<'_>) -> Vec<(Digest, Option<u64>)> {
-        let text = scoped.name;
-        let is_in_scope = |id: &Digest| self.get(id).and_then(Record::owner) == scoped.owner;
-        let named = if kind == RecordKind::Model {
-            // A model's name is derived from that of its training.
-            let training = text.rsplit_once('/').map_or("", |(training, _)| training);
-            self.models(self.with_name(training).filter(is_in_scope))
-        } else {
-            let resources = self.with_name(text).filter(|id| is_in_scope(id) && self.is_kind(kind, *id));
-            resources.filter_map(|id| self.named_entry(id)).collect()
+        // A model's name is derived from that of its training.
+        let (name, model) = match kind == RecordKind::Model {
+            true => scoped.name.rsplit_once('/').unwrap_or_default(),
+            false => (scoped.name, ""),
         };
-        let named = named.into_iter();
-        named
-            .filter_map(|(created, id, name)| Some((id, Some(scoped.rank(name.get(text)?.max(created))))))
-            .collect()
+        let with_rank = |id: Digest| {
+            let Record { names, .. } = self.get(&id).filter(|record| record.owner() == scoped.owner)?;
+            Some((scoped.rank(names.assigned_at(name)?.max(names.created_ms())), id))
+        };
+        let mut ranked: Vec<(u64, Digest)> = self.with_name(name).filter_map(with_rank).collect();
+        ranked.sort_unstable();
+        let bearer = |id: Digest| match kind == RecordKind::Model {
+            true => self.named_models(id, |other| other == model).pop(),
+            false => self.is_kind(kind, id).then_some(id),
+        };
+        let latest_first = ranked.into_iter().rev();
+        latest_first.filter_map(|(rank, id)| Some((bearer(id)?, Some(rank)))).take(MAX_BEARERS).collect()
     }
 
     /// Returns the resources that have or had this name.
@@ -107,12 +108,6 @@ impl Catalog {
             .chain(others)
             .filter(move |id| first.is_some_and(|first| id.as_bytes().starts_with(&first)));
         ids.filter(move |id| self.is_kind(kind, *id) && id.to_string().starts_with(text))
-    }
-
-    /// Returns a resource's creation time, ID and names.
-    fn named_entry(&self, id: Digest) -> Option<(u64, Digest, NameSource<'_>)> {
-        let names = &self.get(&id)?.names;
-        Some((names.created_ms(), id, NameSource::Assigned(names)))
     }
 
     /// Returns `true` if `id` is a user-visible resource of this type.
@@ -136,12 +131,13 @@ impl Catalog {
     }
 
     /// Returns up to `count` resources of this type after the cursor, newest first. The cost depends on the
-    /// page size, and on the resources in between that `user` may not read.
+    /// page size, and on the resources in between that `user` may not read or that do not match `search`.
     fn newest(
         &self,
         kind: RecordKind,
         after: Option<Cursor>,
         count: usize,
+        search: Option<&str>,
         user: Option<&Actor>,
     ) -> Vec<Cursor> {
         let is_after_cursor =
@@ -161,18 +157,10 @@ impl Catalog {
                     break;
                 }
             }
-            if kind == RecordKind::Model {
-                found.extend(
-                    self.finished_models(id)
-                        .into_iter()
-                        .map(|id| Cursor { created_ms, id })
-                        .filter(is_after_cursor),
-                );
-            } else {
-                found.extend(Some(Cursor { created_ms, id }).filter(is_after_cursor));
-                if found.len() >= count {
-                    break;
-                }
+            let items = self.list_items(kind, id, search).into_iter();
+            found.extend(items.map(|id| Cursor { created_ms, id }).filter(is_after_cursor));
+            if kind != RecordKind::Model && found.len() >= count {
+                break;
             }
         }
         found[sorted..].sort_by_key(sort_key);
@@ -180,59 +168,39 @@ impl Catalog {
         found
     }
 
-    /// Returns a page like [`Self::newest`], restricted to resources with `text` in a name. It scans all
-    /// names.
-    fn search(
-        &self,
-        kind: RecordKind,
-        text: &str,
-        after: Option<Cursor>,
-        count: usize,
-        user: Option<&Actor>,
-    ) -> Vec<Cursor> {
-        let text = text.to_lowercase();
-        let resources = self.of_kind(kind).into_iter().filter(|(.., name)| name.contains(&text));
-        let resources = resources.filter(|(_, id, _)| self.is_visible(*id, user));
-        let resources = resources.map(|(created_ms, id, _)| Cursor { created_ms, id });
-        let mut found: Vec<Cursor> = resources
-            .filter(|resource| after.is_none_or(|after| sort_key(resource) > sort_key(&after)))
-            .collect();
-        found.sort_unstable_by_key(sort_key);
-        found.truncate(count);
-        found
+    /// Returns what a list of this type shows of a record: itself or its models, if `search` is in one of their names.
+    /// `search` must be lowercase.
+    fn list_items(&self, kind: RecordKind, id: Digest, search: Option<&str>) -> Vec<Digest> {
+        let Some(text) = search else {
+            return if kind == RecordKind::Model { self.finished_models(id) } else { alloc::vec![id] };
+        };
+        // Child jobs have no names, so the archived ones need no decoding.
+        let Some(record) = self.records.get(&id) else { return Vec::new() };
+        let names: Vec<_> = record.names.all().map(str::to_lowercase).collect();
+        if kind != RecordKind::Model {
+            return names.iter().any(|name| name.contains(text)).then_some(id).into_iter().collect();
+        }
+        self.named_models(id, |model| {
+            let model = model.to_lowercase();
+            names.iter().any(|training| format!("{training}/{model}").contains(text))
+        })
     }
 
     /// Returns the IDs indexed under this record type, newest first.
-    fn listed(&self, kind: RecordKind) -> impl Iterator<Item = Digest> {
+    pub(in crate::node) fn listed(&self, kind: RecordKind) -> impl Iterator<Item = Digest> {
         let from = (kind, Reverse(u64::MAX), Digest::MIN);
         self.by_kind.range(from..).take_while(move |(k, _, _)| *k == kind).map(|(_, _, id)| *id)
     }
 
-    /// Returns the creation time, ID and names of all resources of this type, newest first.
-    pub(super) fn of_kind(&self, kind: RecordKind) -> Vec<(u64, Digest, NameSource<'_>)> {
-        let listed = if kind == RecordKind::Model { RecordKind::Training } else { kind };
-        let resources = self.listed(listed);
-        if kind == RecordKind::Model {
-            self.models(resources)
-        } else {
-            resources.filter_map(|id| self.named_entry(id)).collect()
-        }
-    }
-
-    /// Returns the finished final models of these trainings. A model is named after its training and its
-    /// algorithm.
-    fn models(&self, trainings: impl Iterator<Item = Digest>) -> Vec<(u64, Digest, NameSource<'_>)> {
-        let mut models = Vec::new();
-        for id in trainings {
-            let Some(record) = self.get(&id) else { continue };
-            let Some(training) = self.training(&id) else { continue };
+    /// Returns the finished final models of the training `id` whose names within it satisfy `is_wanted`.
+    fn named_models(&self, id: Digest, is_wanted: impl Fn(&str) -> bool) -> Vec<Digest> {
+        let Some(training) = self.training(&id) else { return Vec::new() };
+        let names = training.spec.model_names();
+        let wanted = (0..names.len()).filter(|model| is_wanted(&names[*model]));
+        let mut models: Vec<Digest> = wanted.map(|model| training.spec.model_id(id, model)).collect();
+        if !models.is_empty() {
             let finished = self.finished_models(id);
-            for (m, name) in training.spec.model_names().into_iter().enumerate() {
-                let job = training.spec.model_id(id, m);
-                if finished.contains(&job) {
-                    models.push((record.names.created_ms(), job, NameSource::Model(&record.names, name)));
-                }
-            }
+            models.retain(|model| finished.contains(model));
         }
         models
     }
@@ -241,34 +209,4 @@ impl Catalog {
 /// Returns the sort key for lists: newest first, then by ID.
 fn sort_key(resource: &Cursor) -> (Reverse<u64>, Digest) {
     (Reverse(resource.created_ms), resource.id)
-}
-
-/// The names of a resource: assigned directly, or derived from a model's training.
-pub(super) enum NameSource<'a> {
-    Assigned(&'a Names),
-    Model(&'a Names, String),
-}
-
-impl NameSource<'_> {
-    /// Returns the time at which this name was assigned, or `None` if the resource does not have it.
-    fn get(&self, text: &str) -> Option<u64> {
-        match self {
-            Self::Assigned(names) => names.assigned_at(text),
-            Self::Model(names, model) => {
-                let training = text.strip_suffix(model.as_str())?.strip_suffix('/')?;
-                names.assigned_at(training)
-            }
-        }
-    }
-
-    /// Returns `true` if any name contains `text`, which must be lowercase.
-    fn contains(&self, text: &str) -> bool {
-        match self {
-            Self::Assigned(names) => names.all().any(|name| name.to_lowercase().contains(text)),
-            Self::Model(names, model) => {
-                let full_name = |training: &str| format!("{training}/{model}").to_lowercase();
-                names.all().any(|training| full_name(training).contains(text))
-            }
-        }
-    }
 }

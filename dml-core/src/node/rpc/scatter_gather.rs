@@ -11,7 +11,7 @@ use crate::{
     member::NodeId,
     node::{
         Denial, Extended, Extension, Node, Refusal, Request, Response, Ticket, aggregate::merge_responses,
-        name_index::Bearer,
+        catalog::MAX_BEARERS, isolation::ScopedName, name_index::Bearer,
     },
     record::RecordKind,
 };
@@ -155,6 +155,11 @@ impl Node {
                 {
                     return self.respond(ticket, Response::Refused(refusal));
                 }
+                if matches!(request, Request::Find { kind: RecordKind::Training, .. })
+                    && extension.hidden.is_none()
+                {
+                    extension.bearers = latest_bearers(&parts);
+                }
                 // A name means the same to all its readers, so it must not fall back to an earlier bearer that is shared.
                 if let Some((rank, _)) = extension.hidden.take()
                     && matches(&parts).all(|(_, other)| *other < rank)
@@ -286,6 +291,21 @@ impl Node {
         }
         self.finish_gather(gather);
     }
+}
+
+/// Returns the latest bearers of a name in the scope of the very latest, or nothing if there is only one.
+fn latest_bearers(parts: &[Response]) -> Vec<Digest> {
+    let mut ranked: Vec<Bearer> = matches(parts).filter_map(|(id, rank)| Some(((*rank)?, *id))).collect();
+    ranked.sort_unstable();
+    let is_private = ranked.last().is_some_and(|(rank, _)| ScopedName::is_private(*rank));
+    let mut bearers = Vec::new();
+    for (rank, id) in ranked.into_iter().rev() {
+        // Beyond that number, some node may have left one out.
+        if bearers.len() < MAX_BEARERS && ScopedName::is_private(rank) == is_private && !bearers.contains(&id) {
+            bearers.push(id);
+        }
+    }
+    if bearers.len() > 1 { bearers } else { Vec::new() }
 }
 
 /// Returns all nodes' matches for a lookup.
