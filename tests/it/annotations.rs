@@ -126,7 +126,7 @@ async fn an_edit_changes_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_history_of_edits_is_limited() {
+async fn edits_have_no_lifetime_limit() {
     let parts = cluster(0, 1);
     let client = &parts.client;
     upload(client, "penguins", penguins()).await;
@@ -134,14 +134,15 @@ async fn the_history_of_edits_is_limited() {
         let change = change(json!({ "description": format!("{number:4096}") }));
         client.annotate(Collection::Datasets, "penguins", &change).await
     };
-    // An earlier value can return, and a repetition takes no space.
-    for number in [0, 1, 0, 0, 0].into_iter().chain(1..=28) {
+    let tag = change(json!({ "tags": { "team": "risk" } }));
+    client.annotate(Collection::Datasets, "penguins", &tag).await.unwrap();
+    // An earlier value can return.
+    for number in [0, 1, 0, 0, 0].into_iter().chain(1..=70) {
         describe(number).await.unwrap();
         let description = client.annotations(Collection::Datasets, "penguins").await.unwrap().description;
         assert_eq!(description.trim(), number.to_string());
     }
-    let (status, detail) = problem(describe(29).await.unwrap_err());
-    assert!(status == 422 && detail.contains("128.0 KiB"), "{detail}");
+    assert_eq!(client.annotations(Collection::Datasets, "penguins").await.unwrap().tags["team"], "risk");
     assert_eq!(upload(client, "birds", penguins()).await.name.as_deref(), Some("birds"));
 }
 

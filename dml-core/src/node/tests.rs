@@ -5,6 +5,7 @@ mod changes;
 mod classes;
 mod cluster;
 mod dispatch;
+mod growth;
 mod guarantees;
 mod net;
 mod records;
