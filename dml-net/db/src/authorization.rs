@@ -6,10 +6,16 @@
 
 use axum::http::{HeaderMap, header};
 use dml_core::{
-    ErrorCode, RecordKind, Scope, Token,
+    Body, ErrorCode, RecordKind, Scope, Token,
     node::{Claim, Extended, Request, Response},
 };
-use dml_net_protocol::{backup::RECORDS, clock::now, problem::Problem, routes::LOG_SEARCH, secret::Secret};
+use dml_net_protocol::{
+    backup::RECORDS,
+    clock::now,
+    problem::Problem,
+    routes::{ISOLATION, LOG_SEARCH},
+    secret::Secret,
+};
 use dml_net_transport::identity::{Caller, Principal, admin_proof};
 
 use crate::{Db, dispatch::dispatch};
@@ -49,7 +55,13 @@ async fn authorize_access_change(
     if !matches!(kind, RecordKind::Token | RecordKind::Revocation) {
         return Ok(());
     }
-    let path = if extension.restored.is_empty() { admin_proof::creation_path(kind) } else { RECORDS.into() };
+    let path = if !extension.restored.is_empty() {
+        RECORDS.into()
+    } else if matches!(request, Request::Create { body: Body::Revocation(of), .. } if of.is_isolation()) {
+        ISOLATION.into()
+    } else {
+        admin_proof::creation_path(kind)
+    };
     if let Some(who) = administrator(db, headers, &path).await? {
         let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
         tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");

@@ -14,6 +14,7 @@ mod compat;
 mod disk_health;
 mod dispatch;
 mod health;
+mod isolation;
 mod join;
 mod ledger;
 mod ledger_host;
@@ -189,6 +190,8 @@ pub struct Db {
 struct DbState {
     me: Member,
     id: String,
+    /// Set unless this may be the cluster's only db node.
+    expects_peers: bool,
     blobs: BlobService,
     keep_free: u64,
     disk_health: DiskHealth,
@@ -241,6 +244,7 @@ impl Db {
         let Options { mut settings, network, keep_free, scrub, identity, key } = options;
         settings.expects_others |= network.as_ref().is_some_and(|network| !network.sources.is_empty());
         ledger.has_seeds = settings.expects_others;
+        let expects_peers = ledger.expect.map_or(ledger.has_seeds, |nodes| nodes > 1);
         let id = node_id(&*store)?;
         let worker_dialer = match &identity {
             Some(identity) => identity.dial(Role::Worker)?,
@@ -296,6 +300,7 @@ impl Db {
         let state = DbState {
             me,
             id,
+            expects_peers,
             blobs,
             keep_free,
             disk_health: disk_health.clone(),

@@ -19,8 +19,8 @@ use dml_net_protocol::{
     json::Json,
     problem::Problem,
     routes::{
-        BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, JOIN, LEVEL, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES,
-        METRICS, RECIPE, RENEW, REVOKED, parse_digest,
+        BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, ISOLATION, JOIN, LEVEL, MAX_BATCH, MAX_BLOB_BYTES,
+        MESSAGES, METRICS, OWNED, RECIPE, RENEW, REVOKED, parse_digest,
     },
     view::DiskView,
 };
@@ -41,7 +41,7 @@ use serde::Deserialize;
 use crate::{
     Db, activity, allgather, authorization,
     dispatch::{dispatch_extended, leaving, refuse_if_slow, store_problem},
-    join, log_search,
+    isolation, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
@@ -93,6 +93,8 @@ fn base_router(db: Db) -> Router {
         .route(BATCH, post(handle_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
         .route(EXTENDED, post(handle_extended).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(EXTENDED_BATCH, post(handle_extended_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
+        .route(OWNED, post(handle_owned).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
+        .route(ISOLATION, get(isolation::show))
         .route(MESSAGES, post(receive_messages))
         .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)))
         .route(
@@ -140,6 +142,16 @@ async fn handle_request(
 }
 
 async fn handle_extended(
+    db: State<Db>,
+    caller: Option<Extension<Caller>>,
+    headers: HeaderMap,
+    Json(request): Json<Extended<Request>>,
+) -> Result<Json<Extended<Response>>, Problem> {
+    isolation::check_unowned(&db, &request.value).await?;
+    handle_owned(db, caller, headers, Json(request)).await
+}
+
+async fn handle_owned(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
@@ -173,6 +185,7 @@ async fn handle_extended_batch(
     }
     let caller = caller.map(|Extension(caller)| caller);
     let handle = async |request: Extended<Request>| {
+        isolation::check_unowned(&db, &request.value).await?;
         authorization::authorize(&db, caller, &headers, &request).await?;
         dispatch_extended(&db, request).await
     };

@@ -57,7 +57,7 @@ impl SavedResource {
     /// Returns the finished jobs whose results are a training's final models.
     pub fn models(&self) -> impl Iterator<Item = &Job> {
         let ids = self.root.training().map(|training| {
-            let id = training.spec.id();
+            let id = training.spec.id().owned_by(self.root.owner());
             Vec::from_iter((0..training.spec.models.len()).map(|model| training.spec.model_id(id, model)))
         });
         let ids = ids.unwrap_or_default();

@@ -57,6 +57,12 @@ pub const BATCH: &str = "/v1/asks";
 /// Accepts one request with its extension.
 pub const EXTENDED: &str = "/v1/extended/ask";
 
+/// Like [`EXTENDED`], between programs that know of owners. An earlier db node, which would ignore them, lacks this route.
+pub const OWNED: &str = "/v1/ask/owned";
+
+/// Shows whether owners are isolated. On a worker, it also isolates them.
+pub const ISOLATION: &str = "/v1/cluster/isolation";
+
 /// Accepts a batch of requests with their extensions.
 pub const EXTENDED_BATCH: &str = "/v1/extended/asks";
 

@@ -1,10 +1,8 @@
 //! The description and tags of any resource, whether a record or the ledger holds them.
 
 use dml_core::{
-    Body, Digest, ErrorCode, RecordKind, Scope,
+    Digest, ErrorCode, RecordKind, Scope,
     ledger::{Key, Namespace, Operation},
-    node::Request,
-    record::Names,
 };
 use dml_net_protocol::{
     compile_once,
@@ -17,7 +15,7 @@ use crate::{
     deployments::status::{self, own_key},
     idempotency::IdempotencyKey,
     ledger::UserLedger,
-    lookup::{db_request, resolve_id},
+    lookup::{annotate, check_writable, fetch_record, resolve_id},
     models::model_resolution,
     record_annotations, workflows,
 };
@@ -74,7 +72,7 @@ impl Annotator<'_> {
     ) -> Result<Annotations, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let annotations = match locate(&ledger, collection, id).await? {
-            Location::Record(id) => record_annotations::current(&fetch_record(&ledger.cx, id).await?.0),
+            Location::Record(id) => record_annotations::current(&fetch_record(&ledger.cx, id).await?.names),
             Location::Ledger(key) if key.namespace() == Namespace::Deployment => {
                 status::deployment(&ledger, &key, false).await?.deployment.annotations
             }
@@ -111,18 +109,13 @@ impl Annotator<'_> {
     }
 }
 
-async fn fetch_record(cx: &Context, id: Digest) -> Result<(Names, Body), Problem> {
-    let record = cx.worker.link.record(id).await?;
-    let parts = record.and_then(|record| Some((record.names, record.body?)));
-    parts.ok_or_else(|| Problem::not_found(format!("{} has just been deleted", id.short())))
-}
-
 async fn edit_record(cx: &Context, id: Digest, change: AnnotationChange) -> Result<(), Problem> {
     // An earlier db node would take the edit for a new submission, and restart a cancelled training.
     cx.worker.link.require(dml_core::Feature::Annotations).await?;
-    let (names, body) = fetch_record(cx, id).await?;
+    check_writable(cx, id).await?;
+    let names = fetch_record(cx, id).await?.names;
     if let Some(edit) = record_annotations::next_edit(&names, change)? {
-        db_request(cx, Request::Create { body, name: Some(edit) }).await?;
+        annotate(cx, id, edit).await?;
     }
     Ok(())
 }

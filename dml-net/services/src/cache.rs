@@ -1,6 +1,7 @@
 //! Caches that keep bursts of API requests from reaching the db nodes.
 //!
 //! Name lookups and the views of resources that no longer change are cached for at most a second.
+//! Entries are keyed by owner, because names and rights differ between owners.
 //!
 //! Any creation, deletion or cancellation through this worker clears the cache, so its
 //! clients read their own writes. It also advances the *epoch*. A miss returns the current epoch, and an
@@ -13,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dml_core::{Digest, RecordKind};
+use dml_core::{Digest, RecordKind, ledger::Actor};
 use dml_net_protocol::json::CachedJson;
 use serde::Serialize;
 
@@ -28,9 +29,13 @@ const MAX_ENTRIES: usize = 1000;
 /// Maximum size of a cached response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 16 << 10;
 
-/// A worker's cache of lookups and responses.
-#[derive(Default)]
-pub(crate) struct ApiCache(Mutex<ApiCacheState>);
+/// One owner's view of a worker's cache of lookups and responses.
+#[derive(Clone, Default)]
+pub(crate) struct ApiCache {
+    state: Arc<Mutex<ApiCacheState>>,
+    /// The start of this view's keys.
+    prefix: String,
+}
 
 #[derive(Default)]
 struct ApiCacheState {
@@ -68,56 +73,65 @@ impl<T: Clone> TtlMap<T> {
 }
 
 impl ApiCache {
+    /// Returns the view for `user`.
+    pub(crate) fn of(&self, user: &Actor) -> Self {
+        Self { state: self.state.clone(), prefix: format!("{} {} ", user.is_admin, user.owner) }
+    }
+
+    fn key(&self, text: &str) -> String {
+        [self.prefix.as_str(), text].concat()
+    }
+
     fn lock(&self) -> MutexGuard<'_, ApiCacheState> {
-        self.0.lock().expect("mutex is not poisoned")
+        self.state.lock().expect("mutex is not poisoned")
     }
 
     /// Returns the cached model for a name or ID, or the current epoch on a miss.
     pub(crate) fn resolved_model(&self, key: &str) -> Result<Arc<ResolvedModel>, u64> {
         let state = self.lock();
-        state.resolved_models.get(key).ok_or(state.epoch)
+        state.resolved_models.get(&self.key(key)).ok_or(state.epoch)
     }
 
     /// Caches a model lookup, unless the cache was invalidated since `epoch`.
     pub(crate) fn insert_resolved_model(&self, key: &str, resolved: &Arc<ResolvedModel>, epoch: u64) {
         let mut state = self.lock();
         if state.epoch == epoch {
-            state.resolved_models.insert(key, resolved.clone());
+            state.resolved_models.insert(&self.key(key), resolved.clone());
         }
     }
 
     /// Returns the cached, ended training for a name or ID, or the current epoch on a miss.
     pub(crate) fn training(&self, key: &str) -> Result<Arc<TrainingSnapshot>, u64> {
         let state = self.lock();
-        state.trainings.get(key).ok_or(state.epoch)
+        state.trainings.get(&self.key(key)).ok_or(state.epoch)
     }
 
     /// Caches a training lookup, unless the cache was invalidated since `epoch`.
     pub(crate) fn insert_training(&self, key: &str, snapshot: &Arc<TrainingSnapshot>, epoch: u64) {
         let mut state = self.lock();
         if state.epoch == epoch {
-            state.trainings.insert(key, snapshot.clone());
+            state.trainings.insert(&self.key(key), snapshot.clone());
         }
     }
 
     /// Returns the cached trainings of a name, or the current epoch on a miss.
     pub(crate) fn named_trainings(&self, key: &str) -> Result<Arc<[Digest]>, u64> {
         let state = self.lock();
-        state.named_trainings.get(key).ok_or(state.epoch)
+        state.named_trainings.get(&self.key(key)).ok_or(state.epoch)
     }
 
     /// Caches the trainings of a name, unless the cache was invalidated since `epoch`.
     pub(crate) fn insert_named_trainings(&self, key: &str, ids: &Arc<[Digest]>, epoch: u64) {
         let mut state = self.lock();
         if state.epoch == epoch {
-            state.named_trainings.insert(key, ids.clone());
+            state.named_trainings.insert(&self.key(key), ids.clone());
         }
     }
 
     /// Returns the cached response for a resource's name or ID, or the current epoch on a miss.
     pub(crate) fn answer(&self, kind: RecordKind, key: &str) -> Result<CachedJson, u64> {
         let state = self.lock();
-        let cached = state.responses.get(kind.name()).and_then(|by_key| by_key.get(key));
+        let cached = state.responses.get(kind.name()).and_then(|by_key| by_key.get(&self.key(key)));
         cached.map(CachedJson).ok_or(state.epoch)
     }
 
@@ -134,7 +148,7 @@ impl ApiCache {
         let bytes: Bytes = serde_json::to_vec(view).expect("views have string keys").into();
         let mut state = self.lock();
         if is_settled && state.epoch == epoch && bytes.len() <= MAX_RESPONSE_BYTES {
-            state.responses.entry(kind.name()).or_default().insert(key, bytes.clone());
+            state.responses.entry(kind.name()).or_default().insert(&self.key(key), bytes.clone());
         }
         CachedJson(bytes)
     }

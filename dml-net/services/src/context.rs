@@ -2,13 +2,13 @@
 
 use std::{ops::Deref, sync::Arc};
 
-use dml_core::Scope;
+use dml_core::{Dataset, Digest, Scope};
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::WorkerState;
 
 use crate::{
     Requester, access::credential_cache::CredentialCache, cache::ApiCache, download::EncodedLengthCache,
-    idempotency::IdempotencyCache, models::ensembles::members::EnsembleCache,
+    idempotency::IdempotencyCache, lookup::check_readable, models::ensembles::members::EnsembleCache,
     trainings::stored_report::ReportCache, upload_permits::UploadPermits,
 };
 
@@ -25,7 +25,7 @@ impl Services {
             credentials: CredentialCache::default(),
             encoded_lengths: EncodedLengthCache::default(),
             idempotency: IdempotencyCache::default(),
-            cache: ApiCache::default(),
+            all_caches: ApiCache::default(),
             ensembles: EnsembleCache::default(),
             reports: ReportCache::default(),
         }))
@@ -39,7 +39,7 @@ impl Services {
     /// Checks that `user` has `scope`. This is the only way to the shared state, so no method can omit it.
     pub(crate) fn authorize(&self, user: &Requester, scope: Scope) -> Result<Context, Problem> {
         user.require(scope)?;
-        Ok(Context { state: self.0.clone(), user: user.clone() })
+        Ok(Context { state: self.0.clone(), user: user.clone(), cache: self.0.all_caches.of(&user.actor) })
     }
 }
 
@@ -48,6 +48,31 @@ impl Services {
 pub(crate) struct Context {
     state: Arc<SharedState>,
     pub(crate) user: Requester,
+    pub(crate) cache: ApiCache,
+}
+
+impl Context {
+    /// Returns the user's owner.
+    pub(crate) fn own(&self) -> &str {
+        &self.user.actor.owner
+    }
+
+    /// Returns the owner of the resources that this call creates, or `None` if the cluster is not isolated.
+    pub(crate) async fn new_owner(&self) -> Result<Option<&str>, Problem> {
+        Ok(self.worker.link.is_isolated().await?.then_some(self.own()))
+    }
+
+    /// Returns a dataset's description, and with it the way to its rows, if the user may read it.
+    pub(crate) async fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, Problem> {
+        match check_readable(self, id).await {
+            Ok(()) => Ok(self.worker.dataset(id).await?),
+            Err(problem) if problem.status == 404 => Err(Problem::not_found(format!(
+                "the dataset {} has been deleted, or is not shared with you",
+                id.short()
+            ))),
+            Err(problem) => Err(problem),
+        }
+    }
 }
 
 impl Deref for Context {
@@ -65,7 +90,8 @@ pub(crate) struct SharedState {
     pub credentials: CredentialCache,
     pub(crate) encoded_lengths: EncodedLengthCache,
     pub idempotency: IdempotencyCache,
-    pub(crate) cache: ApiCache,
+    /// Services reach it only as [`Context::cache`].
+    all_caches: ApiCache,
     pub ensembles: EnsembleCache,
     pub reports: ReportCache,
 }

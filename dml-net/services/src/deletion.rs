@@ -1,6 +1,6 @@
 //! Deletion of resources.
 //!
-//! Identical content is one resource, regardless of who created it. Deleting by name therefore removes only
+//! Identical content is one resource, whichever user of an owner created it. Deleting by name therefore removes only
 //! that name if the resource has others.
 
 use dml_core::{
@@ -12,7 +12,7 @@ use dml_net_protocol::{compile_once, problem::Problem, view::RetainedResource};
 
 use crate::{
     Requester, Services,
-    lookup::{db_request, fetch_family, resolve_id},
+    lookup::{db_request, fetch_family, resolve_id, without_owner},
 };
 
 #[compile_once]
@@ -28,11 +28,12 @@ impl Services {
         let cx = self.authorize(user, Scope::Write)?;
         let id = resolve_id(&cx, kind, id_or_name).await?;
         let name = name.or_else(|| (!id.to_string().starts_with(id_or_name)).then(|| id_or_name.into()));
+        let name = name.map(|name| without_owner(&name).to_owned());
         let Response::Found(id) = db_request(&cx, Request::Delete { id, name }).await? else {
             return Ok(None);
         };
         let entries = fetch_family(&cx, id).await?;
-        let name = entries.first().and_then(|entry| entry.record.names.latest()).map(Into::into);
+        let name = entries.first().and_then(|entry| entry.record.names.latest_for(cx.own()));
         Ok(Some(RetainedResource { id, name }))
     }
 }

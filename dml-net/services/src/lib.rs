@@ -24,6 +24,7 @@ mod models;
 mod pagination;
 mod record_annotations;
 mod registry;
+mod sharing;
 pub mod trainings;
 mod upload_permits;
 mod workflows;

@@ -1,10 +1,13 @@
 //! Requests from the services to the db nodes, and resolution of names to IDs.
+//!
+//! Every request carries its user, and the db node that has the record decides. A service therefore gets neither the ID nor
+//! the record of a resource that the user may not read.
 
 use std::time::Duration;
 
 use dml_core::{
-    Digest, ErrorCode,
-    node::{RecordEntry, Request, Response},
+    Digest, ErrorCode, Record,
+    node::{Denial, Extended, Extension, RecordEntry, Request, Response},
     record::RecordKind,
 };
 use dml_net_client::link::LinkError;
@@ -16,24 +19,98 @@ use dml_net_transport::identity::admin_proof::Credential;
 
 use crate::Context;
 
-/// Sends a request to a db node, and converts a refusal into a [`Problem`].
+/// Sends a request to a db node with the user's rights, and converts a refusal into a [`Problem`].
 pub(super) async fn db_request(cx: &Context, request: Request) -> Result<Response, Problem> {
-    db_request_as(cx, request, None).await
+    // Any node answers this from its routing table, without seeing the record.
+    if let Request::Route { id } = request {
+        check_readable(cx, id).await?;
+    }
+    send(cx, request).await
 }
 
-/// Sends a request like [`db_request`], and forwards the credential that the user presented.
+async fn send(cx: &Context, request: Request) -> Result<Response, Problem> {
+    let mut extension = Extension::default();
+    extension.user = Some(cx.user.actor.clone());
+    let request = Extended::new(request, extension);
+    let response = cx.worker.link.ask_extended(&request).await;
+    // Invalidate even on failure, because the write may still have taken effect.
+    if let Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } = request.value {
+        cx.cache.invalidate();
+    }
+    let response = response?;
+    // Only a lookup is the user's own attempt. Other requests also follow references, such as a model's to its dataset.
+    if let (Some(Denial::Hidden), Request::Find { text, .. }) = (response.extension.denial, &request.value) {
+        dml_net_worker::audit::conceal(text);
+    }
+    accepted(response)
+}
+
+/// Changes a token or a revocation, for which the db node verifies the credential that the user presented.
 pub(super) async fn db_request_as(
     cx: &Context,
     request: Request,
     credential: Option<Credential>,
 ) -> Result<Response, Problem> {
-    let response = cx.worker.link.ask_as(&request, credential).await;
-    // Invalidate even on failure, because the write may still have taken effect.
-    if let Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } = request {
-        cx.cache.invalidate();
+    accepted(cx.worker.link.ask_as(&request, credential).await?.into())
+}
+
+/// Adds metadata or an edit to an existing record.
+pub(super) async fn annotate(cx: &Context, id: Digest, name: String) -> Result<(), Problem> {
+    let response = cx.worker.link.annotate(id, name, Some(cx.user.actor.clone())).await;
+    cx.cache.invalidate();
+    accepted(response?).map(drop)
+}
+
+fn accepted(response: Extended<Response>) -> Result<Response, Problem> {
+    let Response::Refused(refusal) = response.value else { return Ok(response.value) };
+    Err(if response.extension.denial == Some(Denial::ReadOnly) { read_only() } else { refusal.into() })
+}
+
+pub(super) fn read_only() -> Problem {
+    Problem::of(
+        ErrorCode::NotTheOwner,
+        "this resource is shared for reading only: only its owner can change it",
+    )
+}
+
+/// Returns `true` if the user may read every resource.
+pub(super) async fn sees_everything(cx: &Context) -> Result<bool, Problem> {
+    Ok(cx.user.actor.is_admin || !cx.worker.link.is_isolated().await?)
+}
+
+/// Fails with 404 if the user may not read a record. It may also fail so if the record does not exist.
+pub(super) async fn check_readable(cx: &Context, id: Digest) -> Result<(), Problem> {
+    if sees_everything(cx).await? {
+        return Ok(());
     }
-    let response = response?;
-    if let Response::Refused(refusal) = response { Err(refusal.into()) } else { Ok(response) }
+    // Of the requests that a holder serves, this has the smallest response.
+    send(cx, Request::Leases { id }).await.map(drop)
+}
+
+/// Returns a record without its jobs.
+pub(super) async fn fetch_record(cx: &Context, id: Digest) -> Result<Record, Problem> {
+    let entry = fetch_family(cx, id).await?.into_iter().next();
+    entry.map(|entry| entry.record).ok_or_else(unexpected_response)
+}
+
+/// Returns the root record of the resource that a record belongs to.
+pub(super) async fn fetch_root(cx: &Context, id: Digest) -> Result<Record, Problem> {
+    let record = fetch_record(cx, id).await?;
+    match record.job().and_then(|job| job.spec.parent) {
+        Some(parent) => fetch_record(cx, parent).await,
+        None => Ok(record),
+    }
+}
+
+/// Fails unless the user may change a record. The db nodes check each write, so this is for calls that may send none.
+pub(super) async fn check_writable(cx: &Context, id: Digest) -> Result<(), Problem> {
+    let is_writable = sees_everything(cx).await? || fetch_root(cx, id).await?.is_writable_by(&cx.user.actor);
+    if is_writable { Ok(()) } else { Err(read_only()) }
+}
+
+/// Returns `NAME` for `[OWNER:]NAME`.
+pub(super) fn without_owner(text: &str) -> &str {
+    text.split_once(':').map_or(text, |(_, name)| name)
 }
 
 /// Returns a record, followed by its jobs.

@@ -44,7 +44,7 @@ pub(super) fn blob_files(resource: &SavedResource) -> Vec<BlobFile> {
     let models: BTreeSet<Digest> = whole_models.filter_map(|job| job.result()).collect();
     let mut records = BTreeMap::new();
     for body in resource.jobs.iter().chain([&resource.root]).filter_map(|record| record.body.as_ref()) {
-        let id = body.id();
+        let id = body.id_for(resource.root.owner());
         records.extend(body.blobs().into_iter().map(|blob| (blob, id)));
     }
     let file = |(digest, record): (Digest, Digest)| {

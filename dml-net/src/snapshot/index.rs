@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::body::Bytes;
 use dml_core::{
     Digest, FeatureLevel, RecordKind,
-    ledger::{Key, Namespace, SavedItem, Version},
+    ledger::{DEFAULT_OWNER, Key, Namespace, SavedItem, Version},
     record::Names,
 };
 use serde::{Deserialize, Serialize};
@@ -69,10 +69,17 @@ pub(super) struct Index {
 pub(super) struct IndexedResource {
     pub(super) id: Digest,
     pub(super) kind: RecordKind,
-    /// The root record's names. They change more often than the rest, so they are not in its file.
+    /// The root record's names. They change more often than the rest, so only the owner is in its file.
     pub(super) names: Names,
     /// The digest of its records.
     pub(super) records: Digest,
+}
+
+impl IndexedResource {
+    /// Returns the owner of a private resource.
+    pub(super) fn owner(&self) -> Option<&str> {
+        self.names.metadata().owner().filter(|_| !is_credential(self.kind))
+    }
 }
 
 impl Index {
@@ -108,7 +115,7 @@ impl Index {
 
 /// Returns a resource's name or short ID, for messages.
 pub(super) fn label(id: Digest, names: &Names) -> String {
-    names.latest().map_or_else(|| id.short(), String::from)
+    names.latest_for(DEFAULT_OWNER).unwrap_or_else(|| id.short())
 }
 
 /// Returns the type of a ledger's item and its name with the owner, for messages.
@@ -127,14 +134,19 @@ impl LatestBearers {
     pub(super) fn add(&mut self, kind: RecordKind, id: Digest, names: &Names) {
         for name in names.all() {
             let bearer = bearer(id, names, name);
-            let latest = self.0.entry((kind, name.into())).or_insert(bearer);
+            let latest = self.0.entry((kind, qualified(names, name))).or_insert(bearer);
             *latest = bearer.max(*latest);
         }
     }
 
-    pub(super) fn get(&self, kind: RecordKind, name: &str) -> Option<(u64, Digest)> {
-        self.0.get(&(kind, name.into())).copied()
+    /// Returns the latest bearer of `name` that has the same owner as `names`.
+    pub(super) fn get(&self, kind: RecordKind, names: &Names, name: &str) -> Option<(u64, Digest)> {
+        self.0.get(&(kind, qualified(names, name))).copied()
     }
+}
+
+fn qualified(names: &Names, name: &str) -> String {
+    format!("{}:{name}", names.metadata().owner().unwrap_or_default())
 }
 
 /// Returns the rank of a resource among the bearers of one of its names.

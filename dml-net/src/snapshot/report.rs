@@ -175,7 +175,7 @@ impl Counts {
             Some(Body::Study(_)) => self.studies += 1,
             Some(Body::Job(_)) => self.predictions += 1,
             Some(Body::Token(_)) => self.tokens += 1,
-            Some(Body::Revocation(_)) => self.revocations += 1,
+            Some(Body::Revocation(revocation)) => self.revocations += u64::from(!revocation.is_isolation()),
             None => {}
         }
     }

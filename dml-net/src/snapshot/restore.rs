@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dml_core::{Digest, ErrorCode, Feature, RecordKind, ledger::Namespace};
+use dml_core::{Digest, ErrorCode, Feature, RecordKind, Revocation, ledger::Namespace};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low, problem::Problem};
 use futures_util::{StreamExt, stream};
@@ -43,6 +43,7 @@ pub(super) async fn run(
             .push(format!("the snapshot was not pruned, and includes {kept} that its cluster no longer had"));
     }
     let mut resources = std::mem::take(&mut index.resources);
+    restore_isolation(client, &mut resources, &mut report).await?;
     let mut ledger = LedgerRestore::new(store, client, &index, existing.items, paused, is_same_cluster);
     // Serving comes first. Workflows come last, so that their runs find everything.
     ledger.restore(&[Namespace::Model, Namespace::File, Namespace::Deployment], &mut report).await?;
@@ -61,6 +62,31 @@ pub(super) async fn run(
     ledger.restore(&[Namespace::Task, Namespace::Workflow, Namespace::Run], &mut report).await?;
     ledger.wait_for_deployments(&mut report).await?;
     Ok(report)
+}
+
+/// Isolates the cluster if the saved one was, before any token or workflow can create a resource in it.
+async fn restore_isolation(
+    client: &Client,
+    resources: &mut Vec<IndexedResource>,
+    report: &mut Report,
+) -> Result<(), SnapshotError> {
+    let record = Revocation::isolation().id();
+    // Only an administrator's snapshot has the record.
+    let was_isolated = resources.iter().any(|resource| resource.id == record || resource.owner().is_some());
+    resources.retain(|resource| resource.id != record);
+    let is_isolated = client.isolation().await?.is_isolated;
+    if was_isolated {
+        let view = client.isolate().await?;
+        report.notes.extend(
+            (!is_isolated).then(|| "this cluster now isolates its owners, as the saved one did".into()),
+        );
+        report.notes.extend(view.notes.into_iter().map(|note| note.message));
+    } else if is_isolated {
+        let note = "the saved cluster was not isolated, so all owners can read and change its datasets, trainings, studies \
+                    and batch predictions";
+        report.notes.push(note.into());
+    }
+    Ok(())
 }
 
 async fn check_level(client: &Client) -> Result<(), SnapshotError> {
@@ -94,8 +120,8 @@ fn yield_names(
         .collect();
     let mut taken = BTreeSet::new();
     for resource in saved {
-        taken.extend(give_up_names(&mut resource.names, |_, name| {
-            latest.get(kind, name).is_some_and(|(_, id)| !bearers.contains(&(id, name.into())))
+        taken.extend(give_up_names(&mut resource.names, |names, name| {
+            latest.get(kind, names, name).is_some_and(|(_, id)| !bearers.contains(&(id, name.into())))
         }));
     }
     report.notes.extend(taken.iter().map(|name| {
@@ -138,7 +164,7 @@ async fn restore_resources(
     for IndexedResource { id, kind, names, .. } in omitted {
         for name in names.all() {
             if let Some((_, earlier)) =
-                restored.get(kind, name).filter(|other| *other < bearer(id, &names, name))
+                restored.get(kind, &names, name).filter(|other| *other < bearer(id, &names, name))
             {
                 report.notes.push(format!(
                     "without the {} {}, the name '{name}' refers to an earlier one, {}",

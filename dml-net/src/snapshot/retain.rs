@@ -57,7 +57,8 @@ impl Retention<'_> {
         current.iter().for_each(|resource| latest.add(resource.kind, resource.id, &resource.names));
         let mut missing = Missing::default();
         for mut old in earlier.into_iter().filter(|old| !ids.contains(&old.id)) {
-            if needs_admin(old.kind) && !self.actor.is_admin {
+            let is_foreign = old.owner().is_some_and(|owner| owner != self.actor.owner);
+            if (needs_admin(old.kind) || is_foreign) && !self.actor.is_admin {
                 current.push(old);
             } else if self.prunes || old.kind == RecordKind::Token {
                 missing.dropped += 1;
@@ -66,7 +67,7 @@ impl Retention<'_> {
                 give_up_names(&mut old.names, |names, name| {
                     self.is_complete
                         && latest
-                            .get(old.kind, name)
+                            .get(old.kind, names, name)
                             .is_some_and(|latest| latest < bearer(old.id, names, name))
                 });
                 missing.kept += 1;

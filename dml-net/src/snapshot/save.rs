@@ -106,7 +106,8 @@ async fn save_records(
             }
         }
     }
-    let names = std::mem::take(&mut resource.root.names);
+    let owner = resource.root.names.owner_only();
+    let names = std::mem::replace(&mut resource.root.names, owner);
     let json = serde_json::to_vec(&resource).expect("records have string keys");
     resource.root.names = names;
     let digest = Digest::of(&json);

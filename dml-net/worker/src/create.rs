@@ -67,6 +67,7 @@ impl WorkerState {
     pub async fn create(
         &self,
         body: Body,
+        owner: Option<&str>,
         name: Option<String>,
         requirements: &JobRequirements,
     ) -> Result<Response, LinkError> {
@@ -79,6 +80,7 @@ impl WorkerState {
         // The only job without a parent is a prediction, whose results may need a prefix in the bucket.
         let upload =
             if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
+        let upload = upload.owned_by(owner);
         let annotate = || upload.create(body.clone(), Some(Metadata::requirements_name(requirements)));
         let is_default = *requirements == JobRequirements::default();
         // The requirements go first, because the jobs start as soon as the resource exists.
@@ -96,8 +98,8 @@ impl WorkerState {
         Ok(created)
     }
 
-    /// Creates the resources that a job's `result` describes. They get the name and the declared requirements of
-    /// the job's parent.
+    /// Creates the resources that a job's `result` describes. They get the name, the owner, the readers and the
+    /// declared requirements of the job's parent.
     ///
     /// This runs before the job is reported as finished, so a finished job always has its children. If this worker
     /// fails in between, the next one creates identical ones.
@@ -113,10 +115,20 @@ impl WorkerState {
             let requirements =
                 self.estimate(&child, declared.clone(), self.slots.resources().threads).await?;
             let name = record.names.latest().map(String::from);
-            if let Response::Refused(refusal) = self.create(child, name, &requirements).await? {
-                return Err(UnitError::Transient(refusal.to_string()));
+            let id = child.id_for(record.owner());
+            accepted(self.create(child, record.owner(), name, &requirements).await?)?;
+            for reader in record.names.metadata().readers().map(String::from).collect::<Vec<_>>() {
+                accepted(self.link.annotate(id, Metadata::share_name(&reader, true), None).await?.value)?;
             }
         }
+        Ok(())
+    }
+}
+
+fn accepted(response: Response) -> Result<(), UnitError> {
+    if let Response::Refused(refusal) = response {
+        Err(UnitError::Transient(refusal.to_string()))
+    } else {
         Ok(())
     }
 }

@@ -4,11 +4,14 @@ mod activity;
 mod annotations;
 mod backup;
 mod batches;
+#[doc(hidden)]
+pub mod busy;
 mod cluster_changes;
 mod deployments;
 mod failover;
 mod feature_sets;
 mod files;
+mod isolation;
 mod ledger;
 mod lineage;
 mod log_search;

@@ -14,6 +14,7 @@ mod cluster_changes;
 mod content;
 mod health;
 mod hedge;
+mod isolation;
 mod ledger;
 mod level;
 mod log_search;
@@ -28,7 +29,7 @@ mod upload;
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -102,6 +103,8 @@ struct LinkState {
     /// Notified when a node fails, to trigger a search for a replacement.
     departure: Arc<Notify>,
     storage: StorageState,
+    /// Set once the cluster is known to be isolated, which is permanent.
+    is_isolated: AtomicBool,
 }
 
 /// Total time for which a request is retried while no db node responds.
@@ -151,6 +154,7 @@ impl Link {
                 arrival,
                 departure,
                 storage: StorageState::default(),
+                is_isolated: AtomicBool::new(false),
             }),
         }
     }
@@ -163,7 +167,7 @@ impl Link {
 
     /// Sends a request to a db node's state machine and returns the response.
     pub async fn ask(&self, request: &Request) -> Result<Response, LinkError> {
-        if let Request::Claim(_) = request {
+        if matches!(request, Request::Claim(_)) || request.depends_on_owners() {
             return Ok(self.ask_extended(&Extended::from_this_version(request.clone())).await?.value);
         }
         self.ask_as(request, None).await
@@ -182,14 +186,14 @@ impl Link {
     /// Like [`Self::ask`], with extensions.
     #[doc(hidden)]
     pub async fn ask_extended(&self, request: &Extended<Request>) -> Result<Extended<Response>, LinkError> {
+        if (request.extension.user.is_some() || request.value.depends_on_owners())
+            && let Some(response) = self.ask_owned(request).await?
+        {
+            return Ok(response);
+        }
         let response = self.post(EXTENDED, &request.value, request, None).await;
-        let is_unknown_route = match &response {
-            Err(LinkError::Problem(problem)) => problem.status == 404,
-            Err(LinkError::Garbled(_)) => true,
-            Ok(_) | Err(LinkError::NoneAnswers(_) | LinkError::NoBlob(_)) => false,
-        };
         // A db node that predates extensions can do without one, unless it holds part of a result.
-        if is_unknown_route && request.extension.parts.is_empty() {
+        if response.as_ref().is_err_and(is_unknown_route) && request.extension.parts.is_empty() {
             return self.ask_as(&request.value, None).await.map(Extended::from);
         }
         response
@@ -374,6 +378,15 @@ impl Link {
 
     fn lock(&self) -> MutexGuard<'_, NodeTable> {
         self.shared.table.lock().expect("lock poisoned")
+    }
+}
+
+/// Returns `true` if the db nodes that responded predate the route.
+fn is_unknown_route(error: &LinkError) -> bool {
+    match error {
+        LinkError::Problem(problem) => problem.status == 404,
+        LinkError::Garbled(_) => true,
+        LinkError::NoneAnswers(_) | LinkError::NoBlob(_) => false,
     }
 }
 

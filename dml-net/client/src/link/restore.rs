@@ -6,7 +6,7 @@ use dml_core::{
     node::{Extended, Extension, Request, Response},
     replication::write_transfer_time,
 };
-use dml_net_protocol::{backup::SavedResource, compile_once, routes::EXTENDED};
+use dml_net_protocol::{backup::SavedResource, compile_once, routes::OWNED};
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use hyper::header::HeaderValue;
 
@@ -35,11 +35,12 @@ impl Link {
         let create = |prefix| async move {
             let mut extension = Extension::default();
             extension.prefix = prefix;
+            extension.owner = resource.root.owner().map(Into::into);
             extension.restored = std::iter::once(resource.root).chain(resource.jobs).collect();
             let request = Extended::new(Request::Create { body, name: None }, extension);
             let json = Bytes::from(serde_json::to_vec(&request).expect("requests have string keys"));
             let wait = write_transfer_time(bytes);
-            let rpc = RpcRequest { wait, credential, ..RpcRequest::post(EXTENDED, JSON, json) };
+            let rpc = RpcRequest { wait, credential, ..RpcRequest::post(OWNED, JSON, json) };
             let response =
                 serde_json::from_slice::<Extended<Response>>(&self.call(&rpc, RETRY_TIMEOUT).await?);
             response.map(|response| response.value).map_err(|_| LinkError::Garbled("a malformed message"))

@@ -9,6 +9,8 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Body, Digest, Feature, Record,
+    job::Progress,
+    ledger::Actor,
     node::{Extended, Extension, PrefixRef, Request, Response},
 };
 use dml_net_protocol::{
@@ -139,26 +141,26 @@ impl Link {
         }
     }
 
-    /// Adds an annotation to an existing dataset or prediction.
+    /// Adds an annotation to an existing record, with the rights of `user`.
     #[doc(hidden)]
-    pub async fn annotate(&self, body: Body, annotation: String) -> Result<Response, LinkError> {
-        let deleted = || Problem::not_found(format!("the {} has just been deleted", body.kind().name()));
-        let prefix = prefixes_of(&self.record(body.id()).await?.ok_or_else(deleted)?).pop();
-        let request = Request::Create { body, name: Some(annotation) };
-        match prefix {
-            Some(prefix) => self.ask_with_prefix(request, PrefixRef::Existing(prefix)).await,
-            None => self.ask(&request).await,
-        }
-    }
-
-    pub(super) async fn ask_with_prefix(
+    pub async fn annotate(
         &self,
-        request: Request,
-        prefix: PrefixRef,
-    ) -> Result<Response, LinkError> {
+        id: Digest,
+        annotation: String,
+        user: Option<Actor>,
+    ) -> Result<Extended<Response>, LinkError> {
+        let deleted = || Problem::not_found(format!("{} has just been deleted", id.short()));
+        let record = self.record(id).await?.ok_or_else(deleted)?;
         let mut extension = Extension::default();
-        extension.prefix = Some(prefix);
-        Ok(self.ask_extended(&Extended::new(request, extension)).await?.value)
+        extension.prefix = prefixes_of(&record).pop().map(PrefixRef::Existing);
+        extension.owner = record.owner().map(Into::into);
+        extension.user = user;
+        let mut body = record.body.ok_or_else(deleted)?;
+        if let Body::Job(job) = &mut body {
+            // Otherwise the db node would first fetch all results.
+            job.progress = Progress::default();
+        }
+        self.ask_extended(&Extended::new(Request::Create { body, name: Some(annotation) }, extension)).await
     }
 
     /// Writes a work unit's predictions under the prefix of the batch prediction `id`, if it has one. Returns the blob

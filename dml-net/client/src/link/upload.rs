@@ -9,7 +9,7 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Body, Chunk, Digest,
-    node::{PrefixRef, Request, Response},
+    node::{Extended, Extension, PrefixRef, Request, Response},
 };
 use dml_net_protocol::{clock::now, compile_once, format::span, problem::Problem, random::random};
 use dml_net_transport::storage::{SEALED, Storage};
@@ -25,6 +25,8 @@ pub struct Upload {
     link: Link,
     /// `None` if the chunks go to the db nodes.
     prefix: Option<Arc<NewPrefix>>,
+    /// The owner of the record, if it is private.
+    owner: Option<String>,
 }
 
 /// A prefix that no record lists yet. Dropping it removes its objects, unless they have been submitted.
@@ -56,13 +58,14 @@ impl Link {
         Ok(Upload {
             link: self.clone(),
             prefix: Some(NewPrefix::new(storage.clone(), target, Handle::current())),
+            owner: None,
         })
     }
 
     /// Starts an upload to the db nodes.
     #[doc(hidden)]
     pub fn local_upload(&self) -> Upload {
-        Upload { link: self.clone(), prefix: None }
+        Upload { link: self.clone(), prefix: None, owner: None }
     }
 }
 
@@ -73,12 +76,17 @@ impl Upload {
         self.prefix.as_ref().map(|prefix| &prefix.storage)
     }
 
+    /// Returns this upload, for a record that is private to `owner` if there is one.
+    pub fn owned_by(&self, owner: Option<&str>) -> Self {
+        Self { owner: owner.map(Into::into), ..self.clone() }
+    }
+
     /// Starts another upload to the same place.
     pub(super) fn sibling(&self) -> Self {
         let like = |other: &Arc<NewPrefix>| {
             NewPrefix::new(other.storage.clone(), other.target.clone(), other.runtime.clone())
         };
-        Self { link: self.link.clone(), prefix: self.prefix.as_ref().map(like) }
+        Self { prefix: self.prefix.as_ref().map(like), ..self.clone() }
     }
 
     /// Stores a chunk durably, and describes it as one without rows.
@@ -106,10 +114,10 @@ impl Upload {
         let is_dataset = body.as_dataset().is_some();
         let request = Request::Create { body, name };
         let create = |prefix| async move {
-            match prefix {
-                Some(prefix) => self.link.ask_with_prefix(request, prefix).await,
-                None => self.link.ask(&request).await,
-            }
+            let mut extension = Extension::default();
+            extension.prefix = prefix;
+            extension.owner.clone_from(&self.owner);
+            self.link.ask_extended(&Extended::new(request, extension)).await.map(|response| response.value)
         };
         self.submit(chunks, is_dataset, create).await
     }

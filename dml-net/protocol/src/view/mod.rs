@@ -10,6 +10,7 @@ mod deployment;
 mod ensemble;
 mod files;
 mod health;
+mod isolation;
 mod ledger;
 mod level;
 #[cfg(feature = "compute")]
@@ -74,6 +75,7 @@ pub use dml_compute::plan::{
 pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
 pub use health::{Alert, AlertSeverity, CertificateValidity, HealthView};
+pub use isolation::{IsolationView, SharingView};
 pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
 };

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use dml_compute::plan::internal::object_or_array;
-use dml_core::Scope;
+use dml_core::{Note, Scope};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -21,7 +21,7 @@ pub struct TokenRequest {
     /// The lifetime, such as `30d`, `12h`, `90m` or `60s`. By default, the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<String>,
-    /// The owner of the files and registered models that the token creates. Defaults to `default`.
+    /// The owner of what the token creates. Defaults to `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
 }
@@ -65,15 +65,18 @@ pub struct TokenDetails<T = TokenView> {
     /// The token.
     #[serde(flatten)]
     pub token: T,
-    /// The owner of the files and registered models that the token creates. Defaults to `default`.
+    /// The owner of what the token creates. Defaults to `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// Warnings about a token that has just been created.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
 }
 
 impl<T> TokenDetails<T> {
     /// Adds an owner.
     pub fn new(token: T, owner: Option<String>) -> Self {
-        Self { token, owner }
+        Self { token, owner, notes: Vec::new() }
     }
 }
 

@@ -66,6 +66,6 @@ impl Credentials<'_> {
 }
 
 fn view(entry: RecordEntry) -> Option<RevocationView> {
-    let revocation = entry.record.body?.into_revocation()?;
+    let revocation = entry.record.body?.into_revocation().filter(|revocation| !revocation.is_isolation())?;
     Some(RevocationView { node: revocation.holder, created_ms: entry.created_ms })
 }

@@ -24,6 +24,7 @@ use dml_net_transport::identity::admin_proof::Credential;
 use super::Credentials;
 use crate::{
     Context, Requester,
+    cluster::isolation::token_warning,
     idempotency::IdempotencyKey,
     lookup::{check_name, db_request, db_request_as, resolve_id, unexpected_response},
     pagination::fetch_page,
@@ -81,7 +82,11 @@ impl Credentials<'_> {
             db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
             return Err(already_created(id));
         }
-        Ok(with_owner(view, owner))
+        let mut details = with_owner(view, owner);
+        if !new.scope.is_join() {
+            details.notes.extend(token_warning(&cx, owner).await);
+        }
+        Ok(details)
     }
 
     /// Returns a page of tokens, newest first.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dml_core::{Body, Digest, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
+use dml_core::{Body, Digest, ErrorCode, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
     backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
@@ -16,7 +16,7 @@ use dml_net_protocol::{
 use super::Backup;
 use crate::{
     Context, Requester,
-    lookup::{fetch_family, unexpected_response},
+    lookup::{fetch_family, fetch_record, unexpected_response},
     pagination::fetch_page,
 };
 
@@ -39,7 +39,8 @@ impl Backup<'_> {
         let kind = serde_json::from_value(kind.into())
             .map_err(|_| Problem::not_found("there is no such type of resource"))?;
         authorize_kind(user, kind)?;
-        let (entries, next) = fetch_page(&cx, kind, paging).await?;
+        let (mut entries, next) = fetch_page(&cx, kind, paging).await?;
+        entries.retain(|entry| entry.record.is_writable_by(&user.actor));
         let items =
             entries.into_iter().map(|entry| ListedResource { id: entry.id, names: entry.record.names });
         Ok(Page { items: items.collect(), next_cursor: next })
@@ -96,7 +97,7 @@ impl Backup<'_> {
             // Knowing a digest grants nothing. What is under a record's own prefix belongs to it.
             let (record, _) = fetch(&cx, id, &query).await?;
             let is_in_prefix = query.chunk && record.names.metadata().prefixes().next().is_some();
-            // Everyone sees a batch prediction, but its model may be private.
+            // The model of a batch prediction may belong to another owner.
             let is_model = record
                 .job()
                 .is_some_and(|job| matches!(job.spec.work, Work::Predict { model, .. } if model == digest));
@@ -128,6 +129,17 @@ async fn fetch(
     let mut records: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.id, entry.record)).collect();
     let record = records.remove(&id).ok_or_else(unexpected_response)?;
     record.body.iter().try_for_each(|body| authorize_kind(user, body.kind()))?;
+    // A reader must get neither the other readers nor the results of jobs, which include samples of the dataset.
+    let is_writable = match record.job().and_then(|job| job.spec.parent).filter(|_| !user.actor.is_admin) {
+        Some(parent) => fetch_record(cx, parent).await?.is_writable_by(&user.actor),
+        None => record.is_writable_by(&user.actor),
+    };
+    if !is_writable {
+        return Err(Problem::of(
+            ErrorCode::NotTheOwner,
+            "only the owner of a resource can save it in a snapshot",
+        ));
+    }
     if !user.actor.is_admin && record.dataset().and_then(Stamp::of).is_some() {
         let is_own = match query.key.as_ref().filter(|key| user.actor.may_write(key)) {
             Some(key) => cx.worker.link.ledger_refers(key, id).await?,

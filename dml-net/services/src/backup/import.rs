@@ -62,6 +62,9 @@ impl Backup<'_> {
             return Err(invalid("content needs a key, and other records have none"));
         }
         link.require(Feature::Restore).await?;
+        if resource.root.owner().is_some() && !link.is_isolated().await? {
+            return Err(invalid("it is private, which needs `dml cluster isolate`"));
+        }
         let uses_bucket = match &query.key {
             // Models and logs stay on the db nodes.
             Some(key) => matches!(key.namespace(), Namespace::File | Namespace::Task),
@@ -89,7 +92,7 @@ impl Backup<'_> {
             let (id, _) = upload.create_content(stamp, min_replicas, content.chunks.clone()).await?;
             return Ok(RestoredRecord { id, stamp: Some(stamp) });
         }
-        let id = body.id();
+        let id = body.id_for(resource.root.owner());
         after_write(&ledger.cx, link.restore(resource, &upload, bytes, credential).await)?;
         Ok(RestoredRecord { id, stamp: None })
     }

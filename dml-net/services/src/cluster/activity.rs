@@ -11,16 +11,20 @@ use dml_net_protocol::{
     view::{BacklogQuery, BacklogView, JobTiming, NodeUsage, Page, Timeline},
 };
 use dml_net_transport::telemetry::{activity::ActivityQuery, metrics::MetricsPage};
+use futures_util::{StreamExt, stream};
 
 use super::{Cluster, health, nodes::resolve_any_id};
 use crate::{
     Requester, deployments,
-    lookup::{db_request, unexpected_response},
+    lookup::{FETCH_CONCURRENCY, check_readable, db_request, sees_everything, unexpected_response},
     pagination::check_limit,
 };
 
 /// Maximum number of nodes whose history one request can ask for.
 const MAX_NODES: usize = 100;
+
+/// The number of recent jobs among which a user's own are sought.
+const MAX_TIMINGS: usize = 1000;
 
 #[compile_once]
 impl Cluster<'_> {
@@ -40,8 +44,34 @@ impl Cluster<'_> {
     /// Returns when recent jobs ran, the most recently active first.
     pub async fn timings(&self, user: &Requester, limit: Option<usize>) -> Result<Page<JobTiming>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let query = ActivityQuery::Timings(check_limit(limit.unwrap_or(50))?);
-        Ok(Page { items: cx.worker.link.activity(&query).await?.timings, next_cursor: None })
+        let limit = check_limit(limit.unwrap_or(50))?;
+        let is_unfiltered = sees_everything(&cx).await?;
+        let query = ActivityQuery::Timings(if is_unfiltered { limit } else { MAX_TIMINGS });
+        let timings = cx.worker.link.activity(&query).await?.timings;
+        if is_unfiltered {
+            return Ok(Page { items: timings, next_cursor: None });
+        }
+        let checks = stream::iter(timings).map(|timing| {
+            let cx = cx.clone();
+            async move { check_readable(&cx, timing.id).await.map(|()| timing) }
+        });
+        let mut checks = checks.buffered(FETCH_CONCURRENCY);
+        let mut items = Vec::new();
+        while items.len() < limit
+            && let Some(checked) = checks.next().await
+        {
+            match checked {
+                Ok(timing) => items.push(timing),
+                Err(problem) if problem.status == 404 => {}
+                // The error may name another owner's resource.
+                Err(_) => {
+                    return Err(Problem::unavailable(
+                        "the db nodes of a recent job do not respond: see `dml cluster`",
+                    ));
+                }
+            }
+        }
+        Ok(Page { items, next_cursor: None })
     }
 
     /// Returns when and where the work units of a resource ran.

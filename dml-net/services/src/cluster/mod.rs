@@ -3,6 +3,7 @@
 mod activity;
 mod changes;
 mod health;
+pub(crate) mod isolation;
 mod logs;
 mod nodes;
 

@@ -22,7 +22,7 @@ use crate::{
     Context, Requester,
     lookup::{
         check_name, db_request, fetch_family, is_disconnected, resolve_id, unexpected_response,
-        unreachable_hint,
+        unreachable_hint, without_owner,
     },
 };
 
@@ -118,7 +118,7 @@ pub(super) async fn resolve_any_id(cx: &Context, id_or_name: &str) -> Result<Dig
         return Ok(id);
     }
     // A model's name has the form TRAINING/MODEL.
-    for name in id_or_name.splitn(2, '/') {
+    for name in without_owner(id_or_name).splitn(2, '/') {
         check_name(name)?;
     }
     // A slow db node makes the lookup for one kind inconclusive, but another kind may still match. Report the

@@ -2,7 +2,7 @@
 
 use dml_compute::table::{InputFormats, Note};
 use dml_core::{
-    Body, Dataset, Digest,
+    Dataset, Digest,
     node::{RecordEntry, Response},
     record::Metadata,
 };
@@ -14,7 +14,7 @@ use dml_net_protocol::{
 
 use crate::{
     Context,
-    lookup::{fetch_family, unexpected_response},
+    lookup::{annotate, fetch_family, unexpected_response},
 };
 
 /// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
@@ -25,13 +25,13 @@ pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetDetails, Pr
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
     let formats = entry.record.names.metadata().formats();
-    let mut details = DatasetDetails::new(view(entry).ok_or_else(unexpected_response)?, notes);
+    let mut details = DatasetDetails::new(view(entry, cx.own()).ok_or_else(unexpected_response)?, notes);
     details.formats = formats;
     Ok(details)
 }
 
-pub(crate) fn view(entry: RecordEntry) -> Option<DatasetView> {
-    let name = entry.record.names.latest().map(Into::into);
+pub(crate) fn view(entry: RecordEntry, own: &str) -> Option<DatasetView> {
+    let name = entry.record.names.latest_for(own);
     let created_ms = entry.record.names.created_ms();
     let dataset = entry.record.body?.into_dataset()?;
     let bytes = dataset.bytes();
@@ -43,18 +43,14 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
     serde_json::to_string(notes).expect("notes are plain data")
 }
 
-pub(super) async fn record_notes(cx: &Context, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
+pub(super) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Result<(), Problem> {
     let annotation = Metadata::notes_name(notes);
-    after_write(cx, cx.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
+    annotate(cx, id, annotation).await
 }
 
-pub(super) async fn record_formats(
-    cx: &Context,
-    dataset: Dataset,
-    formats: &InputFormats,
-) -> Result<(), Problem> {
+pub(super) async fn record_formats(cx: &Context, id: Digest, formats: &InputFormats) -> Result<(), Problem> {
     let annotation = Metadata::formats_name(formats);
-    after_write(cx, cx.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
+    annotate(cx, id, annotation).await
 }
 
 /// Invalidates the cached responses after a write, and converts a refusal into a [`Problem`].

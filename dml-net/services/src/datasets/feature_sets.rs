@@ -23,7 +23,7 @@ pub(crate) async fn derive(
     id: Digest,
     bad_rows: BadRows,
 ) -> Result<Digest, Problem> {
-    let raw: Arc<Dataset> = cx.worker.dataset(id).await?;
+    let raw: Arc<Dataset> = cx.dataset(id).await?;
     if transform.is_applied(raw.columns.iter().map(|column| column.name.as_str()))? {
         return Ok(id);
     }

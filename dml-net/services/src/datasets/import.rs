@@ -164,7 +164,7 @@ impl TableImport {
             }
         }
         if formats != stored.formats {
-            match record_formats(cx, dataset.clone(), &formats).await {
+            match record_formats(cx, id, &formats).await {
                 Err(problem) if problem.is(ErrorCode::TooManyNames) => {
                     let message = "the formats of this file were not stored, because the dataset has too much \
                                    metadata; train on the file instead of the dataset";
@@ -178,7 +178,7 @@ impl TableImport {
         }
         // Predicting a model's training file must not replace the notes of the training data.
         if stored.notes != notes && (new || self.model.is_none()) {
-            match record_notes(cx, dataset, &notes).await {
+            match record_notes(cx, id, &notes).await {
                 Err(problem) if problem.is(ErrorCode::TooManyNames) => {
                     let message = "these notes were not stored, because this dataset has been uploaded \
                                    with too many others";
@@ -224,6 +224,7 @@ pub(crate) async fn create(
     if dataset.rows == 0 {
         cx.worker.link.require(Feature::EmptyTables).await?;
     }
+    let destination = destination.owned_by(cx.new_owner().await?);
     after_write(cx, destination.create(Body::Dataset(dataset.clone()), name).await)
 }
 

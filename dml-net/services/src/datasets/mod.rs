@@ -9,7 +9,7 @@ pub mod rows;
 pub mod upload;
 
 use dml_compute::table::{OutputFormat, ReadOptions};
-use dml_core::{Dataset, ErrorCode, Scope, record::RecordKind};
+use dml_core::{ErrorCode, Scope, record::RecordKind};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -35,7 +35,7 @@ use crate::{
     byte_stream::ByteStream,
     download::{StoredChunk, StoredTable, TableDownload},
     idempotency::IdempotencyKey,
-    lookup::{check_name, resolve_id},
+    lookup::{check_name, check_writable, resolve_id},
     models::{
         ensembles::members::load_available, model_loader, model_resolution, resolved_model::ModelSource,
     },
@@ -116,8 +116,9 @@ impl Datasets<'_> {
     ) -> Result<InputFormats, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        check_writable(&cx, id).await?;
         if fetch(&cx, id).await?.formats != formats {
-            record_formats(&cx, Dataset::clone(&*cx.worker.dataset(id).await?), &formats).await?;
+            record_formats(&cx, id, &formats).await?;
         }
         Ok(formats)
     }
@@ -135,9 +136,10 @@ impl Datasets<'_> {
             return Err(Problem::of(ErrorCode::BodyTooLarge, detail));
         }
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        check_writable(&cx, id).await?;
         let stored = fetch(&cx, id).await?;
         if stored.notes != list.notes {
-            record_notes(&cx, Dataset::clone(&*cx.worker.dataset(id).await?), &list.notes).await?;
+            record_notes(&cx, id, &list.notes).await?;
         }
         Ok(list)
     }
@@ -151,8 +153,11 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let (entries, next) = fetch_page(&cx, RecordKind::Dataset, paging).await?;
         let annotations = PageAnnotations::of(&entries);
-        let items =
-            entries.into_iter().filter_map(view).map(|view| annotations.attach(view.id, view)).collect();
+        let items = entries
+            .into_iter()
+            .filter_map(|entry| view(entry, cx.own()))
+            .map(|view| annotations.attach(view.id, view))
+            .collect();
         Ok(Page { items, next_cursor: next })
     }
 
@@ -184,7 +189,7 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
-        let dataset = cx.worker.dataset(id).await?;
+        let dataset = cx.dataset(id).await?;
         let chunks =
             dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
         let table = StoredTable {

@@ -7,7 +7,7 @@ use dml_compute::table::{
     self, BadRows, ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder, RowErrors,
     SignatureColumn, Statistics, TableError, condense, find_columns,
 };
-use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary};
+use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary, node::Response};
 use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetDetails};
 use dml_net_sql::FeatureSetVersion;
 use dml_net_sql::FeatureTransform;
@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     Context,
+    lookup::unexpected_response,
     models::scan::{self, Batches},
 };
 
@@ -47,7 +48,7 @@ impl ModelInput {
         let is_file = text.starts_with(FILE_PREFIX);
         let mut notes = if is_file { details.notes } else { upload_warnings(&details, &reader.signature) };
         notes.retain(|note| note.warning);
-        let mut input = Self { id, dataset: cx.worker.dataset(id).await?, notes, decoder: None };
+        let mut input = Self { id, dataset: cx.dataset(id).await?, notes, decoder: None };
         let names = input.dataset.columns.iter().map(|column| column.name.as_str());
         let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
         let columns = if is_file || is_derived {
@@ -76,7 +77,7 @@ impl ModelInput {
                 derived = feature_sets::derive(cx, feature_set.clone(), input.id, BadRows::Mark).await;
             }
             input.id = derived?;
-            input.dataset = cx.worker.dataset(input.id).await?;
+            input.dataset = cx.dataset(input.id).await?;
         }
         input.notes.extend(reader.check_failures(&input.dataset)?);
         Ok(input)
@@ -91,7 +92,7 @@ impl ModelInput {
 
     /// Returns the input of an existing job.
     pub(crate) async fn of_job(cx: &Context, id: Digest) -> Result<Self, Problem> {
-        Ok(Self { id, dataset: cx.worker.dataset(id).await?, notes: Vec::new(), decoder: None })
+        Ok(Self { id, dataset: cx.dataset(id).await?, notes: Vec::new(), decoder: None })
     }
 
     pub(crate) fn is_decoded(&self) -> bool {
@@ -129,7 +130,7 @@ impl ModelInput {
             notes.retain(|note| note.warning);
             Ok((is_needed.then_some(decoder), condense(notes)))
         };
-        let (decoder, notes) = scan::run(cx, self.dataset.clone(), check).await?;
+        let (decoder, notes) = scan::run(cx, self.id, self.dataset.clone(), check).await?;
         self.decoder = decoder;
         self.notes.extend(Interface::without_options().notes(&notes));
         Ok(())
@@ -145,10 +146,12 @@ impl ModelInput {
         let write = move |chunks: Batches| {
             Ok(write_decoded(&decoder, chunks, ChunkUploader::new(&writer, &Handle::current(), &chunks_to)))
         };
-        let dataset = scan::run(cx, self.dataset.clone(), write).await??;
+        let dataset = scan::run(cx, self.id, self.dataset.clone(), write).await??;
         reader.check_failures(&dataset)?;
-        import::create(cx, &destination, &dataset, None).await?;
-        self.id = dataset.id();
+        let Response::Created { id, .. } = import::create(cx, &destination, &dataset, None).await? else {
+            return Err(unexpected_response());
+        };
+        self.id = id;
         self.dataset = dataset.into();
         Ok(())
     }

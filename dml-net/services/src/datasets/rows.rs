@@ -103,7 +103,7 @@ impl RowRange {
 pub(super) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
     range.validate()?;
     let id = resolve_id(cx, RecordKind::Dataset, id).await?;
-    let chunks = cx.worker.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
+    let chunks = cx.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
     range.read(cx, ChunkOwner::Dataset(id), &chunks).await
 }
 
@@ -112,6 +112,7 @@ pub(crate) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Re
     range.validate()?;
     let id = resolve_id(cx, RecordKind::Prediction, id).await?;
     let job = PredictionSnapshot::fetch(cx, id, 0, 0).await?.into_job()?;
+    // The user need not have access to the dataset, which gives only the lengths of the results.
     let dataset = match cx.worker.dataset(job.spec.work.dataset()).await {
         Err(LinkError::NoBlob(_)) => None,
         found => Some(found?),

@@ -58,7 +58,7 @@ pub(crate) async fn measure(
     match &version.slot.details().await?.baseline {
         None => {
             let note = "the training data is unknown: drift needs a version that was registered from a \
-                        training while its dataset existed";
+                        training while its dataset existed and was readable";
             view.note = Some(note.into());
         }
         Some(_) if view.queries < MIN_QUERIES => {

@@ -51,7 +51,7 @@ impl<'a> TaskTables<'a> {
     /// Adds a dataset, which the parts decode.
     pub(super) async fn add_dataset(&mut self, name: &str, input: &mut TaskInput) -> Result<(), Problem> {
         let details = import::resolve_dataset(self.cx, name, None).await?;
-        let table = self.cx.worker.dataset(details.id).await?;
+        let table = self.cx.dataset(details.id).await?;
         input.dataset = Some(details.id);
         input.missing.clone_from(&details.formats.missing);
         let notes = match self.model.signature().table {

@@ -168,8 +168,8 @@ impl Models<'_> {
             details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
         }
         // The evaluation may still be running, but the cache entry expires within a second.
-        let is_shared = resolved.is_final && !model_resolution::may_be_registered(id_or_name);
-        Ok(cx.cache.insert_response(RecordKind::Model, id_or_name, &details, is_shared, epoch))
+        let is_settled = resolved.is_final && !model_resolution::may_be_registered(id_or_name);
+        Ok(cx.cache.insert_response(RecordKind::Model, id_or_name, &details, is_settled, epoch))
     }
 
     /// Exports a model in the format `native`, `onnx` or `json`.
@@ -214,13 +214,15 @@ impl Models<'_> {
         } else {
             let is_json = format == "json";
             let predictor = load(&cx, resolved.digest).await?;
+            // The export must not depend on the owner, as the ID of a private model does.
+            let id = if cx.worker.link.is_isolated().await? { resolved.digest } else { resolved.id };
             let convert = move || {
                 let model = predictor.model();
                 let registry = cx.worker.engine.registry();
                 if is_json {
                     return Ok(model.to_json(registry).map_err(OnnxError::Model)?.into_bytes());
                 }
-                model.to_onnx(registry, &resolved.id.to_string())
+                model.to_onnx(registry, &id.to_string())
             };
             let converted: Result<Vec<u8>, OnnxError> = tokio::task::spawn_blocking(convert)
                 .await
@@ -256,7 +258,7 @@ impl Models<'_> {
             let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
             return Err(Problem::of(ErrorCode::MissingColumn, detail).at(None, Some(target)));
         }
-        scan::run(&cx, dataset, move |batches| {
+        scan::run(&cx, input.id, dataset, move |batches| {
             let mut values = CategoryReport::default();
             let report = predictor.evaluate(batches.map(|batch| {
                 let rows = input.valid_rows(&batch?)?.0;

@@ -18,7 +18,7 @@ use crate::{
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
 
-/// Returns `true` if the text has the form of a registered version, whose meaning depends on the user.
+/// Returns `true` if the text has the form of a registered version.
 pub(crate) fn may_be_registered(text: &str) -> bool {
     text.contains('@')
 }
@@ -27,19 +27,13 @@ pub(crate) fn may_be_registered(text: &str) -> bool {
 ///
 /// Predictions must not depend on a majority of the db nodes, so without one an alias keeps its last known version.
 pub(crate) async fn resolve(cx: &Context, text: &str) -> Result<Arc<ResolvedModel>, Problem> {
-    let cache_key = if may_be_registered(text) {
-        let actor = cx.user.actor.clone();
-        format!("{} {} {text}", actor.is_admin, actor.owner)
-    } else {
-        text.into()
-    };
-    let epoch = match cx.cache.resolved_model(&cache_key) {
+    let epoch = match cx.cache.resolved_model(text) {
         Ok(resolved) => return Ok(resolved),
         Err(epoch) => epoch,
     };
     let resolved = Arc::new(resolve_uncached(cx, text, Consistency::Available).await?);
     if resolved.is_final {
-        cx.cache.insert_resolved_model(&cache_key, &resolved, epoch);
+        cx.cache.insert_resolved_model(text, &resolved, epoch);
     }
     Ok(resolved)
 }
@@ -178,7 +172,8 @@ async fn last_success(cx: &Context, name: &str, latest: Digest) -> Result<Option
 }
 
 /// Returns the trainings that have this name, starting with the one that received it last.
-async fn trainings_named(cx: &Context, name: &str) -> Result<Vec<Digest>, Problem> {
+async fn trainings_named(cx: &Context, text: &str) -> Result<Vec<Digest>, Problem> {
+    let (owner, name) = text.split_once(':').unwrap_or((cx.own(), text));
     let mut named = Vec::new();
     let mut after = None;
     loop {
@@ -190,6 +185,8 @@ async fn trainings_named(cx: &Context, name: &str) -> Result<Vec<Digest>, Proble
         named.extend(
             entries
                 .iter()
+                // The list also has other owners' trainings of the same name, if they are shared.
+                .filter(|entry| entry.record.owner().map_or(name == text, |other| other == owner))
                 .filter_map(|entry| Some(Reverse((entry.record.names.assigned_at(name)?, entry.id)))),
         );
         after = next;

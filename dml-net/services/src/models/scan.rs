@@ -58,6 +58,7 @@ pub(crate) async fn check_values(
     input: ModelInput,
 ) -> Result<NoteList, Problem> {
     check_columns(predictor.model(), &input)?;
+    let id = input.id;
     let dataset = input.dataset.clone();
     let check = move |batches: Batches| {
         let mut report = CategoryReport::default();
@@ -66,7 +67,7 @@ pub(crate) async fn check_values(
         }
         Ok(literal!(NoteList { notes: [input.notes, report.notes()].concat() }))
     };
-    run(cx, dataset, check).await
+    run(cx, id, dataset, check).await
 }
 
 /// The chunks of a dataset.
@@ -75,10 +76,11 @@ pub(crate) type Batches<'a> = &'a mut dyn Iterator<Item = Result<RecordBatch, Pr
 /// Calls `consume` with the chunks of a dataset, on a blocking thread.
 pub(crate) async fn run<T: Send + 'static>(
     cx: &Context,
+    id: Digest,
     dataset: Arc<Dataset>,
     consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
 ) -> Result<T, Problem> {
-    run_on_chunks(cx, dataset.id(), dataset.chunks.clone(), consume).await
+    run_on_chunks(cx, id, dataset.chunks.clone(), consume).await
 }
 
 /// Like [`run`], for some of a dataset's chunks.

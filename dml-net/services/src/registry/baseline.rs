@@ -28,7 +28,7 @@ const MAX_BASELINE_BYTES: usize = 32 << 10;
 
 /// Returns the distributions of a model's features and predictions on a dataset.
 pub(crate) async fn measure(cx: &Context, model: Arc<LoadedModel>, id: Digest) -> Result<Baseline, Problem> {
-    let dataset = cx.worker.dataset(id).await?;
+    let dataset = cx.dataset(id).await?;
     let step = dataset.chunks.len().div_ceil(SAMPLE_CHUNKS).max(1);
     let chunks: Vec<_> = dataset.chunks.iter().step_by(step).cloned().collect();
     let total: u64 = chunks.iter().map(|chunk| chunk.rows).sum();

@@ -34,7 +34,7 @@ use crate::{
     content::{ContentReader, ContentUpload, ContentWriter, UploadedChunks, bad_model},
     idempotency::IdempotencyKey,
     ledger::{UserLedger, bad_field},
-    lookup::resolve_id,
+    lookup::{fetch_record, resolve_id},
     models::{ensembles, model_loader::load, model_resolution, resolved_model::ModelSource},
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
@@ -171,9 +171,9 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Ori
 
 async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Origin {
     let dataset = snapshot.training.spec.problem.dataset;
-    // The dataset may have been deleted since the training.
-    let record = cx.worker.link.record(dataset).await.ok().flatten();
-    let dataset_name = record.and_then(|record| record.names.latest().map(Into::into));
+    // The dataset may have been deleted since the training, or may be private to another owner.
+    let record = fetch_record(cx, dataset).await.ok();
+    let dataset_name = record.and_then(|record| record.names.latest_for(cx.own()));
     Origin {
         training: Some((snapshot.id, snapshot.name.clone())),
         dataset: Some((dataset, dataset_name)),

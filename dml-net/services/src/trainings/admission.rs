@@ -46,14 +46,14 @@ pub(super) async fn admit(
     };
     let mut requirements = worker.estimate(body, declared.clone(), threads).await?;
     // An existing resource may have finished on workers that have left since.
-    if requirements.peak_memory() <= largest.memory || worker.link.record(body.id()).await?.is_some() {
+    if requirements.peak_memory() <= largest.memory || exists(cx, body).await? {
         return Ok(requirements);
     }
     if let Body::Training(training) = body {
         shard_large_models(cx, &mut training.spec, threads, largest.memory).await?;
         requirements = worker.estimate(body, declared, threads).await?;
     }
-    if requirements.peak_memory() <= largest.memory || worker.link.record(body.id()).await?.is_some() {
+    if requirements.peak_memory() <= largest.memory || exists(cx, body).await? {
         return Ok(requirements);
     }
     let (subject, remedy) = explain(body, &requirements, largest.memory);
@@ -64,6 +64,11 @@ pub(super) async fn admit(
         size(largest.memory)
     );
     Err(Problem::of(ErrorCode::NotEnoughMemory, detail))
+}
+
+/// Returns `true` if the resource that the user would create exists already.
+pub(super) async fn exists(cx: &Context, body: &Body) -> Result<bool, Problem> {
+    Ok(cx.worker.link.record(body.id_for(cx.new_owner().await?)).await?.is_some())
 }
 
 fn check_requirements(requested: &NewRequirements) -> Result<Requirements, Problem> {
@@ -106,7 +111,7 @@ async fn shard_large_models(
     threads: u32,
     memory: u64,
 ) -> Result<(), Problem> {
-    let dataset = cx.worker.dataset(spec.problem.dataset).await?;
+    let dataset = cx.dataset(spec.problem.dataset).await?;
     let estimator = cx.worker.engine.memory_estimator(&dataset, threads as usize);
     for index in 0..spec.candidate_count() {
         let model = &spec.models[index];

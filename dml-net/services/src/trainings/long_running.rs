@@ -43,7 +43,7 @@ pub(crate) struct RecordSnapshot {
 }
 
 impl RecordSnapshot {
-    pub(crate) fn new(version: u64, entries: Vec<RecordEntry>) -> Option<Self> {
+    pub(crate) fn new(version: u64, entries: Vec<RecordEntry>, own: &str) -> Option<Self> {
         let mut entries = entries.into_iter();
         let root = entries.next()?;
         let jobs = entries.filter_map(|entry| match entry.record.body {
@@ -56,7 +56,7 @@ impl RecordSnapshot {
         Some(Self {
             id: root.id,
             version,
-            name: root.record.names.latest().map(Into::into),
+            name: root.record.names.latest_for(own),
             created_ms: root.record.names.created_ms(),
             names: root.record.names,
             body: root.record.body?,
@@ -112,7 +112,7 @@ pub(crate) trait LongRunning: Sized + Send + Sync + 'static {
             let Response::Family { version, entries } = db_request(cx, watch).await? else {
                 return Err(unexpected_response());
             };
-            RecordSnapshot::new(version, entries).and_then(Self::of).ok_or_else(unexpected_response)
+            RecordSnapshot::new(version, entries, cx.own()).and_then(Self::of).ok_or_else(unexpected_response)
         }
     }
 }
@@ -140,7 +140,7 @@ pub(super) async fn create(
     name: String,
     requirements: &JobRequirements,
 ) -> Result<(Digest, u32), Problem> {
-    let response = cx.worker.create(body, Some(name), requirements).await;
+    let response = cx.worker.create(body, cx.new_owner().await?, Some(name), requirements).await;
     // Invalidate even on failure, because the write may still have taken effect.
     cx.cache.invalidate();
     let response = response?;

@@ -6,7 +6,7 @@ pub(crate) mod predictions;
 mod recipe_version;
 pub(super) mod stored_report;
 pub(crate) mod studies;
-mod study_status;
+pub(super) mod study_status;
 mod training_notes;
 pub(super) mod training_status;
 
@@ -136,7 +136,7 @@ async fn training_table(
     let details = resolve_dataset(cx, id_or_name, None).await?;
     let id = details.id;
     options.default_formats = details.formats;
-    let dataset = cx.worker.dataset(id).await?;
+    let dataset = cx.dataset(id).await?;
     if let Some(features) = &mut options.features {
         let feature_set = FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str()));
         features.extend(feature_set.map(|version| version.marker()));

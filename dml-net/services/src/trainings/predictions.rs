@@ -34,7 +34,7 @@ use crate::{
     },
     download::{StoredChunk, StoredTable, TableDownload},
     idempotency::IdempotencyKey,
-    lookup::{check_name, resolve_id},
+    lookup::{annotate, check_name, resolve_id},
     models::{
         model_loader, model_resolution,
         scan::{self, check_columns},
@@ -93,10 +93,9 @@ impl Predictions<'_> {
             dataset_name: dataset.name,
             notes: input.notes,
         });
-        let (id, replicas) = long_running::create(&cx, body.clone(), name, &requirements).await?;
+        let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
         // The prediction is running already, and is useful without the names of its inputs.
-        let annotated = cx.worker.link.annotate(body, Metadata::inputs_name(&inputs)).await;
-        if let Err(error) = dataset_record::after_write(&cx, annotated) {
+        if let Err(error) = annotate(&cx, id, Metadata::inputs_name(&inputs)).await {
             tracing::warn!(%error, "failed to record the names of a prediction's inputs");
         }
         let view = PredictionSnapshot::fetch(&cx, id, 0, 0).await?.view;
@@ -114,7 +113,9 @@ impl Predictions<'_> {
         let annotations = PageAnnotations::of(&entries);
         let items = entries
             .into_iter()
-            .filter_map(|entry| Some(PredictionSnapshot::of(RecordSnapshot::new(0, vec![entry])?)?.view))
+            .filter_map(|entry| {
+                Some(PredictionSnapshot::of(RecordSnapshot::new(0, vec![entry], cx.own())?)?.view)
+            })
             .map(|view| annotations.attach(view.id, view))
             .collect();
         Ok(Page { items, next_cursor: next })
@@ -151,7 +152,7 @@ impl Predictions<'_> {
         let units = job.spec.plan.units;
         let mut input_chunks = Vec::new();
         if !options.keep.is_empty() {
-            let dataset = cx.worker.dataset(job.spec.work.dataset()).await?;
+            let dataset = cx.dataset(job.spec.work.dataset()).await?;
             scan::check_kept_columns(&dataset, &options.keep)?;
             input_chunks.clone_from(&dataset.chunks);
         }
@@ -187,7 +188,13 @@ impl Predictions<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let id = resolve_id(&cx, RecordKind::Prediction, id).await?;
         let PredictionSnapshot { view, .. } = PredictionSnapshot::fetch(&cx, id, 0, 0).await?;
-        let mut input = ModelInput::of_job(&cx, view.dataset).await?;
+        let mut input = match ModelInput::of_job(&cx, view.dataset).await {
+            // The other notes would quote values of a dataset that the user may not read.
+            Err(problem) if problem.status == 404 => {
+                return Ok(literal!(NoteList { notes: view.inputs.notes }));
+            }
+            input => input?,
+        };
         input.notes.clone_from(&view.inputs.notes);
         scan::check_values(&cx, model_loader::load(&cx, view.model).await?, input).await
     }

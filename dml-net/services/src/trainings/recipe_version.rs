@@ -4,6 +4,7 @@ use dml_compute::plan::internal::RequestedRecipe;
 use dml_core::{Body, Feature, Recipe};
 use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
+use super::admission::exists;
 use crate::Context;
 
 /// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
@@ -54,9 +55,7 @@ async fn choose_version(
     let is_repeated = async {
         let Some(first) = first.as_ref().filter(|_| names_models) else { return Ok(false) };
         // If both exist, the request has resolved to the current one before, and must keep doing so.
-        Ok::<_, Problem>(
-            link.record(first.id()).await?.is_some() && link.record(current.id()).await?.is_none(),
-        )
+        Ok::<_, Problem>(exists(cx, first).await? && !exists(cx, &current).await?)
     };
     let (outdated, is_repeated) = tokio::join!(link.node_without(Feature::Recipe2), is_repeated);
     match (outdated, first) {

@@ -26,10 +26,11 @@ use crate::{Context, lookup::FETCH_CONCURRENCY};
 const LEADERBOARD_LEN: usize = 20;
 
 /// A study and its jobs, as last reported by a db node.
-pub(super) struct StudySnapshot {
+pub(crate) struct StudySnapshot {
     id: Digest,
     version: u64,
     name: Option<String>,
+    owner: Option<String>,
     created_ms: u64,
     study: Study,
     jobs: BTreeMap<Digest, (Job, u32)>,
@@ -85,7 +86,7 @@ impl StudySnapshot {
             Err(error) => return Err(error.into()),
         };
         let Some(training) = cx.worker.engine.best_training(spec, &dataset, trials) else { return Ok(None) };
-        match TrainingSnapshot::fetch(cx, training.id(), 0, 0).await {
+        match TrainingSnapshot::fetch(cx, training.id().owned_by(self.owner.as_deref()), 0, 0).await {
             Ok(snapshot) => Ok(Some(snapshot)),
             Err(problem) if problem.status == 404 => Ok(None),
             Err(problem) => Err(problem),
@@ -100,9 +101,10 @@ impl LongRunning for StudySnapshot {
     type View = StudyDetails;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
-        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
+        let RecordSnapshot { id, version, name, names, created_ms, body, jobs, .. } = snapshot;
         let study = body.into_study()?;
-        Some(Self { id, version, name, created_ms, study, jobs })
+        let owner = names.metadata().owner().map(Into::into);
+        Some(Self { id, version, name, owner, created_ms, study, jobs })
     }
 
     fn version(&self) -> u64 {

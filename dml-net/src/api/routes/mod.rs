@@ -9,6 +9,7 @@ mod deployments;
 mod ensembles;
 mod files;
 mod inference;
+mod isolation;
 mod ledger;
 mod long_running;
 mod models;
@@ -36,6 +37,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Online inference", inference::declare);
     api.group("Workflows", workflows::declare);
     api.group("Annotations", annotations::declare);
+    api.group("Owners", isolation::declare);
     api.group("Ledger", ledger::declare);
     api.group("Backup", backup::declare);
     api.group("Tokens", tokens::declare);

@@ -11,7 +11,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use dml_core::RecordKind;
 use dml_net_protocol::{
     backup::RECORDS,
-    routes::{LOG_SEARCH, REBALANCE, REMOVE_NODE},
+    routes::{ISOLATION, LOG_SEARCH, REBALANCE, REMOVE_NODE},
 };
 use hyper::{
     HeaderMap, Method,
@@ -34,7 +34,7 @@ const VALIDITY: Duration = Duration::from_secs(5 * 60);
 pub(crate) fn is_required(method: &Method, path: &str) -> bool {
     let creation_paths = || [RecordKind::Token, RecordKind::Revocation].map(creation_path);
     method == Method::POST
-        && ([LOG_SEARCH, REMOVE_NODE, REBALANCE, RECORDS].contains(&path)
+        && ([ISOLATION, LOG_SEARCH, REMOVE_NODE, REBALANCE, RECORDS].contains(&path)
             || creation_paths().iter().any(|protected| protected == path))
 }
 

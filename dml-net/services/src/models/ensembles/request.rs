@@ -54,7 +54,7 @@ pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result
             return Err(Problem::of(ErrorCode::BadEnsemble, detail));
         }
     };
-    let description = cx.worker.dataset(dataset).await?;
+    let description = cx.dataset(dataset).await?;
     let algorithms = new.models.iter().map(|model| (model.kind.as_str(), &model.params));
     let task =
         resolve_task(&description, new.task, &target, needs_regression(&cx.worker.engine, algorithms, None));
@@ -125,7 +125,7 @@ async fn ensure_houses_dataset(cx: &Context) -> Result<Digest, Problem> {
     let import = propagate(move || import::parse(&importer, &runtime, &chunks_to, reader, HOUSES.as_bytes()));
     let import = tokio::task::spawn_blocking(import).await;
     let (dataset, _) = import.map_err(|error| Problem::internal(error.to_string()))??;
-    let id = dataset.id();
+    let id = dataset.id().owned_by(cx.new_owner().await?);
     match db_request(cx, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
         Ok(_) => return Ok(id),
         Err(problem) if problem.status == 404 => {}

@@ -1,0 +1,42 @@
+//! A db node's report on the isolation of owners, and its refusal of programs that predate that.
+
+use axum::extract::State;
+use dml_core::node::{Node, Request};
+use dml_net_protocol::{json::Json, ledger::level_too_low, literal, problem::Problem, view::IsolationView};
+
+use crate::{Db, dispatch::leaving};
+
+pub(super) async fn show(State(db): State<Db>) -> Result<Json<IsolationView>, Problem> {
+    db.state.startup.wait().await;
+    let read = |node: &Node| (node.is_isolated(), node.is_uninformed(), node.unisolated_members());
+    let (is_isolated, is_uninformed, members) = db.state.inbox.inspect(read).await.ok_or_else(leaving)?;
+    // Without certificates nothing is private anyway.
+    if is_uninformed && db.state.expects_peers && db.state.identity.is_some() {
+        return Err(Problem::unavailable(format!(
+            "{} is new and has met no other db node, so it cannot tell whether owners are isolated: start the others, \
+             or give it --expect 1 if it is the only one",
+            db.id()
+        )));
+    }
+    let unreachable = members.iter().filter(|(_, is_active)| !is_active);
+    Ok(Json(literal!(IsolationView {
+        is_isolated,
+        pending_nodes: members.iter().map(|(node, _)| node.to_string()).collect(),
+        unreachable_nodes: unreachable.map(|(node, _)| node.to_string()).collect(),
+        notes: Vec::new(),
+    })))
+}
+
+/// Checks a request that may come from an earlier worker, which would show every resource to every user.
+pub(super) async fn check_unowned(db: &Db, request: &Request) -> Result<(), Problem> {
+    if !request.depends_on_owners() {
+        return Ok(());
+    }
+    db.state.startup.wait().await;
+    if db.state.inbox.inspect(Node::is_isolated).await.ok_or_else(leaving)? {
+        return Err(level_too_low(
+            "this cluster isolates its owners, and this worker predates that: upgrade it",
+        ));
+    }
+    Ok(())
+}
