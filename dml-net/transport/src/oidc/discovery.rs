@@ -10,7 +10,7 @@ use axum::body::{Body, Bytes, to_bytes};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use hyper::{Request, StatusCode, header, http::request::Builder};
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, jwk::Jwk};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, jwk::Jwk};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -82,7 +82,7 @@ impl SigningKey {
 
     fn fits(&self, header: &Header) -> bool {
         self.key.family() == header.alg.family()
-            && self.algorithm.as_ref().is_none_or(|name| name.parse() == Ok(header.alg))
+            && self.algorithm.as_ref().is_none_or(|name| name.parse::<Algorithm>() == Ok(header.alg))
             && (header.kid.is_none() || self.id == header.kid)
     }
 }

@@ -90,10 +90,12 @@ impl IdentityProvider {
         validation.validate_nbf = true;
         validation.leeway = LEEWAY;
 
-        let mut decoded = try_keys(&*self.remote.published().await?, &header, jwt, &validation);
+        let cached = self.remote.published().await?;
+        let mut decoded = try_keys(&cached, &header, jwt, &validation);
         if decoded.is_none() {
             // The provider may have rotated its keys.
-            decoded = try_keys(&*self.remote.refresh().await?, &header, jwt, &validation);
+            let current = self.remote.refresh().await?;
+            decoded = try_keys(&current, &header, jwt, &validation);
         }
         let issuer = &self.settings.issuer;
         let decoded = decoded.ok_or_else(|| invalid(&format!("no current key of {issuer} has signed it")))?;
