@@ -91,7 +91,8 @@ pub(crate) struct Args {
 
 /// Accepts an option of [`StepArgs`] in every command, but lists it only in the help of those that declare it again.
 fn globalize_step_option(option: clap::Arg) -> clap::Arg {
-    let is_step_option = ["connections", "allow_exec", "step_slots"].contains(&option.get_id().as_str());
+    let is_step_option =
+        ["connections", "allow_exec", "exec_owners", "step_slots"].contains(&option.get_id().as_str());
     if is_step_option { option.global(true).hide(true) } else { option }
 }
 

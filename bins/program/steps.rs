@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use dml_core::ledger::check_owner;
 use dml_net::workflows::{AllowedPrograms, Connections, WorkflowOptions};
 
 /// The connections and programs that a worker's steps may use, and the number of steps that it runs at once.
@@ -19,6 +20,9 @@ pub struct StepArgs {
         value_delimiter = ','
     )]
     allow_exec: Vec<String>,
+    /// Let only the workflows of these owners run the programs of --allow-exec [default: all owners]
+    #[arg(long, value_name = "OWNER,…", env = "DML_EXEC_OWNERS", hide_env_values = true, value_delimiter = ',', value_parser = parse_owner)]
+    exec_owners: Vec<String>,
     /// Run at most this many workflow steps at once on each worker [default: twice its slots for work units]
     #[arg(long, value_name = "N", env = "DML_STEP_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(..=1024))]
     step_slots: Option<u16>,
@@ -30,6 +34,9 @@ impl StepArgs {
         let mut options = WorkflowOptions::default();
         options.slots = self.step_slots.map(usize::from);
         options.programs = AllowedPrograms::new(self.allow_exec.iter().filter(|program| !program.is_empty()));
+        if !self.exec_owners.is_empty() {
+            options.programs = options.programs.only_for(&self.exec_owners);
+        }
         if !cfg!(unix) && options.programs.names().next().is_some() {
             return Err("command steps and Python function steps need a worker on Linux, macOS or WSL: start this one without --allow-exec".into());
         }
@@ -45,4 +52,8 @@ impl StepArgs {
         let programs = (!self.allow_exec.is_empty()).then(|| ("--allow-exec", self.allow_exec.join(",")));
         connections.into_iter().chain(programs).collect()
     }
+}
+
+fn parse_owner(text: &str) -> Result<String, String> {
+    check_owner(text).map(|()| text.into()).map_err(|error| error.to_string())
 }

@@ -50,6 +50,10 @@ pub struct Claim {
     pub resources: WorkerResources,
     /// Its connections, programs and custom kinds of steps.
     pub capabilities: BTreeSet<String>,
+    /// The owners whose steps may run its programs, or `None` for all. An earlier scheduler ignores this, so the worker
+    /// checks it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub program_owners: Option<BTreeSet<String>>,
     /// Every attempt that it has been granted and has not ended.
     pub attempts: Vec<(AttemptId, AttemptReport)>,
     /// The deployments that it checks for drift.

@@ -63,11 +63,19 @@ struct KnownWorker {
     ticket: Ticket,
     resources: WorkerResources,
     capabilities: BTreeSet<String>,
+    program_owners: Option<BTreeSet<String>>,
 }
 
 impl KnownWorker {
     fn can_hold(&self, step: &StepDefinition) -> bool {
         self.resources.can_hold(&step.requires) && step.capabilities.is_subset(&self.capabilities)
+    }
+
+    fn can_run(&self, owner: &str, step: &StepDefinition) -> bool {
+        let runs_program = || step.capabilities.iter().any(|capability| capability.starts_with("program="));
+        let is_permitted =
+            self.program_owners.as_ref().is_none_or(|owners| owners.contains(owner) || !runs_program());
+        is_permitted && self.can_hold(step)
     }
 }
 
@@ -138,6 +146,7 @@ impl Scheduler {
             ticket,
             resources: claim.resources.clone(),
             capabilities: claim.capabilities.clone(),
+            program_owners: claim.program_owners.clone(),
         };
         self.workers.insert(claim.worker.clone(), worker);
         ticket
@@ -204,7 +213,8 @@ impl Scheduler {
         }
         let mut by_owner: BTreeMap<&str, Vec<(&Run, &Definition, usize)>> = BTreeMap::new();
         for (run, definition) in ledger.running_runs() {
-            let eligible = run.running_steps().filter(|step| worker.can_hold(&definition.steps[*step]));
+            let eligible =
+                run.running_steps().filter(|step| worker.can_run(run.key.owner(), &definition.steps[*step]));
             by_owner.entry(run.key.owner()).or_default().extend(eligible.map(|step| (run, definition, step)));
         }
         let mut queues = BTreeMap::new();
@@ -371,7 +381,12 @@ impl Scheduler {
                 let ready = items.iter().filter(|item| item.needs_attempt() && item.not_before_ms <= wall_ms);
                 let available = running + ready.take(room).count();
                 if available > 0 {
-                    let class = (step.requires.clone(), step.capabilities.clone());
+                    let mut capabilities = step.capabilities.clone();
+                    if self.is_forbidden(run.key.owner(), step) {
+                        // No worker has this capability, so an autoscaler adds none for the step.
+                        capabilities.insert(format!("exec-owner={}", run.key.owner()));
+                    }
+                    let class = (step.requires.clone(), capabilities);
                     classes.entry(class).or_default().add(available, running);
                 }
             }
@@ -387,6 +402,22 @@ impl Scheduler {
     /// Returns the worker's latest report on an item's running attempt.
     pub fn report(&self, run: &Run, step: usize, item: usize) -> Option<&AttemptReport> {
         self.leases.get(&run.attempt_id(step, item, 0)).map(|lease| &lease.report)
+    }
+
+    /// Returns `true` if live workers could run a step, but none of them for this owner.
+    fn is_forbidden(&self, owner: &str, step: &StepDefinition) -> bool {
+        let workers = || self.workers.values();
+        workers().any(|worker| worker.can_hold(step)) && !workers().any(|worker| worker.can_run(owner, step))
+    }
+
+    /// Like [`Self::obstacle`], but also considers whether the workers run programs for `owner`.
+    pub fn obstacle_for(&self, now: Duration, owner: &str, step: &StepDefinition) -> Option<String> {
+        if now.saturating_sub(self.started) >= DISCOVERY_TIME && self.is_forbidden(owner, step) {
+            return Some(format!(
+                "no worker may run this command for the owner '{owner}': see --exec-owners"
+            ));
+        }
+        self.obstacle(now, step)
     }
 
     /// Returns the reason why none of the live workers can ever run a step, if that is so.

@@ -182,6 +182,7 @@ impl Agent<'_> {
         claim.worker.clone_from(&self.runner.worker);
         claim.resources = self.runner.idle.clone();
         claim.capabilities = self.runner.capabilities();
+        claim.program_owners = self.runner.options.programs.owners().cloned();
         claim.watches = self.watches.borrow().clone();
         for (id, attempt) in self.attempts.iter().filter(|(_, attempt)| !attempt.is_revoked) {
             let report = attempt.context.report();

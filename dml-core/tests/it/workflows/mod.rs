@@ -196,6 +196,28 @@ fn steps_are_granted_by_priority_resources_and_parallelism() {
 }
 
 #[test]
+fn a_command_waits_for_a_worker_that_permits_its_owner() {
+    let mut script = step("script", &[]);
+    script.capabilities.insert("program=sh".into());
+    let mut model = Model::new();
+    model.apply("w", definition(vec![script.clone(), step("plain", &[])]));
+    model.start("w");
+    let owner = model.runs("w")[0].key.owner().to_string();
+    let worker_of = |owner: &str| {
+        let mut worker = claim(owner, 4);
+        worker.capabilities.insert("program=sh".into());
+        worker.program_owners = Some([owner.to_string()].into());
+        worker
+    };
+    assert_eq!(names(&model.begin(&worker_of("others"))), ["plain"]);
+    model.pass(3);
+    assert!(model.scheduler.obstacle_for(model.now, &owner, &script).unwrap().contains("--exec-owners"));
+    let backlog = model.scheduler.backlog(u64::MAX, &model.ledger);
+    assert!(backlog.keys().any(|(_, needs)| needs.contains(&format!("exec-owner={owner}"))));
+    assert_eq!(names(&model.begin(&worker_of(&owner))), ["script"]);
+}
+
+#[test]
 fn history_is_bounded_by_count_and_by_the_quota() {
     let mut model = hourly(|definition| definition.keep_runs = 3);
     backfill(&mut model, -9..=0).unwrap();

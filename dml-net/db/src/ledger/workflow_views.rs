@@ -213,8 +213,9 @@ impl Reader<'_> {
         has_details: bool,
     ) -> (StepStatus, Vec<ItemView>) {
         let stored = &run.steps[index];
-        let obstacle =
-            (stored.state == StepState::Running).then(|| self.scheduler.obstacle(self.now, step)).flatten();
+        let obstacle = (stored.state == StepState::Running)
+            .then(|| self.scheduler.obstacle_for(self.now, run.key.owner(), step))
+            .flatten();
         let mut items: Vec<ItemView> = (0..stored.items.len())
             .map(|item| self.item(run, index, item, obstacle.as_deref(), has_details))
             .collect();

@@ -20,7 +20,10 @@ pub(super) async fn run(
     arguments: &CommandArguments,
     context: &StepContext,
 ) -> Result<CommandOutputs, StepError> {
-    let program = context.options().programs.locate(arguments.program().expect("the program was checked"))?;
+    let program = context
+        .options()
+        .programs
+        .locate(arguments.program().expect("the program was checked"), context.owner())?;
     let mut scratch = Scratch::new(arguments.format().expect("the format was checked"))?;
     for (name, dataset) in arguments.datasets() {
         scratch.download(context, name, dataset).await?;
