@@ -100,6 +100,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         return health_check::check(options.listen, node.identity.as_deref(), Role::Db).await;
     }
     let storage = options.storage.storage()?;
+    let identity_provider = node.server.identity_provider(node.identity.is_some())?;
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Db));
@@ -138,8 +139,13 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     ledger.expect = options.expect.map(Into::into);
     ledger.quota = options.ledger_quota << 20;
     let settings = db::Options { settings, network, identity, keep_free, key, ..Default::default() };
-    let db =
-        Db::builder(store).options(settings).ledger(ledger).storage(storage).logs(logs.clone()).start()?;
+    let db = Db::builder(store)
+        .options(settings)
+        .ledger(ledger)
+        .storage(storage)
+        .identity_provider(identity_provider)
+        .logs(logs.clone())
+        .start()?;
     let started = format!("db node {} listens on {scheme}://{address}", db.id());
     logs.keep(Level::Info, "db", started.clone());
     println!("{started}");

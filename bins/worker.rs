@@ -91,6 +91,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         return health_check::check(options.listen, node.identity.as_deref(), Role::Worker).await;
     }
     let mut resources = options.resources.resources()?;
+    resources.identity_provider = node.server.identity_provider(node.identity.is_some())?;
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Worker));

@@ -260,6 +260,20 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     Top(TopArgs),
     /// Search the logs of all nodes
     Logs(LogsArgs),
+    /// Sign in through the cluster's identity provider
+    ///
+    /// Prints a link to open in a browser on any machine, and asks for the code that the page then shows. Later
+    /// commands and the Python client use the session, unless they are given a token or a certificate.
+    #[command(after_help = "Example:\n  dml --cluster https://dml.example.com login --owner pricing")]
+    Login {
+        /// Act for this owner, if your groups allow several
+        #[arg(long)]
+        owner: Option<String>,
+    },
+    /// Remove the cluster's session from this machine
+    Logout,
+    /// Show the name, the owner and the scope with which you act
+    Whoami,
     /// Manage access tokens for a cluster that uses certificates
     Token {
         #[command(subcommand)]
@@ -386,6 +400,9 @@ impl Command {
             | Self::Run { .. }
             | Self::Cluster { .. }
             | Self::Token { .. }
+            | Self::Login { .. }
+            | Self::Logout
+            | Self::Whoami
             | Self::Status { .. }
             | Self::Cert { .. }
             | Self::Registry { .. }

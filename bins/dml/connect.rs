@@ -20,7 +20,7 @@ use dml_net::{
 };
 use program::{identity, log_files, onnx::OnnxArgs, signal, steps::StepArgs};
 
-use crate::{console::Console, error::CliError};
+use crate::{console::Console, error::CliError, saved_sessions};
 
 /// The global options that select a cluster and the credentials for it.
 pub(crate) struct ConnectOptions {
@@ -145,6 +145,10 @@ impl ConnectOptions {
                 return Err(CliError::usage(message));
             }
             (None, None) => return Ok(Client::http(addresses)?),
+        };
+        let token = match (token, &self.identity) {
+            (None, None) => saved_sessions::find(addresses)?,
+            (token, _) => token,
         };
         Ok(Client::https(addresses, &trust, token.as_ref())?)
     }

@@ -27,6 +27,7 @@ mod ledger;
 mod lineage;
 mod listing;
 mod local_prediction;
+mod login;
 mod logs;
 mod man_pages;
 mod model;
@@ -39,6 +40,7 @@ mod progress;
 mod registry;
 mod remedies;
 mod s3;
+mod saved_sessions;
 mod snapshot;
 mod space_spec;
 mod sql;
@@ -157,6 +159,9 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Snapshot { .. }
         | Command::Restore { .. }
         | Command::Token { .. }
+        | Command::Login { .. }
+        | Command::Logout
+        | Command::Whoami
         | Command::Top(_)
         | Command::Logs(_)
         | Command::Lineage { .. }
@@ -229,6 +234,9 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
             snapshot::restore(session, &directory, paused, skip_damaged).await
         }
         Command::Token { command } => token::run(session, command).await,
+        Command::Login { owner } => login::login(session, owner).await,
+        Command::Logout => login::logout(session),
+        Command::Whoami => login::whoami(session).await,
         Command::Annotate(options) => annotate::run(session, options).await,
         Command::Status { id: None } => health::run(session).await,
         Command::Status { id: Some(id) } => explain::run(session, &id).await,

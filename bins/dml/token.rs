@@ -1,5 +1,7 @@
 //! `dml token`: creates, lists and removes access tokens.
 
+use std::time::Duration;
+
 use comfy_table::Cell;
 use dml_core::{RecordKind, Scope, ledger::DEFAULT_OWNER};
 use dml_net::{client::ClientError, view::TokenRequest};
@@ -14,17 +16,19 @@ use crate::{
 
 pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
-        TokenCommand::Add { label, scope, expires, owner } => {
-            let scope = match scope {
+        TokenCommand::Add { label, scope, deployment, expires, owner } => {
+            let scope = match scope.unwrap_or(ScopeArg::Read) {
                 ScopeArg::Read => Scope::Read,
                 ScopeArg::Write => Scope::Write,
                 ScopeArg::Admin => Scope::Admin,
             };
             let mut request = TokenRequest::new(label, scope);
             request.expires_in = expires;
+            request.deployments = deployment;
             // A worker of an earlier version rejects the field, so it is sent only if it matters.
             request.owner = (owner != DEFAULT_OWNER).then(|| owner.clone());
             let mut token = session.client.issue_token(&request).await?;
+            warn_of_missing(session, &owner, &token.deployments).await;
             token.owner = Some(owner);
             session.console.show(&token, || {
                 let secret = token.secret.as_ref().map(|secret| secret.reveal()).unwrap_or_default();
@@ -39,9 +43,13 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             let headings = ["label", "scope", "owner", "created", "expires", "id"];
             listing::show(session.console, &list_args, &page, &headings, "no tokens yet", |token| {
                 let expires = token.expires_ms.map_or_else(|| "never".into(), until);
+                let scope = match token.deployments.as_slice() {
+                    [] => token.scope.name().to_string(),
+                    deployments => format!("query {}", deployments.join(", ")),
+                };
                 vec![
                     Cell::new(token.label.as_deref().unwrap_or_default()),
-                    Cell::new(token.scope.name()),
+                    Cell::new(scope),
                     Cell::new(token.owner.as_deref().unwrap_or(DEFAULT_OWNER)),
                     Cell::new(ago(token.created_ms)),
                     Cell::new(expires),
@@ -50,6 +58,19 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             })
         }
         TokenCommand::Rm { label_or_id } => remove(session, &label_or_id).await,
+    }
+}
+
+/// Warns of deployments that do not exist. A token may precede its deployment, but a wrong name or owner is more likely.
+async fn warn_of_missing(session: &Session<'_>, owner: &str, deployments: &[String]) {
+    for name in deployments {
+        let found = session.client.deployment(&format!("{owner}:{name}"), Duration::ZERO).await;
+        if matches!(found, Err(ClientError::Problem(problem)) if problem.status == 404) {
+            let warning = format!(
+                "warning: the owner {owner} has no deployment '{name}' yet; check the name and --owner"
+            );
+            session.console.eprint(&warning);
+        }
     }
 }
 

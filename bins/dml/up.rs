@@ -59,6 +59,7 @@ pub(crate) async fn run(
     let cores = std::thread::available_parallelism().map_or(1, Into::into);
     let slots = options.slots.map_or((cores / workers).max(1), usize::from);
     let mut resources = options.resources.resources().map_err(CliError::usage)?;
+    resources.identity_provider = options.server.identity_provider(tls.is_some()).map_err(CliError::usage)?;
     resources.identity = served_as;
     let data = (!options.in_memory).then(|| connection.data.clone());
     let settings = cluster::Options {

@@ -9,6 +9,7 @@ use dml_net::{
     protocol::format::parse_duration,
     transport::{
         identity::{CertificateOptions, SubjectName},
+        oidc::IdentityProvider,
         server::{Origin, PathPrefix, ProxyOptions},
     },
 };
@@ -84,9 +85,21 @@ pub struct ServerArgs {
     /// The lifetime of that certificate, which is renewed when half has passed [default: 365d; 3650d on a db node]
     #[arg(long, value_name = "TIME", env = "DML_TLS_LIFETIME", hide_env_values = true, value_parser = parse_lifetime)]
     tls_lifetime: Option<Duration>,
+    /// Accept users of the OpenID Connect provider in this TOML file; needs --identity
+    #[arg(long, value_name = "FILE", env = "DML_OIDC", hide_env_values = true)]
+    oidc: Option<PathBuf>,
 }
 
 impl ServerArgs {
+    /// Loads the identity provider, if there is one.
+    pub fn identity_provider(&self, has_identity: bool) -> Result<Option<IdentityProvider>, String> {
+        let Some(file) = &self.oidc else { return Ok(None) };
+        if !has_identity {
+            return Err("--oidc needs --identity, because nodes without certificates trust everyone: see `dml cert init`".into());
+        }
+        IdentityProvider::load(file).map(Some).map_err(|error| error.to_string())
+    }
+
     /// Returns the path prefix and the idle timeout.
     pub fn proxy(&self) -> ProxyOptions {
         let mut options = ProxyOptions::default();

@@ -83,6 +83,8 @@ pub enum Feature {
     LocalDates,
     /// Feature sets of format 2, which has revised SQL functions.
     FeatureSet2,
+    /// Tokens that can only query some deployments.
+    DeploymentTokens,
     /// Private datasets, trainings, studies and predictions.
     Isolation,
     /// The counts of a workflow's outcomes.
@@ -107,6 +109,7 @@ impl Feature {
             | Self::ManyAliases
             | Self::LocalDates
             | Self::FeatureSet2
+            | Self::DeploymentTokens
             | Self::Isolation
             | Self::RunOutcomes
             | Self::Quotas
@@ -124,6 +127,7 @@ impl fmt::Display for Feature {
             Self::Restore => "restores from snapshots",
             Self::InputFormats => "models with input formats",
             Self::StrictInputs => "strict inputs",
+            Self::DeploymentTokens => "deployment tokens",
             Self::Reruns => "reruns",
             Self::CompactedNames => "compacted names",
             Self::ManyAliases => "more than 64 aliases",

@@ -13,7 +13,7 @@ use crate::{common::cluster, console_names::user, openapi::send};
 fn expected_scope(method: &str, path: &str) -> Option<Scope> {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match (method, &segments[..]) {
-        (_, ["healthz" | "readyz"] | ["v2", "health", _]) => None,
+        (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["v1", "login", ..]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),
         (_, ["v1", "ledger" | "cluster" | "backup", ..]) => Some(Scope::Admin),

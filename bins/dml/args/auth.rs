@@ -15,13 +15,17 @@ pub(crate) enum TokenCommand {
     /// Create a token and print its secret, which is shown only once
     #[command(after_help = "Examples:
   dml token add dashboard --scope read
-  dml token add alice --scope write --expires 30d --owner pricing")]
+  dml token add alice --scope write --expires 30d --owner pricing
+  dml token add checkout --deployment fraud --owner payments")]
     Add {
         /// A label that identifies the token's user or purpose
         label: String,
         /// The permissions to grant
-        #[arg(long)]
-        scope: ScopeArg,
+        #[arg(long, required_unless_present = "deployment")]
+        scope: Option<ScopeArg>,
+        /// Allow only online requests to this deployment of the owner (repeatable)
+        #[arg(long, value_name = "NAME")]
+        deployment: Vec<String>,
         /// Expire after this time, such as 30d, 12h, 90m or 60s [default: never]
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,

@@ -14,6 +14,7 @@ pub(super) const TOP_LEVEL: Groups = &[
     ("Workflow commands", &["workflow", "run", "lineage"]),
     ("Monitoring commands", &["status", "top", "logs"]),
     ("Administration commands", &["cluster", "autoscale", "cert", "token", "snapshot", "restore"]),
+    ("Account commands", &["login", "logout", "whoami"]),
     ("Other commands", &["annotate", "completions", "man"]),
 ];
 

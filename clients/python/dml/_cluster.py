@@ -7,7 +7,7 @@ import io
 import json
 import os
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from . import _display
@@ -19,6 +19,7 @@ from ._download import save
 from ._files import Files
 from ._http import Answer, Problem, Workers, encoded, left, segment, with_query
 from ._index import for_upload, index_levels, with_levels, without_index
+from ._login import sign_in
 from ._notes import header_notes, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
 from ._predict import batch_size as _most_rows, predict
@@ -39,14 +40,15 @@ class Cluster:
 
     The addresses default to ``DML_CLUSTER``, or else to ``http://127.0.0.1:7300``. For https, ``token`` defaults to
     ``DML_TOKEN`` and ``ca``, the file of the cluster's CA certificate, to ``DML_CA``. ``identity`` is a file with a client
-    certificate and its key, such as ``admin.pem``.
+    certificate and its key, such as ``admin.pem``. Without a token or an identity, the session of ``dml login`` is used.
+    ``token`` may be a function, which is called for each request, for an identity provider's short-lived tokens.
     """
 
     def __init__(
         self,
         addresses: str | Iterable[str] | None = None,
         *,
-        token: str | None = None,
+        token: str | Callable[[], str] | None = None,
         ca: str | None = None,
         timeout: float = 60.0,
         identity: str | None = None,
@@ -60,6 +62,16 @@ class Cluster:
         self.runs = Runs(self)
         self.logs = Logs(self)
         self.admin = Admin(self)
+
+    def login(self, owner: str | None = None) -> dict[str, Any]:
+        """Signs in through the cluster's identity provider: prints a link, and asks for the code that the page shows.
+
+        The session stays in this object. ``owner`` chooses among the owners of your groups. Returns :meth:`whoami`."""
+        return sign_in(self._workers, owner)
+
+    def whoami(self) -> dict[str, Any]:
+        """Returns your ``name``, ``owner``, ``scope`` and ``other_owners``."""
+        return self._workers.json("GET", "/v1/whoami")
 
     def close(self) -> None:
         """Does nothing, so that a script can treat a remote cluster like an embedded one."""

@@ -17,7 +17,7 @@ from ._index import with_levels, without_index
 from ._notes import warn_once
 from ._predict import predict
 from ._registry import ModelVersion
-from ._tables import Downloadable, Library, library_of
+from ._tables import Downloadable, Library, infer_type, library_of
 from ._training_request import read_options
 from ._types import DataFrame
 from ._upload import Table, json_rows
@@ -187,6 +187,20 @@ class Deployment(Resource, Annotated):
         return f"/v1/annotations/deployments/{segment(self.name)}"
 
 
+class OnlineDeployment(Deployment):
+    """A deployment as a deployment token sees it: it has a ``name``, and can :meth:`predict`."""
+
+    def _metadata(self) -> View:
+        return self._cluster._workers.json("GET", f"/v2/models/{segment(self.name)}")
+
+    def _input_names(self) -> list[str]:
+        return [column["name"] for column in self._metadata()["inputs"]]
+
+    def _output_types(self) -> Mapping[str, str]:
+        classes = self._metadata().get("classes")
+        return {"prediction": infer_type(classes)} if classes else {}
+
+
 class Deployments(Routes):
     """The deployments of a cluster."""
 
@@ -215,9 +229,14 @@ class Deployments(Routes):
 
     def get(self, name: str, *, stale: bool = False) -> Deployment:
         """Returns a deployment. With ``stale``, this works without a majority of the db nodes."""
-        return Deployment(
-            self._cluster, self._workers.json("GET", with_query(_path(name), [("stale", flag(stale))]))
-        )
+        try:
+            view = self._workers.json("GET", with_query(_path(name), [("stale", flag(stale))]))
+        except Problem as problem:
+            if problem.code != "out-of-scope":
+                raise
+            self._workers.json("GET", f"/v2/models/{segment(name)}/ready")
+            return OnlineDeployment(self._cluster, {"name": name})
+        return Deployment(self._cluster, view)
 
     def list(self, prefix: str | None = None, *, all_owners: bool = False) -> Listing[Deployment]:
         """Returns the deployments in name order."""

@@ -10,6 +10,7 @@ import http.client
 import io
 import json
 import os
+import random
 import ssl
 import time
 import urllib.parse
@@ -18,9 +19,13 @@ from typing import Any, BinaryIO
 
 from . import _address
 from ._failover import Candidates, Endpoint
+from ._login import saved_session
 
 PIECE = 1 << 18
 """How much of a file is sent or read at a time."""
+
+BUSY_TIMEOUT = 300.0
+"""Seconds after the first refusal for which a request is repeated while the workers are busy."""
 
 INTERFACE = contextvars.ContextVar("interface", default="python")
 """The interface in whose terms the cluster words remedies."""
@@ -38,6 +43,8 @@ class Problem(Exception):
         self.detail: str = body.get("detail", "")
         self.row: int | None = body.get("row")
         self.column: str | None = body.get("column")
+        self.retry_after: int | None = None
+        """Seconds after which to repeat the request, if the worker was only busy."""
         super().__init__(f"{self.detail} ({self.code}, {status})")
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -55,7 +62,7 @@ class Workers:
     def __init__(
         self,
         addresses: str | Iterable[str],
-        token: str | None,
+        token: str | Callable[[], str] | None,
         ca: str | None,
         timeout: float,
         identity: str | None = None,
@@ -84,6 +91,18 @@ class Workers:
         # A TLS context cannot be pickled. A token from the environment is not written.
         return Workers, self._arguments
 
+    def use_token(self, token: str) -> None:
+        """Replaces the token."""
+        addresses, _, ca, timeout, identity = self._arguments
+        self._arguments = (addresses, token, ca, timeout, identity)
+        self._token = token
+
+    def _current_token(self) -> str | None:
+        # The file is read each time, so that a notebook continues after another `dml login`.
+        if self._token is None and self._tls and not self.certificates["identity"]:
+            return saved_session(self.addresses)
+        return self._token() if callable(self._token) else self._token
+
     def json(self, method: str, path: str, body: Any = None, timeout: float | None = None) -> Any:
         """Sends JSON and takes JSON."""
         sent = None if body is None else encoded(body)
@@ -107,12 +126,25 @@ class Workers:
         if body is not None and content_type:
             headers["content-type"] = content_type
         timeout = timeout or self._timeout
+        deadline: float | None = None
+        while True:
+            try:
+                return self._try_each(method, path, body, headers, timeout)
+            except Problem as problem:
+                deadline = deadline or time.monotonic() + min(timeout, BUSY_TIMEOUT)
+                is_replayable = body is None or callable(body) or isinstance(body, (bytes, io.IOBase))
+                if problem.retry_after is None or problem.retry_after >= left(deadline) or not is_replayable:
+                    raise
+                time.sleep(problem.retry_after + random.SystemRandom().uniform(0, 0.5))
+
+    def _try_each(self, method: str, path: str, body: Body | None, headers: dict[str, str], timeout: float) -> Answer:
         candidates = Candidates(self._workers, self._probe)
         refused: Problem | None = None
         while worker := candidates.take(timeout, refused.status if refused else None):
             if isinstance(body, io.IOBase):
                 body.seek(0)
-            shown = {"authorization": f"Bearer {self._token}"} if self._token and worker.tls else {}
+            token = self._current_token()
+            shown = {"authorization": f"Bearer {token}"} if token and worker.tls else {}
             try:
                 answer = self._ask(worker, method, path, body, headers | shown, timeout)
             except (OSError, http.client.HTTPException) as error:
@@ -218,7 +250,11 @@ def _problem(answer: Answer) -> Problem:
         body = None
     if not isinstance(body, dict):
         body = {"detail": text.decode("utf-8", "replace")[:200]}
-    return Problem(answer.status, body)
+    problem = Problem(answer.status, body)
+    delay = answer.headers.get("retry-after", "")
+    if answer.status == 503 and delay.isdecimal():
+        problem.retry_after = int(delay)
+    return problem
 
 
 def encoded(body: Any) -> bytes:

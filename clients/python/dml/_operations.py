@@ -92,10 +92,20 @@ class Admin(Routes):
         self._change("remove", {"node": node, "force": force})
 
     def create_token(
-        self, label: str, scope: str, *, expires_in: str | None = None, owner: str | None = None
+        self,
+        label: str,
+        scope: str = "read",
+        *,
+        expires_in: str | None = None,
+        owner: str | None = None,
+        deployments: str | Iterable[str] | None = None,
     ) -> View:
-        """Creates a token of scope read, write or admin. Its secret is returned only this once."""
+        """Creates a token of scope read, write or admin. Its secret is returned only this once.
+
+        With ``deployments``, it can only send online requests to those deployments of its owner."""
         body = given(label=label, scope=scope, expires_in=expires_in, owner=owner)
+        if deployments is not None:
+            body["deployments"] = [deployments] if isinstance(deployments, str) else list(deployments)
         return write(self._workers, "POST", "/v1/tokens", body)
 
     def tokens(self) -> Listing[View]:

@@ -14,6 +14,7 @@ const NOTES: &str = "notes";
 const FORMATS: &str = "formats";
 const REQUIREMENTS: &str = "requires";
 const INPUTS: &str = "inputs";
+const DEPLOYMENTS: &str = "deployments";
 const OWNER: &str = "owner";
 
 /// The keys whose replaced values compaction drops.
@@ -69,6 +70,16 @@ impl<'a> Metadata<'a> {
     /// Returns the name that stores [inputs](Self::inputs). Panics if they have no JSON form.
     pub fn inputs_name(inputs: &impl Serialize) -> String {
         Self::encode(INPUTS, inputs)
+    }
+
+    /// Returns the deployments that a deployment token may query.
+    pub fn deployments(self) -> Vec<String> {
+        self.decode(DEPLOYMENTS)
+    }
+
+    /// Returns the name that stores [deployments](Self::deployments).
+    pub fn deployments_name(deployments: &[String]) -> String {
+        Self::encode(DEPLOYMENTS, &deployments)
     }
 
     /// Returns the owner of a token or of a private resource.

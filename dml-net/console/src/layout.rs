@@ -1,6 +1,6 @@
 //! The page layout: document head, navigation, security headers and shared components.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, sync::Arc};
 
 use axum::{
     extract::{FromRequestParts, OriginalUri},
@@ -8,7 +8,7 @@ use axum::{
     response::{Html, IntoResponse, Redirect, Response},
 };
 use dml_net_client::ClientError;
-use dml_net_protocol::{problem::Problem, remedies::Interface};
+use dml_net_protocol::{problem::Problem, remedies::Interface, view::UserView};
 use maud::{DOCTYPE, Markup, html};
 
 use crate::navigation;
@@ -18,7 +18,7 @@ use crate::navigation;
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
 
-const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
+pub(super) const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
     // With "no-referrer", browsers would also hide the origin of a form submission, which would then be rejected as
     // cross-origin.
@@ -37,6 +37,8 @@ pub(super) struct Layout {
     section: String,
     /// Set on the pages below a section's own.
     is_nested: bool,
+    /// Set with single sign-on.
+    user: Option<Arc<UserView>>,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Layout {
@@ -53,6 +55,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Layout {
             base,
             current_uri,
             section: section.into(),
+            user: parts.extensions.get::<Arc<UserView>>().cloned(),
             is_nested: path.strip_prefix('/') != Some(section),
         })
     }
@@ -77,7 +80,7 @@ impl Layout {
                 }
                 body {
                     a.skip href={ (self.current_uri) "#main" } { "Skip to content" }
-                    (navigation::header(&self.base, &self.section))
+                    (navigation::header(&self.base, &self.section, self.user.as_deref()))
                     p #offline.alert role="status" hidden { "Connection to the worker lost. This page may be out of date." }
                     main #main tabindex="-1" {
                         @if self.is_nested { (navigation::breadcrumb(&self.section)) }

@@ -23,6 +23,7 @@ mod leaderboard;
 mod ledger;
 mod list;
 mod live;
+pub mod login;
 mod logs;
 mod model_version;
 mod models;

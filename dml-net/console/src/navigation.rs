@@ -1,6 +1,9 @@
 //! The navigation: a sidebar of grouped links, which folds into a menu on a narrow screen.
 
+use dml_net_protocol::view::UserView;
 use maud::{Markup, html};
+
+use crate::login::account_menu;
 
 /// The heading of each group, and the path and label of its links.
 const GROUPS: [(&str, &[(&str, &str)]); 6] = [
@@ -33,7 +36,7 @@ pub(super) fn section_of(path: &str) -> &str {
 }
 
 /// Renders the header of every page. `base` is the path of the overview page.
-pub(super) fn header(base: &str, section: &str) -> Markup {
+pub(super) fn header(base: &str, section: &str, user: Option<&UserView>) -> Markup {
     html! {
         header {
             a.brand href=(base) { img src="console.svg" alt="" width="22" height="22"; "DML" }
@@ -49,6 +52,7 @@ pub(super) fn header(base: &str, section: &str) -> Markup {
                     }
                 }
                 a.button href={ (base) "#upload" } { "Upload dataset" }
+                @if let Some(user) = user { (account_menu(user)) }
             }
         }
     }

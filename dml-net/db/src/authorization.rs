@@ -101,6 +101,9 @@ async fn require_administrator(
 /// Returns the name of the administrator whose credential authorizes a request to the public route `path`, if any.
 async fn administrator(db: &Db, headers: &HeaderMap, path: &str) -> Result<Option<String>, Problem> {
     if let Some(secret) = secret(headers) {
+        if secret.is_external() {
+            return external_administrator(db, &secret).await;
+        }
         let token = valid_token(db, &secret).await?.filter(|token| token.scope == Scope::Admin);
         return Ok(token.map(|token| format!("token {}", token.id().short())));
     }
@@ -109,6 +112,16 @@ async fn administrator(db: &Db, headers: &HeaderMap, path: &str) -> Result<Optio
     Ok(principal
         .filter(|principal| identity.revoked().allows(Some(*principal)))
         .map(|principal| principal.name()))
+}
+
+async fn external_administrator(db: &Db, secret: &Secret) -> Result<Option<String>, Problem> {
+    let provider = db.state.identity_provider.get().ok_or_else(|| {
+        let detail = "db nodes verify administrators themselves, and this one has no identity provider: start the db \
+                      nodes with --oidc too, or use `dml --identity admin.pem`";
+        Problem::of(ErrorCode::NoAdministrator, detail)
+    })?;
+    let user = provider.verify(secret).await?.access.ok();
+    Ok(user.filter(|user| user.scope == Scope::Admin).map(|user| user.name))
 }
 
 /// Rejects anonymous access to the metrics of a node that uses TLS. A token is accepted in place of a

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_net_transport::{Storage, telemetry::logs::LogBuffer};
+use dml_net_transport::{Storage, oidc::IdentityProvider, telemetry::logs::LogBuffer};
 use dml_store::Store;
 
 use crate::{Db, DbError, LedgerOptions, Options};
@@ -15,6 +15,7 @@ pub struct DbBuilder {
     ledger: LedgerOptions,
     storage: Option<Storage>,
     logs: Option<Arc<LogBuffer>>,
+    identity_provider: Option<IdentityProvider>,
 }
 
 impl Db {
@@ -26,6 +27,7 @@ impl Db {
             ledger: LedgerOptions::default(),
             storage: None,
             logs: None,
+            identity_provider: None,
         }
     }
 }
@@ -51,6 +53,11 @@ impl DbBuilder {
         Self { logs: logs.into(), ..self }
     }
 
+    /// Lets the node verify administrators who use single sign-on.
+    pub fn identity_provider(self, provider: impl Into<Option<IdentityProvider>>) -> Self {
+        Self { identity_provider: provider.into(), ..self }
+    }
+
     /// Starts the node. Call it within a tokio runtime.
     pub fn start(self) -> Result<Db, DbError> {
         let db = Db::spawn(self.store, self.options, self.ledger)?;
@@ -59,6 +66,9 @@ impl DbBuilder {
         }
         if let Some(logs) = self.logs {
             db.attach_logs(logs);
+        }
+        if let Some(provider) = self.identity_provider {
+            db.state.identity_provider.get_or_init(|| provider);
         }
         Ok(db)
     }

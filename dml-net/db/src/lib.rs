@@ -49,6 +49,7 @@ use dml_net_protocol::{compile_once, random::random, view::Role};
 use dml_net_transport::{
     discovery::{Discover, Discovery},
     identity::{ClusterKey, Identity, IdentityError, Principal},
+    oidc::IdentityProvider,
     peer::{self, Dialer},
     telemetry::{activity::ActivityStore, logs::LogBuffer},
 };
@@ -209,6 +210,7 @@ struct DbState {
     /// The node's certificate, if it requires callers to authenticate.
     identity: Option<Identity>,
     key: Option<Arc<ClusterKey>>,
+    identity_provider: OnceLock<IdentityProvider>,
     logs: OnceLock<Arc<LogBuffer>>,
     /// Set if the cluster keeps its tables in a bucket.
     storage: OnceLock<Arc<Directories>>,
@@ -316,6 +318,7 @@ impl Db {
             fatal_error,
             identity,
             key,
+            identity_provider: OnceLock::new(),
             logs: OnceLock::new(),
             storage: OnceLock::new(),
             activity,

@@ -7,7 +7,8 @@ pub enum Permission {
     Public,
     /// The scope `read`.
     Read,
-    /// The scope `read`. A credential that was valid some minutes ago is accepted while no db node responds.
+    /// The scope `read`, or a deployment token. A credential that was valid some minutes ago is accepted while
+    /// no db node responds.
     Online,
     /// The scope `write`.
     Write,

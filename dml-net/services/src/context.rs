@@ -4,6 +4,7 @@ use std::{ops::Deref, sync::Arc};
 
 use dml_core::{Dataset, Digest, Scope};
 use dml_net_protocol::problem::Problem;
+use dml_net_transport::oidc::IdentityProvider;
 use dml_net_worker::WorkerState;
 
 use crate::{
@@ -34,6 +35,11 @@ impl Services {
     /// Returns `true` if users must authenticate.
     pub fn is_guarded(&self) -> bool {
         self.0.worker.options.guarded
+    }
+
+    /// Returns the provider for single sign-on, if the worker has one.
+    pub fn identity_provider(&self) -> Option<&IdentityProvider> {
+        self.0.worker.identity_provider.as_ref()
     }
 
     /// Checks that `user` has `scope`. This is the only way to the shared state, so no method can omit it.

@@ -1,5 +1,5 @@
 //! Authentication and authorization of API requests, in a cluster with certificates. Administrators present a
-//! client certificate, and other users a token.
+//! client certificate, and other users a token of the cluster or of its identity provider.
 
 use std::time::Duration;
 
@@ -47,8 +47,10 @@ pub(super) async fn authorize(
     let granted = match caller {
         Some(Extension(Caller(Some(principal @ Principal::Admin(_))))) => {
             match services.is_revoked(principal, freshness).await {
-                Ok(false) => Ok(Requester::new(None, principal.name(), Scope::Admin)),
-                Ok(true) => return Err(revoked_response(Some(principal))),
+                Ok(false) => Ok(administrator(principal)),
+                Ok(true) => {
+                    return Err(attributed(administrator(principal), revoked_response(Some(principal))));
+                }
                 Err(problem) => Err(problem),
             }
         }
@@ -59,7 +61,14 @@ pub(super) async fn authorize(
         }
     };
     match granted {
-        Ok(user) => user.require(needed).map(|()| user).map_err(IntoResponse::into_response),
+        Ok(user) => {
+            let allowed =
+                if permission == Permission::Online { user.require_online() } else { user.require(needed) };
+            match allowed {
+                Ok(()) => Ok(user),
+                Err(problem) => Err(attributed(user, problem.into_response())),
+            }
+        }
         Err(problem) => {
             let is_unauthenticated = problem.status == StatusCode::UNAUTHORIZED;
             let mut response = problem.into_response();
@@ -71,6 +80,18 @@ pub(super) async fn authorize(
             Err(response)
         }
     }
+}
+
+fn administrator(principal: Principal) -> Requester {
+    let mut user = Requester::new(None, principal.name(), Scope::Admin);
+    user.credential = Some(format!("certificate:{}", principal.name()));
+    user
+}
+
+/// Tells the audit trail whom a response refuses or signs in.
+pub(super) fn attributed(user: Requester, mut response: Response) -> Response {
+    response.extensions_mut().insert(user);
+    response
 }
 
 /// Returns an error response unless the caller has a db node's certificate that is not revoked.

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{JsonBody, parse},
     problem::Problem,
 };
-use dml_net_services::idempotency::IdempotencyKey;
+use dml_net_services::{Requester, idempotency::IdempotencyKey};
 use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
@@ -84,6 +84,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Idempotent {
             return Ok(Self(IdempotencyKey::default()));
         };
         let credential = parts.headers.get(header::AUTHORIZATION).map(|credential| credential.as_bytes());
+        // A client may renew its token from the identity provider between two attempts.
+        let user = parts.extensions.get::<Requester>().filter(|user| user.is_single_sign_on());
+        let account =
+            user.and_then(|user| Some(format!("{}:{}", user.actor.owner, user.credential.as_ref()?)));
+        let credential = account.as_ref().map(String::as_bytes).or(credential);
         IdempotencyKey::new(key.to_str().unwrap_or_default(), credential).map(Self)
     }
 }

@@ -2,6 +2,7 @@
 //! encodes the result.
 
 mod access;
+mod browser_login;
 mod call;
 mod extract;
 mod middleware;

@@ -17,6 +17,7 @@ use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
 
 use super::{
+    browser_login::{self, BrowserLogin},
     call,
     middleware::{self, Gate},
     operations::Operations,
@@ -38,6 +39,8 @@ impl Routers {
         let step_scope = if services.is_guarded() { Scope::Write } else { Scope::Admin };
         let gate = Gate::new(services.clone());
         let guard = |permission| from_fn_with_state((gate.clone(), permission), middleware::handle);
+
+        let login = BrowserLogin::new(&services);
 
         let mut internal = Router::new();
         let mut public = Router::new();
@@ -62,6 +65,12 @@ impl Routers {
         for (permission, pages) in dml_net_console::routers(Arc::new(stopping)) {
             public = public.merge(pages.layer(client.clone()).layer(guard(permission)));
         }
+        if let Some(login) = login {
+            for (permission, routes) in login.routers() {
+                public = public.merge(routes.route_layer(guard(permission)));
+            }
+            public = public.layer(from_fn_with_state(login, browser_login::with_session));
+        }
         Self { public: instrument(public, requests), internal, step_scope }
     }
 
@@ -77,6 +86,9 @@ async fn add_client(
     Extension(user): Extension<Requester>,
     mut request: Request,
 ) -> Request {
+    if user.is_single_sign_on() {
+        request.extensions_mut().insert(Arc::new(user.view()));
+    }
     request.extensions_mut().insert(call::client_for(api, user));
     request
 }

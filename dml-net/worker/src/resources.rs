@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dml_core::{WorkerResources, resources::NEGLIGIBLE_MEMORY};
-use dml_net_transport::{identity::Identity, storage::Storage};
+use dml_net_transport::{identity::Identity, oidc::IdentityProvider, storage::Storage};
 use dml_net_workflows::WorkflowOptions;
 
 use crate::serving::onnx::OnnxOptions;
@@ -35,6 +35,8 @@ pub struct Resources {
     pub workflows: WorkflowOptions,
     /// The bucket for datasets, batch predictions and files. Without one, they are kept on the db nodes.
     pub storage: Option<Storage>,
+    /// The provider for single sign-on. It implies [`guarded`](crate::Options::guarded).
+    pub identity_provider: Option<IdentityProvider>,
     /// The certificate with which the worker is served, so that its expiry is monitored.
     pub identity: Option<Identity>,
 }

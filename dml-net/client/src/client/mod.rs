@@ -15,6 +15,7 @@ mod isolation;
 mod ledger;
 mod lineage;
 mod log_search;
+mod login;
 #[doc(hidden)]
 pub mod outage;
 mod predictions;

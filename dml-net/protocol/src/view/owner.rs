@@ -24,12 +24,15 @@ pub struct TokenRequest {
     /// The owner of what the token creates. Defaults to `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// Limits the token to online requests to these deployments of its owner, at most 100. The scope must be `read`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployments: Vec<String>,
 }
 
 impl TokenRequest {
     /// Creates a request for a token that has the default owner and never expires.
     pub fn new(label: impl Into<String>, scope: Scope) -> Self {
-        Self { label: label.into(), scope, expires_in: None, owner: None }
+        Self { label: label.into(), scope, expires_in: None, owner: None, deployments: Vec::new() }
     }
 }
 
@@ -48,12 +51,23 @@ impl<'de> Deserialize<'de> for TokenRequest {
             label: String,
             scope: Scope,
             expires_in: Option<String>,
+            #[serde(default, deserialize_with = "not_empty")]
+            deployments: Vec<String>,
         }
         object_or_array::<NewToken, _, _, _>(deserializer, "NewToken", |fields| {
-            let Fields { owner, label, scope, expires_in } = fields;
-            Self { label, scope, expires_in, owner }
+            let Fields { owner, label, scope, expires_in, deployments } = fields;
+            Self { label, scope, expires_in, owner, deployments }
         })
     }
+}
+
+/// Rejects an empty list of deployments, whose sender does not expect a token that can read everything.
+fn not_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let names = Vec::<String>::deserialize(deserializer)?;
+    if names.is_empty() {
+        return Err(serde::de::Error::custom("name at least one deployment, or omit the field"));
+    }
+    Ok(names)
 }
 
 /// A token with its owner.
@@ -71,12 +85,15 @@ pub struct TokenDetails<T = TokenView> {
     /// Warnings about a token that has just been created.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
+    /// The only deployments that the token can query, if it is a deployment token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployments: Vec<String>,
 }
 
 impl<T> TokenDetails<T> {
     /// Adds an owner.
     pub fn new(token: T, owner: Option<String>) -> Self {
-        Self { token, owner, notes: Vec::new() }
+        Self { token, deployments: Vec::new(), owner, notes: Vec::new() }
     }
 }
 

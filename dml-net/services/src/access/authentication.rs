@@ -6,6 +6,7 @@ use dml_core::{Body, Digest, ErrorCode, Record, Revocation, Scope, Token};
 use dml_net_protocol::{clock::now, problem::Problem, secret::Secret};
 use dml_net_transport::identity::Principal;
 
+use super::requester::Rights;
 use crate::{
     Requester, Services,
     lookup::{fetch_family, is_disconnected},
@@ -30,25 +31,50 @@ impl Services {
         let credential = credential.ok_or_else(|| {
             let detail = "authentication required: provide a token (--token or DML_TOKEN; `Authorization: \
                           Bearer dml_…`) or an administrator's certificate (--identity admin.pem)";
-            Problem::of(ErrorCode::NoToken, detail)
+            let login = if self.identity_provider().is_some() { ", or sign in with `dml login`" } else { "" };
+            Problem::of(ErrorCode::NoToken, format!("{detail}{login}"))
         })?;
-        let secret = Secret::from_authorization(credential);
-        let record = match &secret {
-            Some(secret) => self.credential_record(Token::id_of(secret.reveal()), freshness).await?,
-            None => None,
+        let user = match (Secret::from_authorization(credential), self.identity_provider()) {
+            (Some(secret), _) if !secret.is_external() => self.token_holder(&secret, freshness).await?,
+            (Some(secret), Some(provider)) => Some(Requester::for_account(provider.verify(&secret).await?)),
+            (Some(_), None) => {
+                let detail =
+                    "this worker has no identity provider (--oidc): use a token from `dml token add`";
+                return Err(Problem::of(ErrorCode::UnknownToken, detail));
+            }
+            (None, _) => None,
         };
-        let user = record.zip(secret).and_then(|(record, secret)| {
-            let token = record.body.as_ref()?.as_token()?;
-            let label = record.names.latest().unwrap_or("token");
-            let is_valid = token.accepts(secret.reveal(), now().as_millis() as u64);
-            is_valid.then(|| Requester::new(record.names.metadata().owner(), label, token.scope))
-        });
         user.ok_or_else(|| {
             Problem::of(
                 ErrorCode::UnknownToken,
                 "this token is unknown, revoked or expired: ask an administrator for another one",
             )
         })
+    }
+
+    /// Returns the user of one of the cluster's own tokens, if it is valid.
+    async fn token_holder(
+        &self,
+        secret: &Secret,
+        freshness: Freshness,
+    ) -> Result<Option<Requester>, Problem> {
+        let deployment_key = secret.deployment_key();
+        let key = deployment_key.as_deref().unwrap_or(secret.reveal());
+        let id = Token::id_of(key);
+        let Some(record) = self.credential_record(id, freshness).await? else { return Ok(None) };
+        let token = record.body.as_ref().and_then(Body::as_token);
+        let Some(token) = token.filter(|token| token.accepts(key, now().as_millis() as u64)) else {
+            return Ok(None);
+        };
+        let metadata = record.names.metadata();
+        let mut user =
+            Requester::new(metadata.owner(), record.names.latest().unwrap_or("token"), token.scope);
+        user.credential = Some(format!("token:{}", id.short()));
+        // The secret decides, and not the record, so that a replica that lacks the list allows nothing.
+        if deployment_key.is_some() {
+            user.rights = Rights::Deployments(metadata.deployments());
+        }
+        Ok(Some(user))
     }
 
     /// Returns `true` if the principal's certificate is revoked.

@@ -2,6 +2,7 @@
 
 pub mod authentication;
 pub(crate) mod credential_cache;
+mod login;
 pub(crate) mod requester;
 mod revocations;
 #[cfg(test)]
@@ -10,7 +11,7 @@ pub(crate) mod tokens;
 
 use crate::Services;
 
-/// Issues access tokens, and revokes certificates.
+/// Issues access tokens, signs users in, and revokes certificates.
 pub struct Credentials<'a>(&'a Services);
 
 impl Services {

@@ -6,7 +6,8 @@ use dml_core::{
     ErrorCode, Scope,
     ledger::{Actor, DEFAULT_OWNER, Key, Namespace},
 };
-use dml_net_protocol::problem::Problem;
+use dml_net_protocol::{literal, problem::Problem, view::UserView};
+use dml_net_transport::oidc::Account;
 
 /// A user and what they may do.
 #[derive(Debug, Clone)]
@@ -17,8 +18,20 @@ pub struct Requester {
     pub scope: Scope,
     /// The public name of what the user presented: `token:ID`, `certificate:NAME` or `oidc:SUBJECT`.
     pub credential: Option<String>,
-    /// Set for a deployment token, which may query these deployments of its owner and nothing else.
-    pub(super) deployments: Option<Vec<String>>,
+    pub(super) rights: Rights,
+}
+
+/// How the credential qualifies a user's scope.
+#[derive(Debug, Clone)]
+pub(super) enum Rights {
+    /// The scope applies in full.
+    Scope,
+    /// Only online requests to these deployments of the owner are allowed.
+    Deployments(Vec<String>),
+    /// The scope comes from groups of the identity provider.
+    Groups { other_owners: Vec<String> },
+    /// The identity provider knows the user, but nothing is allowed, for this reason.
+    Denied(String),
 }
 
 impl Requester {
@@ -29,7 +42,18 @@ impl Requester {
 
     /// Creates a user who acts as `actor`.
     pub fn for_actor(actor: Actor, scope: Scope) -> Self {
-        Self { actor, scope, credential: None, deployments: None }
+        Self { actor, scope, credential: None, rights: Rights::Scope }
+    }
+
+    pub(super) fn for_account(account: Account) -> Self {
+        let Account { subject, name, access, .. } = account;
+        let (owner, scope, rights) = match access {
+            Ok(UserView { owner, scope, other_owners, .. }) => {
+                (owner, scope, Rights::Groups { other_owners })
+            }
+            Err(reason) => (String::new(), Scope::Read, Rights::Denied(reason)),
+        };
+        Self { credential: Some(format!("oidc:{subject}")), rights, ..Self::new(Some(&owner), name, scope) }
     }
 
     /// Creates a user who has not authenticated.
@@ -40,8 +64,10 @@ impl Requester {
     /// Fails if the user's scope does not include `needed`. It always fails for a deployment token, so a service
     /// refuses those unless it opts in.
     pub fn require(&self, needed: Scope) -> Result<(), Problem> {
-        if let Some(deployments) = &self.deployments {
-            return Err(beyond_deployments(deployments));
+        match &self.rights {
+            Rights::Deployments(deployments) => return Err(beyond_deployments(deployments)),
+            Rights::Denied(reason) => return Err(Problem::of(ErrorCode::OutOfScope, reason)),
+            Rights::Scope | Rights::Groups { .. } => {}
         }
         if self.scope >= needed {
             return Ok(());
@@ -64,12 +90,12 @@ impl Requester {
 
     /// Fails unless the user may use the online protocols, with at least some deployments.
     pub fn require_online(&self) -> Result<(), Problem> {
-        if self.deployments.is_some() { Ok(()) } else { self.require(Scope::Read) }
+        if matches!(self.rights, Rights::Deployments(_)) { Ok(()) } else { self.require(Scope::Read) }
     }
 
     /// Returns the user to authorize for a query to the deployment `[OWNER:]NAME`, and for nothing else.
     pub(crate) fn for_deployment(&self, name: &str) -> Result<Cow<'_, Self>, Problem> {
-        let Some(deployments) = &self.deployments else { return Ok(Cow::Borrowed(self)) };
+        let Rights::Deployments(deployments) = &self.rights else { return Ok(Cow::Borrowed(self)) };
         let owner = self.actor.owner.as_str();
         let key = Key::parse(Namespace::Deployment, name, owner);
         if !key.is_ok_and(|key| key.owner() == owner && deployments.iter().any(|name| name == key.name())) {
@@ -79,8 +105,23 @@ impl Requester {
         Ok(Cow::Owned(Self { credential: self.credential.clone(), ..reader }))
     }
 
-    fn is_single_sign_on(&self) -> bool {
-        self.credential.as_ref().is_some_and(|credential| credential.starts_with("oidc:"))
+    /// Returns `true` if the user's rights come from the identity provider.
+    pub fn is_single_sign_on(&self) -> bool {
+        matches!(self.rights, Rights::Groups { .. })
+    }
+
+    /// Describes the user to themselves.
+    pub fn view(&self) -> UserView {
+        let other_owners = match &self.rights {
+            Rights::Groups { other_owners } => other_owners.clone(),
+            Rights::Scope | Rights::Deployments(_) | Rights::Denied(_) => Vec::new(),
+        };
+        literal!(UserView {
+            name: self.actor.name.clone(),
+            owner: self.actor.owner.clone(),
+            scope: self.scope,
+            other_owners
+        })
     }
 }
 

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use dml_core::{
-    Body, Digest, ErrorCode, RecordKind, Scope, Token,
-    ledger::{DEFAULT_OWNER, check_owner},
+    Body, Digest, ErrorCode, Feature, RecordKind, Scope, Token,
+    ledger::{DEFAULT_OWNER, Key, Namespace, check_owner},
     node::{RecordEntry, Request, Response},
     record::Metadata,
 };
@@ -30,6 +30,8 @@ use crate::{
     pagination::fetch_page,
 };
 
+const MAX_DEPLOYMENTS: usize = 100;
+
 #[compile_once]
 impl Credentials<'_> {
     /// Creates a token. The db node verifies the user's `credential` itself.
@@ -46,6 +48,11 @@ impl Credentials<'_> {
         let is_valid = owner.map_or(Ok(()), check_owner);
         is_valid.map_err(|error| Problem::of(ErrorCode::BadName, error.to_string()))?;
         let label = check_name(&new.label)?;
+        let deployments = check_deployments(&new)?;
+        let is_limited = !deployments.is_empty();
+        if is_limited {
+            cx.worker.link.require(Feature::DeploymentTokens).await?;
+        }
         let created = now();
         let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
         let millis = |time: Duration| time.as_millis() as u64;
@@ -56,9 +63,13 @@ impl Credentials<'_> {
         {
             return Err(already_created(id));
         }
-        let secret = Secret::random()
-            .map_err(|_| Problem::internal("the system's random number generator is unavailable"))?;
-        let token = Token::new(secret.reveal(), new.scope, expires.map(millis));
+        let secret = if is_limited { Secret::random_for_deployments() } else { Secret::random() };
+        let secret = secret.map_err(|_| no_randomness())?;
+        let token = Token::new(
+            secret.deployment_key().as_deref().unwrap_or(secret.reveal()),
+            new.scope,
+            expires.map(millis),
+        );
         let view = TokenView {
             id: token.id(),
             label: Some(label.clone()),
@@ -70,7 +81,8 @@ impl Credentials<'_> {
         // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
         // latest name is the one that is displayed.
         let annotation = owner.map(Metadata::owner_name);
-        for name in annotation.iter().chain(&key).chain([&label]) {
+        let limit = is_limited.then(|| Metadata::deployments_name(&deployments));
+        for name in annotation.iter().chain(&limit).chain(&key).chain([&label]) {
             let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
             db_request_as(&cx, create, credential.clone()).await?;
         }
@@ -82,7 +94,7 @@ impl Credentials<'_> {
             db_request(&cx, Request::Delete { id: token.id(), name: None }).await?;
             return Err(already_created(id));
         }
-        let mut details = with_owner(view, owner);
+        let mut details = details(view, owner, deployments);
         if !new.scope.is_join() {
             details.notes.extend(token_warning(&cx, owner).await);
         }
@@ -145,11 +157,40 @@ fn view(entry: RecordEntry) -> Option<TokenDetails> {
     let Token { scope, expires_ms, .. } = token;
     let view =
         TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
-    Some(with_owner(view, entry.record.names.metadata().owner()))
+    let metadata = entry.record.names.metadata();
+    Some(details(view, metadata.owner(), metadata.deployments()))
 }
 
-fn with_owner(view: TokenView, owner: Option<&str>) -> TokenDetails {
-    TokenDetails::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()))
+fn details(view: TokenView, owner: Option<&str>, deployments: Vec<String>) -> TokenDetails {
+    let mut details = TokenDetails::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()));
+    details.deployments = deployments;
+    details
+}
+
+/// Returns the names of a new token's deployments, without their owner.
+fn check_deployments(new: &TokenRequest) -> Result<Vec<String>, Problem> {
+    if new.deployments.len() > MAX_DEPLOYMENTS {
+        let detail = format!("a token can name at most {MAX_DEPLOYMENTS} deployments: create several tokens");
+        return Err(Problem::of(ErrorCode::BadField, detail));
+    }
+    if !new.deployments.is_empty() && new.scope != Scope::Read {
+        let detail = "a token for deployments can only query them, so its scope must be read";
+        return Err(Problem::of(ErrorCode::BadField, detail));
+    }
+    let owner = new.owner.as_deref().unwrap_or(DEFAULT_OWNER);
+    let check = |name: &String| {
+        let why = match Key::parse(Namespace::Deployment, name, owner) {
+            Ok(key) if key.owner() == owner => return Ok(key.name().to_string()),
+            Ok(key) => format!("the token's owner is {owner}, and must be {} to query it", key.owner()),
+            Err(error) => error.to_string(),
+        };
+        Err(Problem::of(ErrorCode::BadName, format!("deployment '{name:.200}': {why}")))
+    };
+    new.deployments.iter().map(check).collect()
+}
+
+pub(super) fn no_randomness() -> Problem {
+    Problem::internal("the system's random number generator is unavailable")
 }
 
 /// Parses a duration such as `30d`, `12h`, `90m` or `60s`.

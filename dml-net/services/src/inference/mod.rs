@@ -66,7 +66,8 @@ impl Inference<'_> {
         name: &str,
         version: Option<u64>,
     ) -> Result<DeployedTarget, Problem> {
-        DeployedTarget::choose(&self.0.authorize(user, Scope::Read)?, name, version).await
+        let user = user.for_deployment(name)?;
+        DeployedTarget::choose(&self.0.authorize(&user, Scope::Read)?, name, version).await
     }
 
     /// Returns the given version, or else the serving one, so that metadata does not vary between requests.

@@ -2,7 +2,7 @@
 
 use dml_net_protocol::{
     inference::{InferRequest, InferResponse, InferenceError, ModelConfig, ModelMetadata, ServerMetadata},
-    permission::Permission::{Online, Public, Read},
+    permission::Permission::{Online, Public},
     view::{Note, OnlinePredictions, RowsToPredict},
 };
 use serde_json::{Value, json};
@@ -116,7 +116,7 @@ fn declare_mlflow(api: &mut Operations) {
             [("text/plain", text())],
         );
     }
-    api.get("/v1/deployments/{name}/version", Read, mlflow::version, "Returns the server's version")
+    api.get("/v1/deployments/{name}/version", Online, mlflow::version, "Returns the server's version")
         .response("200", "The version of DML.", [("text/plain", text())]);
 }
 

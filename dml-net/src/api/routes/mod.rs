@@ -11,6 +11,7 @@ mod files;
 mod inference;
 mod isolation;
 mod ledger;
+mod login;
 mod long_running;
 mod models;
 mod predictions;
@@ -41,6 +42,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Ledger", ledger::declare);
     api.group("Backup", backup::declare);
     api.group("Tokens", tokens::declare);
+    api.group("Sign-in", login::declare);
     api.group("Cluster", cluster::declare);
     api.group("Cluster", cluster_changes::declare);
     api.get("/openapi.json", Read, document, "Describes the API").unlisted();
