@@ -118,12 +118,12 @@ impl Node {
             return;
         }
         self.claims.remove(&ticket);
-        let Extension { preemption, next_owner: owner, .. } = self.request_extension(ticket);
         // The peer clears this node's offer when an ordinary claim gets no work, so the next offer must be sent
         // even if it is unchanged.
-        let requester = self.requesting_peer(ticket).filter(|_| preemption.is_none());
+        let requester =
+            self.requesting_peer(ticket).filter(|_| self.request_extension(ticket).preemption.is_none());
         if let Some(peer) = requester.and_then(|id| self.peers.get_mut(&id)) {
-            peer.offers_sent.retain(|offer| owner.as_ref().is_some_and(|owner| *owner != offer.class.owner));
+            peer.offers_sent.clear();
         }
         self.respond(ticket, Response::Work(Vec::new()));
     }
