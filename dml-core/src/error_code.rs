@@ -81,9 +81,9 @@ error_codes! {
         TlsOnly "tls-only" [400] "A plain HTTP request was sent to a TLS port."
         TooManyConnections "too-many-connections" [503] "The total or per-address connection limit is reached."
         TooMuchAtOnce "too-much-at-once" [503]
-            "The bodies of in-flight requests total 256 MiB. Retry, or use another worker."
+            "Other work is using the [memory budget](../operations/scheduling.md#memory). Wait for `Retry-After`, or use another worker."
         TooManyUploads "too-many-uploads" [503]
-            "The worker is handling 32 uploads and none finished within 30 s. Retry, or use another worker."
+            "The worker is at its limit of concurrent uploads, and none finished within 30 s. Retry, or use another worker."
         UploadGaveWay "upload-gave-way" [503]
             "This upload was the slowest and was aborted because others were waiting. Retry."
         Internal "internal" [500] "A fault in DML. Search the node's log for the `x-request-id`."
@@ -219,7 +219,7 @@ error_codes! {
             "A label, the slots or the memory in `requires` is \
              [invalid](../operations/scheduling.md#labels-and-requirements)."
         NotEnoughMemory "not-enough-memory" [422]
-            "A job needs more [memory](../operations/scheduling.md#memory) than any active worker has."
+            "A job needs more [memory](../operations/scheduling.md#memory) than any active worker has, or a request more than this worker has."
         NoModels "no-models" [422] "No model is selected in the web console's form."
         TooManyModels "too-many-models" [422] "The training has more than 1,000 models, or more than 50 with effort `best`."
         TooManyFeatures "too-many-features" [422] "The features encode to more columns than the algorithm supports."
@@ -257,7 +257,8 @@ error_codes! {
         BadModel "bad-model" [422] "The cluster cannot load the file as a model."
         ContentExpired "content-expired" [409]
             "More than an hour passed between storing the content and naming it. Send it again."
-        QuotaExceeded "quota-exceeded" [507] "The ledger has reached `--ledger-quota`. Purge versions or raise it."
+        QuotaExceeded "quota-exceeded" [507] "The owner has reached its share of the ledger. See `dml usage`, and remove something or raise `--ledger-quota`."
+        StorageQuotaExceeded "storage-quota-exceeded" [507] "The owner has reached its storage quota. See `dml usage`, and remove something or raise the quota."
         NoQuorum "no-quorum" [503]
             "A majority of the db nodes is unreachable, or fewer than `--expect` are active. A write may still take \
              effect."

@@ -172,6 +172,11 @@ impl BlobStore {
         }
     }
 
+    pub(crate) fn size(&self, digest: Digest) -> Result<Option<u64>, StoreError> {
+        let (_, path) = bucket_and_path(digest);
+        Ok(self.disk.entry(&path).map_err(self.io_error(&path))?.map(|entry| entry.bytes))
+    }
+
     /// Moves a corrupt blob to `quarantine/` for inspection, and returns the error to report.
     fn quarantine(&self, digest: Digest, path: &str) -> StoreError {
         let target = format!("{QUARANTINE}/{digest}");

@@ -116,6 +116,10 @@ impl Store for DiskStore {
         self.blobs.get(digest)
     }
 
+    fn blob_size(&self, digest: Digest) -> Result<Option<u64>, StoreError> {
+        self.blobs.size(digest)
+    }
+
     fn touch_blob(&self, digest: Digest) -> Result<bool, StoreError> {
         self.blobs.touch(digest)
     }

@@ -66,6 +66,11 @@ pub trait Store: Send + Sync + 'static {
     /// restored from another replica.
     fn blob(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError>;
 
+    /// Returns a blob's size in bytes, or `None` if it does not exist. The default implementation reads the blob.
+    fn blob_size(&self, digest: Digest) -> Result<Option<u64>, StoreError> {
+        Ok(self.blob(digest)?.map(|bytes| bytes.len() as u64))
+    }
+
     /// Resets a blob's age and returns whether it exists, without verifying its content.
     ///
     /// Call this before writing a record that references the blob, to protect it from garbage collection.
@@ -120,6 +125,10 @@ impl<S: Store + ?Sized> Store for Arc<S> {
 
     fn blob(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {
         (**self).blob(digest)
+    }
+
+    fn blob_size(&self, digest: Digest) -> Result<Option<u64>, StoreError> {
+        (**self).blob_size(digest)
     }
 
     fn touch_blob(&self, digest: Digest) -> Result<bool, StoreError> {

@@ -16,7 +16,7 @@ fn expected_scope(method: &str, path: &str) -> Option<Scope> {
         (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["v1", "login", ..]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),
-        (_, ["v1", "ledger" | "cluster" | "backup", ..]) => Some(Scope::Admin),
+        (_, ["v1", "ledger" | "cluster" | "backup" | "quotas", ..]) => Some(Scope::Admin),
         (
             "POST",
             ["v1", "models" | "ml-distributed", .., "predict" | "evaluate"]

@@ -45,7 +45,7 @@ pub use health::{Delay, RunOutcomes, WorkflowHealth};
 pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
 pub(crate) use notes::notes_bytes;
 pub use query::{Item, ListFilter, Listing, Position, Query};
-pub use quota::{MAX_QUOTAS, Quota};
+pub use quota::{Footprint, MAX_QUOTAS, Quota};
 pub use run::{MAX_QUEUED_RUNS, RunChange};
 pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};
 pub use voters::{MAX_VOTERS, Presence, best_tolerance, next_voters, tolerated_failures};

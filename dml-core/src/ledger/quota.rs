@@ -8,8 +8,8 @@ use alloc::{collections::BTreeMap, string::String};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Batch, Command, InvalidInput, Key, Ledger, LedgerData, Namespace, Operation, Outcome, Rejection,
-    check_owner,
+    Batch, Command, InvalidInput, Key, Ledger, LedgerData, Namespace, Operation, Outcome, Rejection, Version,
+    Workflow, check_owner,
 };
 use crate::{id::Digest, level::Feature};
 
@@ -34,6 +34,21 @@ impl Quota {
         check_owner(owner)?;
         Ok(Key { namespace: Namespace::Quota, owner: owner.into(), name: "limits".into() })
     }
+}
+
+/// The space that an item of the ledger, or one of its versions, takes.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Footprint<'a> {
+    /// The item.
+    pub key: &'a Key,
+    /// The workflow that created it, or that it is part of.
+    pub workflow: Option<&'a str>,
+    /// The size of its content.
+    pub content: u64,
+    /// Its part of [`Ledger::bytes`].
+    pub memory: u64,
 }
 
 /// The estimated memory of each owner that has any.
@@ -84,9 +99,35 @@ impl LedgerData {
 }
 
 impl Ledger {
-    /// Returns each item's key and its part of [`Self::bytes`].
-    pub fn sizes(&self) -> impl Iterator<Item = (&Key, u64)> {
-        self.data.sizes()
+    /// Returns the space of each item of one owner, or of all. A name has one footprint, and each of its versions another.
+    #[doc(hidden)]
+    pub fn footprints(&self, owner: Option<&str>) -> impl Iterator<Item = Footprint<'_>> {
+        let items = self.data.sizes().filter(move |(key, _)| owner.is_none_or(|owner| owner == key.owner()));
+        items.flat_map(move |(key, memory)| {
+            let versions = self.data.entries.get(key).map_or(&[][..], |entry| &entry.versions[..]);
+            let workflow = match key.namespace() {
+                Namespace::Workflow => Some(key.name()),
+                Namespace::Run => self.run(key).map(|run| run.workflow.as_str()),
+                Namespace::Task => self.task(key).and_then(|task| Workflow::of_author(&task.author)),
+                Namespace::File | Namespace::Model => {
+                    versions.first().and_then(|first| Workflow::of_author(&first.author))
+                }
+                Namespace::Deployment | Namespace::Quota => None,
+            };
+            let content = if versions.is_empty() {
+                self.contents_of(key).map(|content| content.bytes).sum()
+            } else {
+                0
+            };
+            let memory = memory - versions.iter().map(Version::bytes).sum::<u64>();
+            let of_versions = versions.iter().map(move |version| Footprint {
+                key,
+                workflow: Workflow::of_author(&version.author),
+                content: version.content.map_or(0, |content| content.bytes),
+                memory: version.bytes(),
+            });
+            core::iter::once(Footprint { key, workflow, content, memory }).chain(of_versions)
+        })
     }
 
     /// Returns each owner that has anything in the ledger, with its part of [`Self::bytes`].

@@ -108,6 +108,11 @@ impl Workflow {
         format!("workflow {name}")
     }
 
+    /// Returns the name of the workflow that is this [author](Self::author), if it is one.
+    pub(super) fn of_author(author: &str) -> Option<&str> {
+        author.strip_prefix("workflow ")
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         let versions: u64 = self.versions.iter().map(|version| version.definition.bytes()).sum();
         WORKFLOW_BYTES + versions + self.annotations.bytes() + self.coverage.bytes()

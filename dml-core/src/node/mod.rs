@@ -35,6 +35,7 @@ mod replication;
 mod restore;
 mod results;
 mod rpc;
+mod space;
 mod stats;
 mod tombstone_gc;
 mod watches;

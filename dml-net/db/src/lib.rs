@@ -29,6 +29,7 @@ mod probe;
 mod routes;
 mod runtime;
 mod scrub;
+mod space;
 mod startup;
 mod storage;
 
@@ -214,6 +215,7 @@ struct DbState {
     logs: OnceLock<Arc<LogBuffer>>,
     /// Set if the cluster keeps its tables in a bucket.
     storage: OnceLock<Arc<Directories>>,
+    sizes: space::SizeCache,
     activity: Arc<ActivityStore>,
     snapshot_time: SnapshotTime,
     worker_dialer: Dialer,
@@ -321,6 +323,7 @@ impl Db {
             identity_provider: OnceLock::new(),
             logs: OnceLock::new(),
             storage: OnceLock::new(),
+            sizes: space::SizeCache::default(),
             activity,
             snapshot_time,
             worker_dialer: worker_dialer.clone(),

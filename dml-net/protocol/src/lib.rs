@@ -47,6 +47,8 @@ pub mod secret;
 #[doc(hidden)]
 pub mod serving;
 #[doc(hidden)]
+pub mod space;
+#[doc(hidden)]
 pub mod storage;
 pub mod tensor;
 pub mod view;

@@ -21,6 +21,7 @@ use crate::{
     byte_stream::{ByteStream, next_chunk},
     ledger::UserLedger,
     lookup::{internal_error, unexpected_response},
+    quotas::admission::StorageQuota,
 };
 
 /// The number of chunks that one transfer has in flight.
@@ -48,6 +49,7 @@ pub(crate) struct ContentWriter<'a> {
     key: &'a Key,
     stamp: (Stamp, Instant),
     min_replicas: u32,
+    quota: Option<StorageQuota>,
 }
 
 /// Chunks that are stored, but have no record yet.
@@ -68,7 +70,8 @@ impl<'a> ContentWriter<'a> {
         expect: Option<u64>,
     ) -> Result<Self, Problem> {
         let (stamp, min_replicas) = ledger.check_append(key, expect).await?;
-        Ok(Self { ledger, key, stamp: (stamp, Instant::now()), min_replicas })
+        let quota = StorageQuota::of(&ledger.cx, key.owner()).await?;
+        Ok(Self { ledger, key, stamp: (stamp, Instant::now()), min_replicas, quota })
     }
 
     /// Stores an upload. If this fails, the chunks so far are garbage-collected.
@@ -78,6 +81,9 @@ impl<'a> ContentWriter<'a> {
             return Err(Problem::of(ErrorCode::UnknownEncoding, detail));
         }
         self.check_size(content.length.unwrap_or(0))?;
+        if let Some(length) = content.length {
+            self.check_quota(length).await?;
+        }
         let permit = self.ledger.cx.upload_permits.acquire().await?;
         self.upload(permit.preemptible(content.bytes)).await
     }
@@ -100,6 +106,7 @@ impl<'a> ContentWriter<'a> {
         while let Some(mut data) = next_chunk(&mut stream).await.transpose()? {
             bytes += data.len() as u64;
             self.check_size(bytes)?;
+            self.quota.iter().try_for_each(|quota| quota.check_upload(bytes))?;
             if is_onnx && bytes > onnx::MAX_FILE_BYTES {
                 return Err(too_large("an ONNX model", onnx::MAX_FILE_BYTES));
             }
@@ -133,6 +140,14 @@ impl<'a> ContentWriter<'a> {
             sender.stored.rotate_right(1);
         }
         Ok(UploadedChunks { destination: sender.destination, chunks: sender.stored, bytes, digest })
+    }
+
+    /// Refuses content that will not fit before it is sent, unless the request may repeat the one for the newest version.
+    async fn check_quota(&self, length: u64) -> Result<(), Problem> {
+        let Some(quota) = &self.quota else { return Ok(()) };
+        let Err(refusal) = quota.reserve(&self.ledger.cx, length).await else { return Ok(()) };
+        let newest = self.ledger.describe(self.key).await.ok().and_then(|item| item.version.content);
+        if newest.is_some_and(|content| content.bytes == length) { Ok(()) } else { Err(refusal) }
     }
 
     fn check_size(&self, bytes: u64) -> Result<(), Problem> {

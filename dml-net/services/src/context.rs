@@ -10,7 +10,7 @@ use dml_net_worker::WorkerState;
 use crate::{
     Requester, access::credential_cache::CredentialCache, cache::ApiCache, download::EncodedLengthCache,
     idempotency::IdempotencyCache, lookup::check_readable, models::ensembles::members::EnsembleCache,
-    trainings::stored_report::ReportCache, upload_permits::UploadPermits,
+    quotas::admission::PendingBytes, trainings::stored_report::ReportCache, upload_permits::UploadPermits,
 };
 
 /// The services of a worker. Cloning it is cheap.
@@ -29,6 +29,7 @@ impl Services {
             all_caches: ApiCache::default(),
             ensembles: EnsembleCache::default(),
             reports: ReportCache::default(),
+            pending_bytes: PendingBytes::default(),
         }))
     }
 
@@ -100,4 +101,5 @@ pub(crate) struct SharedState {
     all_caches: ApiCache,
     pub ensembles: EnsembleCache,
     pub reports: ReportCache,
+    pub(crate) pending_bytes: PendingBytes,
 }

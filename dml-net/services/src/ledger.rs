@@ -3,8 +3,8 @@
 use dml_core::{
     Digest, ErrorCode, Note, Scope,
     ledger::{
-        Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, Namespace, Operation,
-        Position, Query, Reference, Rejection, Selector, Stamp,
+        Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, MAX_QUOTAS, Namespace,
+        Operation, Position, Query, Reference, Rejection, Selector, Stamp,
     },
 };
 use dml_net_protocol::{
@@ -20,6 +20,7 @@ use crate::{
     idempotency::IdempotencyKey,
     lookup::unexpected_response,
     pagination::{bad_cursor, check_limit, parse_cursor},
+    quotas::admission::admit_command,
 };
 
 /// The ledger as a user sees it.
@@ -180,6 +181,7 @@ impl UserLedger {
         self.cx.idempotency.register(idempotency, &id)?;
         let subject = subject(&operation);
         let command = self.command(id, key, operation)?.with_notes(notes);
+        let _reservation = admit_command(&self.cx, &command).await?;
         let outcome = self.cx.worker.link.write_ledger(&command).await;
         if key.namespace() == Namespace::Model {
             // Invalidate even on failure, because the write may still have taken effect.
@@ -247,11 +249,16 @@ impl UserLedger {
                 );
                 Problem::of(ErrorCode::VersionConflict, detail)
             }
+            Rejection::TooMany if key.namespace() == Namespace::Quota => Problem::of(
+                ErrorCode::BadField,
+                format!("at most {MAX_QUOTAS} owners can have a quota: remove one"),
+            ),
             Rejection::TooMany => bad_field(InvalidInput::TooMany),
             Rejection::QuotaExceeded(quota) => {
                 let detail = format!(
-                    "the names and versions in this cluster have reached the ledger's quota of {}: purge \
-                     some, or start the db nodes with a larger --ledger-quota",
+                    "'{}' has reached its share of the ledger, which is {}: see `dml usage` and purge versions or \
+                     remove tasks and workflows, or ask an administrator for a larger quota or --ledger-quota",
+                    key.owner(),
                     size(quota)
                 );
                 Problem::of(ErrorCode::QuotaExceeded, detail)

@@ -22,6 +22,7 @@ mod ledger;
 pub mod lookup;
 mod models;
 mod pagination;
+mod quotas;
 mod record_annotations;
 mod registry;
 mod sharing;

@@ -60,6 +60,7 @@ pub(super) async fn run(
         restore_resources(store, client, saved, &mut report).await?;
     }
     ledger.restore(&[Namespace::Task, Namespace::Workflow, Namespace::Run], &mut report).await?;
+    ledger.restore(&[Namespace::Quota], &mut report).await?;
     ledger.wait_for_deployments(&mut report).await?;
     Ok(report)
 }

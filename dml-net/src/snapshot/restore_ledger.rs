@@ -255,6 +255,7 @@ fn has_other_settings(current: &SavedState, saved: &SavedState) -> bool {
         (SavedState::Workflow(current), SavedState::Workflow(saved)) => {
             (current.applied, current.is_paused) != (saved.applied, saved.is_paused)
         }
+        (SavedState::Quota(current), SavedState::Quota(saved)) => current != saved,
         _ => false,
     }
 }

@@ -39,6 +39,7 @@ const NOT_STATE: &[&str] = &[
     "/v1/routing/",
     "/v1/file-replicas/",
     "/v1/logs",
+    "/v1/space",
     "/v1/timelines",
     "/v1/usage",
     "/v1/deployments/{name}/drift",

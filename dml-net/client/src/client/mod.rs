@@ -23,6 +23,7 @@ mod registry;
 mod request;
 mod scheduling;
 mod sources;
+mod space;
 mod tables;
 mod trainings;
 mod workflows;

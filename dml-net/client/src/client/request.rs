@@ -13,13 +13,13 @@ use dml_net_protocol::{
     routes::escape,
     view::{Page, Paging},
 };
-use dml_net_transport::peer::Peer;
+use dml_net_transport::{external::retry_after, peer::Peer};
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::{Method, Request, Response, StatusCode, header};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::failover::Candidates;
+use super::{busy::BusyRetries, failover::Candidates};
 use crate::{Client, ClientError};
 
 #[compile_once]
@@ -187,9 +187,17 @@ impl Client {
             let send = || {
                 self.try_each_worker(method.clone(), path, body.clone(), content_type, accept, key.as_deref())
             };
-            match self.outages.clone() {
-                Some(outages) => outages.outlast(timeout_for(&method, path) == LOOKUP_TIMEOUT, send).await,
-                None => send().await,
+            if let Some(outages) = self.outages.clone() {
+                return outages.outlast(timeout_for(&method, path) == LOOKUP_TIMEOUT, send).await;
+            }
+            let mut retries = BusyRetries::default();
+            loop {
+                let response = send().await?;
+                let delay = retry_after(response.headers());
+                let is_busy = response.status() == StatusCode::SERVICE_UNAVAILABLE && !delay.is_zero();
+                if !retries.wait(is_busy.then_some(delay)).await {
+                    return Ok(response);
+                }
             }
         })
     }
@@ -269,7 +277,7 @@ const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Returns the time to wait for a worker before trying the next one.
 fn timeout_for(method: &Method, path: &str) -> Duration {
     // Any request for a model loads the entire model.
-    let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/", "/v1/backup/"];
+    let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/", "/v1/backup/", "/v1/space"];
     let is_slow = slow_paths.iter().any(|pattern| path.contains(pattern));
     // The ledger remembers a limited number of outcomes, so a change to a name must be retried soon.
     let is_name_change =

@@ -22,6 +22,7 @@ mod report;
 mod requests;
 mod routes;
 mod serving;
+mod space;
 mod storage;
 #[cfg(test)]
 mod tests;

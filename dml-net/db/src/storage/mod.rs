@@ -63,6 +63,17 @@ impl Db {
         }
     }
 
+    /// Returns the size of the objects under these prefixes.
+    pub(super) async fn bucket_bytes(&self, prefixes: &[String]) -> Result<u64, Problem> {
+        let Some(directories) = self.state.storage.get() else { return Ok(0) };
+        let mut bytes = 0;
+        for prefix in prefixes {
+            let objects = directories.storage.list(prefix).await?;
+            bytes += objects.iter().map(|object| object.size).sum::<u64>();
+        }
+        Ok(bytes)
+    }
+
     /// Refuses a new prefix in the directory of a node that has not joined this one. That node would find no record of
     /// the prefix, and remove it.
     pub(super) async fn check_new_prefix(&self, prefix: Option<&PrefixRef>) -> Result<(), Problem> {

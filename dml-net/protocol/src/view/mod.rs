@@ -30,6 +30,7 @@ mod reading;
 mod registry;
 mod run;
 mod scheduling;
+mod space;
 #[cfg(feature = "compute")]
 mod study;
 #[cfg(feature = "compute")]
@@ -71,6 +72,7 @@ pub use dml_compute::plan::{
     FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation,
     ParamSetting, Range, SearchDomain, StudyRequest, TrainingRequest,
 };
+pub use dml_core::ledger::Quota;
 #[cfg(feature = "compute")]
 pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
@@ -105,6 +107,7 @@ pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
 };
 pub use scheduling::{NodeDetails, RoutingDetails};
+pub use space::{OwnerSpace, Space, SpaceItem, SpaceQuery, SpaceView};
 #[cfg(feature = "compute")]
 pub use study::{StudyDetails, StudyView, TrialsView};
 #[cfg(feature = "compute")]

@@ -15,6 +15,7 @@ mod login;
 mod long_running;
 mod models;
 mod predictions;
+mod quotas;
 mod registry;
 mod studies;
 mod tokens;
@@ -39,6 +40,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Workflows", workflows::declare);
     api.group("Annotations", annotations::declare);
     api.group("Owners", isolation::declare);
+    api.group("Quotas", quotas::declare);
     api.group("Ledger", ledger::declare);
     api.group("Backup", backup::declare);
     api.group("Tokens", tokens::declare);

@@ -4,7 +4,7 @@
 //! Every attempt goes through it from the start, and passes only keys whose change has failed for good. At most one key
 //! takes effect, and a retry still gets a new chance.
 
-use dml_core::Digest;
+use dml_core::{Digest, ErrorCode};
 use dml_net_client::{Client, ClientError};
 use serde::Serialize;
 
@@ -20,9 +20,9 @@ pub(super) enum ChangeError {
 
 impl From<ClientError> for ChangeError {
     fn from(error: ClientError) -> Self {
-        // These statuses are the ledger's rejections. Other errors can arise before it has seen the key.
-        let is_rejection =
-            matches!(&error, ClientError::Problem(problem) if matches!(problem.status, 409 | 507));
+        // These statuses are the ledger's rejections. Other errors, and storage quotas, come before it sees the key.
+        let is_rejection = matches!(&error, ClientError::Problem(problem)
+            if matches!(problem.status, 409 | 507) && !problem.is(ErrorCode::StorageQuotaExceeded));
         if is_rejection { Self::Failed(error.into()) } else { Self::Unsettled(error.into()) }
     }
 }
