@@ -12,6 +12,7 @@ mod groups;
 mod logs;
 mod models;
 mod names;
+mod quotas;
 mod requirements;
 mod sql;
 mod study;
@@ -43,6 +44,7 @@ pub(crate) use self::{
     logs::LogsArgs,
     models::{ModelCommand, ModelFormat},
     names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs, VersionCommand},
+    quotas::{QuotaCommand, UsageArgs},
     requirements::RequirementArgs,
     sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
     study::{StudyCommand, TuneArgs},
@@ -279,6 +281,19 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: TokenCommand,
     },
+    /// Show what takes the space, by owner, type and workflow
+    #[command(after_help = "Examples:
+  dml usage
+  dml usage --owner sales --limit 50")]
+    Usage(UsageArgs),
+    /// Limit the space that an owner can use
+    #[command(after_help = "Examples:
+  dml quota set sales --storage 50GiB
+  dml quota rm sales")]
+    Quota {
+        #[command(subcommand)]
+        command: QuotaCommand,
+    },
     /// Trace a model back to the workflow steps and queries that produced it
     #[command(after_help = "Examples:
   dml lineage churn             The version that the deployment churn serves
@@ -408,6 +423,8 @@ impl Command {
             | Self::Registry { .. }
             | Self::Annotate(_)
             | Self::Lineage { .. }
+            | Self::Usage(_)
+            | Self::Quota { .. }
             | Self::Snapshot { .. }
             | Self::Autoscale(_)
             | Self::Top(_)

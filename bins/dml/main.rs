@@ -53,6 +53,7 @@ mod training;
 mod training_notes;
 mod transfer;
 mod up;
+mod usage;
 mod welcome;
 mod workflow;
 
@@ -165,6 +166,8 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Top(_)
         | Command::Logs(_)
         | Command::Lineage { .. }
+        | Command::Usage(_)
+        | Command::Quota { .. }
         | Command::Registry { .. }
         | Command::Cert { .. }
         | Command::Annotate(_)
@@ -240,6 +243,8 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Annotate(options) => annotate::run(session, options).await,
         Command::Status { id: None } => health::run(session).await,
         Command::Status { id: Some(id) } => explain::run(session, &id).await,
+        Command::Usage(options) => usage::run(session, options).await,
+        Command::Quota { command } => usage::quota(session, command).await,
         Command::Lineage { name } => lineage::run(session, &name).await,
         Command::Logs(options) => logs::run(session, options).await,
         Command::Top(options) => top::run(session, &options).await,

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator
 from ._api import Routes, View, given, pages, write
 from ._display import Listing
 from ._http import segment, with_query
+from ._notes import warned
 from ._progress import Progress
 
 POLL_INTERVAL = 0.5
@@ -74,6 +75,17 @@ class Admin(Routes):
     def usage(self, node: str | None = None) -> Listing[View]:
         """Returns the latest CPU, memory and disk usage of each node, or the recent history of one."""
         return Listing(self._workers.json("GET", with_query("/v1/usage", [("node", node)]))["items"])
+
+    def space(self, owner: str | None = None, *, limit: int | None = None) -> View:
+        """Returns what takes the space, as ``dml usage`` does: by ``owners``, ``types`` and ``workflows``, and the ``largest``
+        items, of which there are up to ``limit``. Only administrators see other owners."""
+        path = with_query("/v1/space", [("owner", owner), ("limit", limit)])
+        return warned(self._workers.json("GET", path))
+
+    def set_quota(self, owner: str, *, storage: int | None = None, ledger: int | None = None) -> View:
+        """Replaces both limits of an owner, in bytes, and returns its space. None removes a limit."""
+        quota = {"storage": storage, "ledger": ledger}
+        return warned(write(self._workers, "PUT", f"/v1/quotas/{segment(owner)}", quota))
 
     def replication(self) -> View:
         """Returns ``is_replicated``, and otherwise what the cluster is ``waiting_for``."""

@@ -161,6 +161,18 @@ def test_the_state_of_the_cluster(cluster):
         cluster.admin.remove_node("db-0000")
 
 
+def test_a_quota_refuses_uploads_until_it_is_removed(cluster):
+    cluster.upload(b"x,y\n1,2\n3,4\n")
+    used = cluster.admin.space(limit=1)["total"]["bytes"]
+    with pytest.warns(Warning, match="has reached its storage quota"):
+        cluster.admin.set_quota("default", storage=used)
+    with pytest.raises(dml.Problem, match="storage-quota-exceeded"):
+        cluster.upload(b"x,y\n5,6\n7,8\n")
+    cluster.admin.set_quota("default")
+    cluster.upload(b"x,y\n5,6\n7,8\n")
+    assert cluster.admin.space("default")["total"]["bytes"] > used
+
+
 def test_uploads_take_reading_options(cluster):
     dataset = cluster.upload(b"01;2,5\n02;3,5\n", delimiter=";", decimal=",", header=False)
     assert len(dataset) == 2

@@ -36,6 +36,7 @@ mod predictions;
 mod reference;
 mod registration;
 mod registry;
+mod space;
 mod studies;
 mod tasks;
 mod training_form;
@@ -59,7 +60,7 @@ use dml_net_protocol::permission::Permission;
 pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     // Predicting a row stores nothing.
     let try_model = Router::new().route("/models/{id}", get(models::page).post(models::predict_row));
-    let logs = Router::new().route("/logs", get(logs::page));
+    let logs = Router::new().route("/logs", get(logs::page)).route("/usage/quota", post(space::set_quota));
     let live = middleware::from_fn_with_state(stopping, live::follow);
     [(Permission::ByMethod, pages()), (Permission::Read, try_model), (Permission::Admin, logs)]
         .map(|(permission, router)| (permission, router.layer(live.clone())))
@@ -101,6 +102,7 @@ fn pages() -> Router {
         .route("/jobs", get(jobs::page))
         .route("/jobs/{id}", get(jobs::timeline::page))
         .route("/cluster", get(cluster::page))
+        .route("/usage", get(space::page))
         .route("/docs", get(reference::page))
         .route("/console.css", get(async || static_asset("text/css", include_str!("console.css"))))
         .route("/pages.css", get(async || static_asset("text/css", include_str!("pages.css"))))

@@ -20,7 +20,10 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
         ],
     ),
     ("Automation", &[("workflows", "Workflows")]),
-    ("System", &[("cluster", "Cluster"), ("jobs", "Jobs"), ("logs", "Logs"), ("docs", "API")]),
+    (
+        "System",
+        &[("cluster", "Cluster"), ("jobs", "Jobs"), ("usage", "Usage"), ("logs", "Logs"), ("docs", "API")],
+    ),
 ];
 
 /// Returns the path of the link to which the page at `path` belongs.
