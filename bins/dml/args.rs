@@ -401,6 +401,7 @@ impl Command {
             | Self::Registry { command: RegistryCommand::Version(VersionCommand::Register { .. }) }
             | Self::Run { command: RunCommand::Start(_) }
             | Self::Workflow { command: WorkflowCommand::Apply { .. } | WorkflowCommand::Run(_) }
+            | Self::Quota { command: QuotaCommand::Set { .. } }
             | Self::Restore { .. } => true,
             Self::Dataset { .. }
             | Self::Features { .. }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use comfy_table::Cell;
-use dml_net::view::{Quota, Space, SpaceQuery, SpaceView};
-use dml_net_protocol::space::by_size;
+use dml_net::{
+    protocol::space::by_size,
+    view::{Quota, Space, SpaceQuery, SpaceView},
+};
 
 use crate::{
     args::{QuotaCommand, UsageArgs},
@@ -44,7 +46,7 @@ pub(crate) async fn quota(session: &Session<'_>, command: QuotaCommand) -> Resul
         }
         QuotaCommand::Rm { owner } => {
             if current_quota(session, &owner).await? == Quota::default() {
-                return Err(CliError::failed(format!("'{owner}' has no quota"))
+                return Err(CliError::not_found(format!("'{owner}' has no quota"))
                     .hint("`dml quota ls` lists the owners"));
             }
             session.client.set_quota(&owner, Quota::default()).await?

@@ -15,7 +15,6 @@ pub(crate) struct UsageArgs {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List the owners with their usage and limits
-    #[command(visible_alias = "list")]
     Ls,
     /// Set an owner's limits; one that is not given stays as it is
     Set {
@@ -29,7 +28,6 @@ pub(crate) enum QuotaCommand {
         ledger: Option<u64>,
     },
     /// Remove an owner's limits
-    #[command(visible_alias = "remove")]
     Rm {
         /// The owner
         owner: String,

@@ -163,7 +163,7 @@ def test_the_state_of_the_cluster(cluster):
 
 def test_a_quota_refuses_uploads_until_it_is_removed(cluster):
     cluster.upload(b"x,y\n1,2\n3,4\n")
-    used = cluster.admin.space(limit=1)["total"]["bytes"]
+    used = cluster.admin.space("default", limit=1)["total"]["bytes"]
     with pytest.warns(Warning, match="has reached its storage quota"):
         cluster.admin.set_quota("default", storage=used)
     with pytest.raises(dml.Problem, match="storage-quota-exceeded"):

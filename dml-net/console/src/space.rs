@@ -126,10 +126,10 @@ fn render(view: &SpaceView, owner: Option<&str>) -> Markup {
         }
         h2 { "Set a quota" }
         p.muted { "Only administrators can. An empty field removes that limit." }
-        form method="post" action="usage/quota" {
-            label { "Owner" input name="owner" required maxlength="64" value=[owner]; }
-            label { "Storage quota" input name="storage" placeholder="50GiB" value=[quota.storage.map(exact_size)]; }
-            label { "Ledger quota" input name="ledger" placeholder="8MiB" value=[quota.ledger.map(exact_size)]; }
+        form.inline method="post" action="usage/quota" {
+            label { "Owner " input type="text" name="owner" required maxlength="64" value=[owner]; }
+            label { "Storage quota " input type="text" name="storage" placeholder="50GiB" value=[quota.storage.map(exact_size)]; }
+            label { "Ledger quota " input type="text" name="ledger" placeholder="8MiB" value=[quota.ledger.map(exact_size)]; }
             button { "Set quota" }
         }
     }

@@ -11,6 +11,7 @@ use dml_core::{
     Digest, Note, Record, RecordKind,
     ledger::{DEFAULT_OWNER, Stamp},
     node::Node,
+    stream::Segment,
     swim::Health,
 };
 use dml_net_protocol::{
@@ -135,17 +136,11 @@ async fn local_part(db: &Db, query: &SpaceQuery) -> Result<SpaceView, Problem> {
 
 /// Lists this node's part of the resources of one owner, or of all.
 fn list(node: &Node, owner: Option<&str>) -> Vec<Resource> {
-    let is_wanted =
-        |record: &Record| account(record).is_some_and(|(own, _)| owner.is_none_or(|owner| owner == own));
+    let is_selected = |other: &str| owner.is_none_or(|owner| owner == other);
+    let is_wanted = |record: &Record| record.owner().is_none_or(is_selected);
     let mut resources = Vec::new();
     for (id, record, version) in node.primary_resources(&is_wanted) {
-        let Some((owner, kind)) = account(record) else { continue };
-        let mut item = SpaceItem::default();
-        item.kind = kind.into();
-        item.owner = owner.into();
-        item.name = record.names.latest().map_or_else(|| id.short(), String::from);
-        item.id = Some(id);
-        item.bytes = record.dataset().map_or(0, |dataset| dataset.bytes());
+        let Some(item) = item(id, record).filter(|item| is_selected(&item.owner)) else { continue };
         let unmeasured = record.dataset().is_none().then_some(version);
         let prefixes = record.names.metadata().prefixes().map(String::from).collect();
         resources.push(Resource { id, unmeasured, prefixes, workflow: None, item });
@@ -153,13 +148,24 @@ fn list(node: &Node, owner: Option<&str>) -> Vec<Resource> {
     resources
 }
 
-/// Returns the owner and the type toward which a root record counts, if any.
-fn account(record: &Record) -> Option<(&str, &'static str)> {
+/// Describes a root record, unless it has no data, or is content for which the ledger accounts.
+fn item(id: Digest, record: &Record) -> Option<SpaceItem> {
     let kind = record.body.as_ref()?.kind();
-    // The ledger accounts for its content.
-    let is_exempt = matches!(kind, RecordKind::Token | RecordKind::Revocation)
-        || record.dataset().and_then(Stamp::of).is_some();
-    (!is_exempt).then(|| (record.owner().unwrap_or(DEFAULT_OWNER), kind.name()))
+    let mut item = SpaceItem::default();
+    if let Some(content) = record.dataset().filter(|dataset| Stamp::of(dataset).is_some()) {
+        let segment = Segment::of(content)?;
+        let (owner, name) = segment.stream.split_once(':')?;
+        item.kind = "stream".into();
+        item.owner = owner.into();
+        item.name = name.into();
+    } else {
+        item.kind = kind.name().into();
+        item.owner = record.owner().unwrap_or(DEFAULT_OWNER).into();
+        item.name = record.names.latest().map_or_else(|| id.short(), String::from);
+    }
+    item.id = Some(id);
+    item.bytes = record.dataset().map_or(0, |dataset| dataset.bytes());
+    (!matches!(kind, RecordKind::Token | RecordKind::Revocation)).then_some(item)
 }
 
 async fn with_size(db: &Db, mut resource: Resource) -> Result<Resource, Problem> {

@@ -33,7 +33,9 @@ impl Space {
 pub fn add_item(view: &mut SpaceView, item: SpaceItem, workflow: Option<String>) {
     let space = Space { items: 1, bytes: item.bytes, ledger_bytes: item.ledger_bytes };
     view.total.include(space);
-    view.owners.entry(item.owner.clone()).or_default().used.include(space);
+    if !item.owner.is_empty() {
+        view.owners.entry(item.owner.clone()).or_default().used.include(space);
+    }
     view.types.entry(item.kind.clone()).or_default().include(space);
     if let Some(workflow) = workflow {
         view.workflows.entry(workflow).or_default().include(space);

@@ -28,7 +28,7 @@ impl SpaceQuery {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SpaceView {
-    /// The sum over the selected owners.
+    /// The sum over the selected owners. That over all owners includes the cluster's own data, such as the audit trail.
     pub total: Space,
     /// The space and the limits of each owner. Resources that are common to all count toward `default`.
     pub owners: BTreeMap<String, OwnerSpace>,
@@ -73,11 +73,11 @@ pub struct SpaceItem {
     /// Its type.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The owner that it counts toward.
+    /// The owner that it counts toward, or empty for the cluster's own data.
     pub owner: String,
     /// Its name, or else the start of its ID.
     pub name: String,
-    /// Its ID, if it is a dataset, a training, a study or a prediction.
+    /// Its ID, if it is a dataset, a training, a study, a prediction or a segment of a stream.
     pub id: Option<Digest>,
     /// The size of its data.
     pub bytes: u64,

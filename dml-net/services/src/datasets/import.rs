@@ -38,6 +38,7 @@ use crate::{
     idempotency::IdempotencyKey,
     ledger::UserLedger,
     lookup::{check_name, internal_error, resolve_id, unexpected_response},
+    quotas::admission::{StorageQuota, admit_record},
 };
 
 /// Maximum number of chunks of one upload that are in flight.
@@ -112,6 +113,7 @@ impl TableImport {
         key: &IdempotencyKey,
     ) -> Result<DatasetDetails, Problem> {
         let destination = cx.worker.link.begin_upload().await?;
+        let quota = StorageQuota::of_new_records(cx).await?;
         let permit = cx.upload_permits.acquire().await?;
         let upload = unpack(permit.preemptible(bytes)).await?;
         upload.options.iter().try_for_each(|(name, value)| self.options.set(name, value))?;
@@ -128,7 +130,7 @@ impl TableImport {
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
             let _permit = permit;
-            ChunkUploader::new(&importer, &runtime, &chunks_to)
+            ChunkUploader { quota, ..ChunkUploader::new(&importer, &runtime, &chunks_to) }
                 .read(reader.assuming_json(upload.is_json), upload.body)
         });
         let import = tokio::task::spawn_blocking(import);
@@ -225,7 +227,9 @@ pub(crate) async fn create(
         cx.worker.link.require(Feature::EmptyTables).await?;
     }
     let destination = destination.owned_by(cx.new_owner().await?);
-    after_write(cx, destination.create(Body::Dataset(dataset.clone()), name).await)
+    let body = Body::Dataset(dataset.clone());
+    let _reservation = admit_record(cx, &body).await?;
+    after_write(cx, destination.create(body, name).await)
 }
 
 /// Uploads the chunks again, after the db node that received them failed before the dataset was created.
@@ -263,11 +267,22 @@ pub(super) struct ChunkUploader<'a> {
     in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
     /// Chunks that have been stored, in table order.
     chunks: Vec<Chunk>,
+    /// The size of all chunks so far, which must stay within the quota.
+    bytes: u64,
+    quota: Option<StorageQuota>,
 }
 
 impl<'a> ChunkUploader<'a> {
     pub(super) fn new(cx: &'a Context, runtime: &'a Handle, destination: &'a Upload) -> Self {
-        Self { cx, runtime, destination, in_flight: VecDeque::new(), chunks: Vec::new() }
+        Self {
+            cx,
+            runtime,
+            destination,
+            in_flight: VecDeque::new(),
+            chunks: Vec::new(),
+            bytes: 0,
+            quota: None,
+        }
     }
 
     fn read(
@@ -284,6 +299,8 @@ impl<'a> ChunkUploader<'a> {
     pub(super) fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
         let bytes = Bytes::from(table::encode(batch));
         let rows = batch.num_rows() as u64;
+        self.bytes += bytes.len() as u64;
+        self.quota.iter().try_for_each(|quota| quota.check_upload(self.bytes))?;
         if self.in_flight.len() == MAX_CHUNKS_IN_FLIGHT {
             self.wait_for_oldest()?;
         }
@@ -324,5 +341,6 @@ impl ChunkSink for ChunkUploader<'_> {
         // A write that outlived the upload could not be cleaned up with it. Whether it succeeds does not matter.
         self.runtime.block_on(join_all(self.in_flight.drain(..)));
         self.chunks.clear();
+        self.bytes = 0;
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     Context,
     lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
     pagination::fetch_page,
+    quotas::admission::admit_record,
     record_annotations::PageAnnotations,
 };
 
@@ -140,6 +141,7 @@ pub(super) async fn create(
     name: String,
     requirements: &JobRequirements,
 ) -> Result<(Digest, u32), Problem> {
+    admit_record(cx, &body).await?;
     let response = cx.worker.create(body, cx.new_owner().await?, Some(name), requirements).await;
     // Invalidate even on failure, because the write may still have taken effect.
     cx.cache.invalidate();
