@@ -2,6 +2,8 @@
 //! does not know about other workers.
 
 mod activity;
+#[doc(hidden)]
+pub mod audit;
 mod claim;
 mod compute;
 mod create;
@@ -16,6 +18,8 @@ mod resources;
 mod rounds;
 pub mod serving;
 mod slots;
+#[doc(hidden)]
+pub mod streams;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -23,17 +27,21 @@ use dml_compute::Engine;
 use dml_core::node::Request;
 use dml_net_client::link::{InputCache, Link};
 use dml_net_protocol::{compile_once, random::random_name};
-use dml_net_transport::telemetry::logs::LogBuffer;
+use dml_net_transport::{oidc::IdentityProvider, telemetry::logs::LogBuffer};
 use dml_net_workflows::{Connector, StepRunner};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 
-use self::{metrics::WorkerMetrics, slots::SlotTable};
+use self::{audit::AuditTrail, metrics::WorkerMetrics, slots::SlotTable, streams::Streams};
 use crate::serving::{Serving, ServingResources};
 
 #[doc(hidden)]
 pub use inputs::{BlockingInputs, ChunkOwner};
 pub use resources::Resources;
+
+/// The time that a stopping worker has to store buffered rows, and the same if no db node has just responded.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCONNECTED_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A worker's settings.
 #[derive(Debug, Clone)]
@@ -79,6 +87,9 @@ pub struct WorkerState {
     pub metrics: WorkerMetrics,
     pub serving: Arc<Serving>,
     pub steps: StepRunner,
+    pub identity_provider: Option<IdentityProvider>,
+    pub streams: Arc<Streams>,
+    pub audit: Arc<AuditTrail>,
     /// Set once the worker takes no new work units or steps.
     draining: watch::Sender<bool>,
     stop: watch::Sender<bool>,
@@ -97,7 +108,9 @@ impl WorkerState {
         *self.stop.borrow()
     }
 
-    pub fn new(link: Link, engine: Arc<Engine>, options: Options, resources: Resources) -> Arc<Self> {
+    pub fn new(link: Link, engine: Arc<Engine>, mut options: Options, resources: Resources) -> Arc<Self> {
+        let identity_provider = resources.identity_provider.clone();
+        options.guarded |= identity_provider.is_some();
         if let Some(logs) = &options.logs {
             logs.add_node(&options.name);
         }
@@ -105,6 +118,8 @@ impl WorkerState {
             link.set_storage(storage.clone());
         }
         let metrics = WorkerMetrics { identity: resources.identity.clone(), ..WorkerMetrics::default() };
+        let streams = Arc::new(Streams::new(link.clone()));
+        let audit = Arc::new(AuditTrail::new(streams.clone(), resources.audit_retention));
         let onnx = resources.onnx.clone();
         let workflows = resources.workflows.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
@@ -121,7 +136,21 @@ impl WorkerState {
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));
         let draining = watch::Sender::new(false);
         let stop = watch::Sender::new(false);
-        Arc::new(Self { options, link, engine, cache, slots, metrics, serving, steps, draining, stop })
+        Arc::new(Self {
+            options,
+            link,
+            engine,
+            cache,
+            slots,
+            metrics,
+            serving,
+            steps,
+            streams,
+            audit,
+            identity_provider,
+            draining,
+            stop,
+        })
     }
 
     /// Runs work units, tasks and steps until the worker stops. Steps reach the API through `connect`.
@@ -131,11 +160,17 @@ impl WorkerState {
         Box::pin(async move {
             let serving = serving::run(self.serving.clone(), self.stop.subscribe());
             let steps = self.steps.run(connect, self.draining.subscribe());
-            tokio::join!(executor::run(self.clone()), serving, steps);
+            let streams = async {
+                tokio::select! {
+                    () = self.streams.maintain() => {}
+                    () = self.stopping() => {}
+                }
+            };
+            tokio::join!(executor::run(self.clone()), serving, steps, streams);
         })
     }
 
-    /// Gives running work until `timeout` to finish, and releases the rest.
+    /// Gives running work until `timeout` to finish, releases the rest, and stores buffered rows.
     pub async fn stop(&self, timeout: Duration) {
         self.draining.send_replace(true);
         self.stop.send_replace(true);
@@ -145,8 +180,11 @@ impl WorkerState {
         self.slots.cancel(&self.slots.leases());
         self.steps.abandon().await;
         let leave = Request::Leave { worker: self.options.name.clone(), dead: false };
-        if let Err(error) = self.link.ask(&leave).await {
+        let announced = self.link.ask(&leave).await;
+        if let Err(error) = &announced {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
         }
+        self.audit.close();
+        self.streams.close(if announced.is_ok() { FLUSH_TIMEOUT } else { DISCONNECTED_FLUSH_TIMEOUT }).await;
     }
 }

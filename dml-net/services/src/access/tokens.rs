@@ -95,7 +95,7 @@ impl Credentials<'_> {
             return Err(already_created(id));
         }
         let mut details = details(view, owner, deployments);
-        if !new.scope.is_join() {
+        if !new.scope.is_join() && !is_limited {
             details.notes.extend(token_warning(&cx, owner).await);
         }
         Ok(details)
