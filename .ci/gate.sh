@@ -6,7 +6,7 @@ GATE=(
     "tests, python-lint dependencies clippy docs"
     # Each of these keeps about one core busy. Steps with fixed ports must not share any.
     "console external-tools s3 storage transfers book manifests simulation fuzz,
-     openapi python onnx clients examples portability balancer"
+     openapi python onnx clients examples portability balancer sso"
     "fair-scaling"
 )
 
@@ -116,6 +116,7 @@ gate_s3() { packages tinyproxy-bin && conda_tools seaweedfs=4.18 && bash tests/s
 gate_storage() { conda_tools seaweedfs=4.18 && bash tests/s3/storage.sh; }
 gate_transfers() { bash tests/transfers/run.sh; }
 gate_balancer() { bash tests/balancer/run.sh && bash tests/balancer/proxies.sh; }
+gate_sso() { bash tests/sso/run.sh; }
 gate_python() { bash clients/python/run.sh; }
 
 gate_manifests() {

@@ -160,8 +160,8 @@ def server(tmp_path_factory):
 
 
 @pytest.fixture(scope="session")
-def tls_server(tmp_path_factory):
-    """Returns a server that requires a token, its CA certificate, and a token with the scope `read`."""
+def secure_server(tmp_path_factory):
+    """Returns a server that requires a token."""
     directory = tmp_path_factory.mktemp("tls")
     init = [PROGRAM, "cluster", "init", "--out", "secrets"]
     subprocess.run(init, cwd=directory, check=True, capture_output=True)
@@ -170,8 +170,14 @@ def tls_server(tmp_path_factory):
         server.train_and_deploy(
             "year", DATA / "penguins.csv", "year", "--model", "gradient_boosting", *features
         )
-        token = server.dml("token", "add", "reader", "--scope", "read")
-        yield server, str(directory / "secrets/ca.pem"), token
+        yield server
+
+
+@pytest.fixture(scope="session", params=["--scope=read", "--deployment=year"])
+def tls_server(secure_server, request):
+    """Returns that server, its CA certificate, and a token that can query `year`."""
+    token = secure_server.dml("token", "add", "reader", request.param)
+    return secure_server, str(secure_server.directory / "secrets/ca.pem"), token
 
 
 @pytest.fixture

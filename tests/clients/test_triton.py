@@ -167,7 +167,11 @@ def test_tls_with_a_read_token(server, tls_server, measurements):
         assert client.is_server_live() and client.is_server_ready()
         with pytest.raises(InferenceServerException, match=r"^\[401\] authentication required"):
             client.infer("year", inputs)
-        result = client.infer("year", inputs, headers={"Authorization": f"Bearer {token}"})
+        headers = {"Authorization": f"Bearer {token}"}
+        assert client.get_server_metadata(headers) and client.is_model_ready("year", headers=headers)
+        for describe in (client.get_model_metadata, client.get_model_config):
+            assert describe("year", "1", headers=headers)["name"] == "year"
+        result = client.infer("year", inputs, headers=headers)
     assert_array_equal(result.as_numpy("probabilities"), server.predict("year", measurements)[1])
 
 

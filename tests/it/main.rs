@@ -14,6 +14,7 @@ mod console_names;
 mod console_pages;
 mod console_workflows;
 mod corpus;
+mod deployment_tokens;
 mod deployments;
 mod docs;
 mod empty_tables;
