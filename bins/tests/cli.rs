@@ -10,6 +10,7 @@ mod parity;
 mod sql;
 mod tables;
 mod training;
+mod usage;
 mod verbs;
 mod workflows;
 

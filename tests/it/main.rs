@@ -34,6 +34,7 @@ mod outages;
 mod permissions;
 mod plan;
 mod proxies;
+mod quotas;
 mod reading;
 mod recipes;
 mod reference;

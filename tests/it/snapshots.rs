@@ -311,3 +311,14 @@ async fn a_queued_run_still_waits_for_a_later_one_that_is_running() {
     assert_eq!(Vec::from_iter(runs.iter().map(|run| &run["state"])), ["running", "queued"]);
     assert_eq!(runs, original.items("/v1/runs").await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exceeded_quota_is_restored_with_all_of_its_owners_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let original = Api::start(1, None).await;
+    original.ok("PUT", "/v1/files/hr:a", "content".into()).await;
+    let space = original.ok("PUT", "/v1/quotas/hr", json!({"storage": 1, "ledger": 2})).await;
+    save(&snapshot, &original).await;
+    assert_eq!(restored(&snapshot).await.get("/v1/space?owner=hr").await["owners"], space["owners"]);
+}

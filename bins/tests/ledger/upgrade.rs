@@ -104,6 +104,9 @@ fn from_0_2_0() {
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", strict, TIMEOUT);
         assert_eq!(refused.unwrap().0, 503);
+        let quota =
+            http::send(*new_api, "PUT", "/v1/quotas/hr", "application/json", br#"{"storage": 1}"#, TIMEOUT);
+        assert_eq!(quota.unwrap().0, 503);
         let path = "/v1/workflows/early/backfill";
         let backfill = send(*new_api, "POST", path, &json!({"from": "2024-01-01"}));
         assert_eq!(backfill["runs"][0]["existed"], upgraded > 0);
