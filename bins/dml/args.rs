@@ -1,6 +1,7 @@
 //! Command-line arguments and help text.
 
 mod annotations;
+mod audit;
 mod auth;
 mod autoscale;
 mod cluster_changes;
@@ -262,6 +263,8 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     Top(TopArgs),
     /// Search the logs of all nodes
     Logs(LogsArgs),
+    /// Show who changed what, and who was refused access
+    Audit(audit::AuditArgs),
     /// Sign in through the cluster's identity provider
     ///
     /// Prints a link to open in a browser on any machine, and asks for the code that the page then shows. Later
@@ -430,6 +433,7 @@ impl Command {
             | Self::Autoscale(_)
             | Self::Top(_)
             | Self::Logs(_)
+            | Self::Audit(_)
             | Self::Up(_)
             | Self::Completions { .. }
             | Self::Man { .. } => false,
@@ -527,6 +531,8 @@ pub(crate) enum TrainingCommand {
         /// The name or ID of the training
         training: String,
     },
+    /// Let another owner read a training and its models, as OWNER:NAME
+    Share(ShareArgs),
     /// Remove a training and its models
     #[command(after_help = "Example:\n  dml training rm penguins-species")]
     Rm {
@@ -562,6 +568,8 @@ pub(crate) enum PredictionCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Let another owner read a prediction's results, as OWNER:NAME
+    Share(ShareArgs),
     /// Remove a prediction and its results
     Rm {
         /// The name or ID of the prediction

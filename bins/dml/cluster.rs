@@ -12,6 +12,7 @@ use crate::{
     connect::Session,
     console::{ago, count, right_aligned, size},
     error::CliError,
+    isolation::ISOLATED,
     ledger, listing,
 };
 
@@ -23,7 +24,11 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
     // Nodes of an earlier version have no ledger, and state no feature level.
     let ledger = if has_db { session.client.ledger().await.ok() } else { None };
     let level = if has_db { session.client.feature_level().await.ok() } else { None };
-    session.console.show(&json!({ "items": nodes, "ledger": ledger, "feature_level": level }), || {
+    let is_isolated =
+        if has_db { session.client.isolation().await.ok().map(|view| view.is_isolated) } else { None };
+    let document =
+        json!({ "items": nodes, "ledger": ledger, "feature_level": level, "is_isolated": is_isolated });
+    session.console.show(&document, || {
         let headings = [
             "node",
             "role",
@@ -82,6 +87,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             Some(table.trim_fmt()),
             ledger.as_ref().map(ledger::describe),
             level.as_ref().map(describe_level),
+            (is_isolated == Some(true)).then(|| ISOLATED.into()),
             replication,
         ];
         sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")

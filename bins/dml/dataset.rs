@@ -7,7 +7,7 @@ use dml_core::{
     dataset::{Count, Summary},
     record::RecordKind,
 };
-use dml_net::view::{DatasetDetails, DatasetView, RowsView};
+use dml_net::view::{Collection, DatasetDetails, DatasetView, RowsView};
 use serde_json::Value as Json;
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     console::{Console, ago, count, counted, labeled_note, name_or_id, number, right_aligned, size},
     error::CliError,
     examples::Example,
-    input, listing,
+    input, isolation, listing,
 };
 
 /// Size of the preview in `dml dataset show`.
@@ -68,6 +68,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
             let page = session.client.rows(&dataset.id.to_string(), offset, limit).await?;
             console.show(&page, || format_rows(console, &dataset.columns, &page))
         }
+        DatasetCommand::Share(args) => isolation::share(session, Collection::Datasets, &args).await,
         DatasetCommand::Rm { dataset } => listing::remove(session, RecordKind::Dataset, &dataset).await,
     }
 }

@@ -73,7 +73,9 @@ async fn apply(
     raw: &DatasetView,
     name: Option<String>,
 ) -> Result<DatasetView, CliError> {
-    let name = name.unwrap_or_else(|| format!("{}.features", name_or_id(raw.name.as_ref(), &raw.id)));
+    let source = name_or_id(raw.name.as_ref(), &raw.id);
+    // The name of a shared dataset starts with its owner.
+    let name = name.unwrap_or_else(|| format!("{}.features", source.replace(':', "-")));
     let spinner = progress::spinner(session.console, "computing features".into());
     let bar = spinner.clone();
     let on_progress = move |rows| bar.set_message(format!("computing features: {}", counted(rows, "row")));

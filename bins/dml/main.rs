@@ -4,6 +4,7 @@
 mod annotate;
 mod args;
 mod atomic_file;
+mod audit;
 mod autoscale;
 mod certificate;
 mod chart;
@@ -22,6 +23,7 @@ mod features;
 mod file;
 mod health;
 mod input;
+mod isolation;
 mod leaderboard;
 mod ledger;
 mod lineage;
@@ -61,7 +63,10 @@ use std::{process::ExitCode, sync::Arc};
 
 use clap::CommandFactory;
 use dml_core::RecordKind;
-use dml_net::{telemetry::logs::LogBuffer, view::Role};
+use dml_net::{
+    telemetry::logs::LogBuffer,
+    view::{Collection, Role},
+};
 use program::{config, log};
 use tracing_subscriber::filter::LevelFilter;
 
@@ -165,6 +170,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Whoami
         | Command::Top(_)
         | Command::Logs(_)
+        | Command::Audit(_)
         | Command::Lineage { .. }
         | Command::Usage(_)
         | Command::Quota { .. }
@@ -211,6 +217,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
             PredictionCommand::Ls(page) => predict::list(session, page).await,
             PredictionCommand::Show { prediction } => predict::show(session, &prediction).await,
             PredictionCommand::Watch { prediction } => predict::watch(session, &prediction).await,
+            PredictionCommand::Share(args) => isolation::share(session, Collection::Predictions, &args).await,
             PredictionCommand::Rm { prediction } => {
                 listing::remove(session, RecordKind::Prediction, &prediction).await
             }
@@ -229,6 +236,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Cert { command: CertCommand::Revoked(page) } => cluster::revoked(session, page).await,
         Command::Cluster { command } => match command {
             Some(ClusterCommand::Change(command)) => cluster_changes::run(session, command).await,
+            Some(ClusterCommand::Isolate { yes }) => isolation::isolate(session, yes).await,
             Some(ClusterCommand::Recover { keep }) => ledger::recover(session, keep.as_deref()).await,
             Some(ClusterCommand::Cert(_)) | None => cluster::show(session).await,
         },
@@ -247,6 +255,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Quota { command } => usage::quota(session, command).await,
         Command::Lineage { name } => lineage::run(session, &name).await,
         Command::Logs(options) => logs::run(session, options).await,
+        Command::Audit(options) => audit::run(session, options.into_query()).await,
         Command::Top(options) => top::run(session, &options).await,
         // `run` has handled these without a session.
         Command::Cert {

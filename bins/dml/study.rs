@@ -7,7 +7,7 @@ use dml_compute::{plot, search::Trial};
 use dml_core::{record::RecordKind, training::State};
 use dml_net::{
     protocol::leaderboard::{SELECTION_SCORES, hyperparameters, study_result, study_score},
-    view::{DatasetDetails, NewSpace, StudyDetails, StudyRequest, StudyView, TrainingDetails},
+    view::{Collection, DatasetDetails, NewSpace, StudyDetails, StudyRequest, StudyView, TrainingDetails},
 };
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     connect::{Session, quote},
     console::{Console, ago, counted, name_or_id, number, right_aligned},
     error::CliError,
-    features, leaderboard, listing, progress,
+    features, isolation, leaderboard, listing, progress,
     space_spec::ParamSpec,
     training,
     training_notes::NotePrinter,
@@ -181,6 +181,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
                 format!("cancelled {}; finished work is kept", name_or_id(study.name.as_ref(), &study.id))
             })
         }
+        StudyCommand::Share(args) => isolation::share(session, Collection::Studies, &args).await,
         StudyCommand::Rm { study } => listing::remove(session, RecordKind::Study, &study).await,
     }
 }

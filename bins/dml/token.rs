@@ -30,6 +30,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             let mut token = session.client.issue_token(&request).await?;
             warn_of_missing(session, &owner, &token.deployments).await;
             token.owner = Some(owner);
+            session.console.notes(&token.notes);
             session.console.show(&token, || {
                 let secret = token.secret.as_ref().map(|secret| secret.reveal()).unwrap_or_default();
                 session.console.eprint(

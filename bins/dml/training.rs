@@ -2,14 +2,14 @@
 
 use comfy_table::Cell;
 use dml_core::{record::RecordKind, training::State};
-use dml_net::view::{ModelDetails, TrainingDetails, TrainingView};
+use dml_net::view::{Collection, ModelDetails, TrainingDetails, TrainingView};
 
 use crate::{
     args::TrainingCommand,
     connect::{Session, quote},
     console::{ago, name_or_id, right_aligned},
     error::CliError,
-    leaderboard, listing,
+    isolation, leaderboard, listing,
     progress::TrainingProgress,
     training_notes::NotePrinter,
 };
@@ -58,6 +58,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
                 )
             })
         }
+        TrainingCommand::Share(args) => isolation::share(session, Collection::Trainings, &args).await,
         TrainingCommand::Rm { training } => listing::remove(session, RecordKind::Training, &training).await,
     }
 }

@@ -29,7 +29,7 @@ pub(crate) enum TokenCommand {
         /// Expire after this time, such as 30d, 12h, 90m or 60s [default: never]
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
-        /// The owner of the files and registered models that the token creates; other owners cannot see them
+        /// The owner of what the token creates; datasets and trainings are private only after `dml cluster isolate`
         #[arg(long, default_value = DEFAULT_OWNER)]
         owner: String,
     },
@@ -60,6 +60,14 @@ pub(crate) enum ClusterCommand {
     Change(super::ChangeCommand),
     #[command(flatten)]
     Cert(CertCommand),
+    /// Make every new dataset, training, study, model and prediction private to its owner
+    ///
+    /// What exists already stays shared. This needs every db node and cannot be undone. Repeating it is harmless.
+    Isolate {
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
     /// Restart the ledger of files and registered models after a majority of the db nodes is lost for good
     ///
     /// The ledger continues from the most recent log on the active db nodes, so start every node that still has its

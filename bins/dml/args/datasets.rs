@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 
-use super::{DatasetExportArgs, DatasetImportArgs, DatasetSqlArgs, ListArgs, ReadArgs};
+use super::{DatasetExportArgs, DatasetImportArgs, DatasetSqlArgs, ListArgs, ReadArgs, ShareArgs};
 use crate::examples::Example;
 
 #[derive(Debug, Subcommand)]
@@ -40,6 +40,8 @@ pub(crate) enum DatasetCommand {
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: u64,
     },
+    /// Let another owner read a dataset, as OWNER:NAME
+    Share(ShareArgs),
     /// Remove a dataset
     #[command(after_help = "Example:\n  dml dataset rm penguins")]
     Rm {

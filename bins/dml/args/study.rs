@@ -6,7 +6,7 @@ use clap::{Subcommand, ValueEnum};
 use dml_core::Strategy;
 use dml_net::{protocol::model_spec, view::NewSpace};
 
-use super::{FitArgs, ListArgs};
+use super::{FitArgs, ListArgs, ShareArgs};
 use crate::space_spec::{self, ParamSpec};
 
 const SEARCH: &str = "Search options";
@@ -134,6 +134,8 @@ pub(crate) enum StudyCommand {
         /// The name or ID of the study
         study: String,
     },
+    /// Let another owner read a study and its final training, as OWNER:NAME
+    Share(ShareArgs),
     /// Remove a study, keeping its final training
     #[command(after_help = "Example:\n  dml study rm penguins-species-tuned")]
     Rm {

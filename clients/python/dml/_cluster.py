@@ -12,7 +12,7 @@ from typing import Any
 
 from . import _display
 from ._address import default_address
-from ._api import Annotated, poll
+from ._api import Annotated, poll, write
 from ._deployments import Deployments, Tasks
 from ._display import Listing, Plot
 from ._download import save
@@ -327,6 +327,15 @@ class _Thing(Annotated):
 
     def _annotations_path(self) -> str:
         return f"/v1/annotations/{self._kind}/{self.id}"
+
+    def sharing(self) -> dict[str, Any]:
+        """Returns its ``owner`` and ``readers``. A resource from before the isolation has no owner."""
+        return self._cluster._workers.json("GET", f"/v1/readers/{self._kind}/{self.id}")
+
+    def share(self, reader: str, *, revoke: bool = False) -> None:
+        """Lets another owner, or ``"*"`` for everyone, read it. A model is shared with its training."""
+        path = f"/v1/readers/{self._kind}/{self.id}/{segment(reader)}"
+        write(self._cluster._workers, "DELETE" if revoke else "PUT", path)
 
     def _plot(self) -> Plot:
         with self._cluster._workers.send("GET", f"/{self._kind}/{segment(self._reference)}/plot.svg") as answer:

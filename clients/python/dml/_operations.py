@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 import warnings
 from collections.abc import Iterable, Iterator
@@ -10,11 +11,14 @@ from ._api import Routes, View, given, pages, write
 from ._display import Listing
 from ._http import segment, with_query
 from ._notes import warned
+from ._notes import warned
 from ._progress import Progress
 
 POLL_INTERVAL = 0.5
 
 LOG_COLUMNS = ("time", "node", "level", "message", "fields")
+
+AUDIT_COLUMNS = ("time_ms", "owner", "user", "action", "resource", "outcome")
 
 
 class Logs(Routes):
@@ -87,6 +91,27 @@ class Admin(Routes):
         quota = {"storage": storage, "ledger": ledger}
         return warned(write(self._workers, "PUT", f"/v1/quotas/{segment(owner)}", quota))
 
+    def audit(
+        self,
+        *,
+        since: str | None = None,
+        until: str | None = None,
+        owner: str | None = None,
+        user: str | None = None,
+        action: str | None = None,
+        resource: str | None = None,
+        outcome: str | None = None,
+        limit: int | None = None,
+    ) -> Listing[View]:
+        """Returns the changes and refused requests that match all filters, newest first.
+
+        ``since`` and ``until`` are ages such as ``7d``, dates or RFC 3339 times. ``action`` has words of the
+        method and route, and ``outcome`` is succeeded, refused, failed or unknown.
+        """
+        query = given(since=since, until=until, owner=owner, user=user)
+        query |= given(action=action, resource=resource, outcome=outcome)
+        return Listing(itertools.islice(pages(self._workers, "/v1/audit", **query), limit), AUDIT_COLUMNS)
+
     def replication(self) -> View:
         """Returns ``is_replicated``, and otherwise what the cluster is ``waiting_for``."""
         return self._workers.json("GET", "/v1/cluster/replication")
@@ -94,6 +119,14 @@ class Admin(Routes):
     def ledger(self) -> View:
         """Returns the ledger's state, leader and members."""
         return self._workers.json("GET", "/v1/ledger")
+
+    def isolate(self) -> None:
+        """Makes every new dataset, training, study and prediction private to its owner, for good."""
+        warned(self._workers.json("POST", "/v1/cluster/isolation"))
+
+    def is_isolated(self) -> bool:
+        """Returns whether new resources are private to their owners."""
+        return self._workers.json("GET", "/v1/cluster/isolation")["is_isolated"]
 
     def rebalance(self) -> None:
         """Moves replicas to new db nodes and trims surplus ones. Returns when that is done."""
@@ -118,7 +151,7 @@ class Admin(Routes):
         body = given(label=label, scope=scope, expires_in=expires_in, owner=owner)
         if deployments is not None:
             body["deployments"] = [deployments] if isinstance(deployments, str) else list(deployments)
-        return write(self._workers, "POST", "/v1/tokens", body)
+        return warned(write(self._workers, "POST", "/v1/tokens", body))
 
     def tokens(self) -> Listing[View]:
         """Returns the tokens, without their secrets."""

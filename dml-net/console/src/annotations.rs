@@ -19,6 +19,7 @@ use serde::Deserialize;
 use crate::{
     layout::{Layout, PageResult, redirect},
     names::resource_path,
+    sharing,
 };
 
 type Tags = BTreeMap<String, String>;
@@ -73,10 +74,16 @@ pub(super) fn tag_badges(tags: &Tags) -> Markup {
     html! { @for (key, value) in tags { span.badge.tag { (tag_line(key, value)) } " " } }
 }
 
-/// Reads and renders the notes and tags of a resource. Renders nothing if they are unavailable.
+/// Reads and renders the notes, tags and readers of a resource. Renders nothing if they are unavailable.
 pub(super) async fn panel(client: &Client, collection: Collection, id: &str) -> Markup {
-    let annotations = client.annotations(collection, id).await;
-    annotations.map_or_else(|_| html! {}, |annotations| editable(collection, id, &annotations))
+    let Ok(annotations) = client.annotations(collection, id).await else { return html! {} };
+    let access = client.sharing(collection, id).await.ok();
+    html! {
+        @if access.as_ref().is_none_or(|access| access.is_writable) { (editable(collection, id, &annotations)) } @else {
+            (section(&annotations.description, &annotations.tags, None))
+        }
+        @if let Some(access) = &access { (sharing::panel(collection, id, access)) }
+    }
 }
 
 /// Renders notes and tags with the form that changes them.

@@ -5,6 +5,7 @@
 //! upload progress. No assets come from other origins, and the Content Security Policy enforces this (`layout`).
 
 mod annotations;
+mod audit;
 mod bulk;
 mod cluster;
 mod compare;
@@ -36,6 +37,7 @@ mod predictions;
 mod reference;
 mod registration;
 mod registry;
+mod sharing;
 mod space;
 mod studies;
 mod tasks;
@@ -60,7 +62,10 @@ use dml_net_protocol::permission::Permission;
 pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     // Predicting a row stores nothing.
     let try_model = Router::new().route("/models/{id}", get(models::page).post(models::predict_row));
-    let logs = Router::new().route("/logs", get(logs::page)).route("/usage/quota", post(space::set_quota));
+    let logs = Router::new()
+        .route("/logs", get(logs::page))
+        .route("/audit", get(audit::page))
+        .route("/usage/quota", post(space::set_quota));
     let live = middleware::from_fn_with_state(stopping, live::follow);
     [(Permission::ByMethod, pages()), (Permission::Read, try_model), (Permission::Admin, logs)]
         .map(|(permission, router)| (permission, router.layer(live.clone())))
@@ -94,6 +99,7 @@ fn pages() -> Router {
         .route("/predictions/{id}/delete", post(predictions::delete))
         .route("/bulk/{collection}", post(bulk::submit))
         .route("/annotations/{collection}/{id}", post(annotations::submit))
+        .route("/sharing/{collection}/{id}/readers", post(sharing::submit))
         .merge(files::router())
         .merge(registry::router())
         .merge(deployments::router())

@@ -21,9 +21,9 @@ pub(super) fn form(model: &str, name: &str, noun: &str) -> Markup {
         form #register method="post" action="registry" {
             p.muted { "Copies it into the registry as the next version of a name. The version outlives its training." }
             input type="hidden" name="model" value=(model);
-            // The name of a training may contain `@`, which a registered name may not.
+            // The name of a training may contain `@` or an owner, which a registered name may not.
             div.inline {
-                label { "Name " input type="text" name="name" value=(name.replace('@', "-")) required; }
+                label { "Name " input type="text" name="name" value=(name.replace(['@', ':'], "-")) required; }
                 button { "Register" }
             }
             details { summary { "Description and tags" } (annotations::fields("", &BTreeMap::new())) }

@@ -149,7 +149,8 @@ pub(super) async fn apply_feature_set(
     let fields = FormFields(&fields);
     let mode =
         if fields.get("mode") == Some(FormMode::Tune.path()) { FormMode::Tune } else { FormMode::Train };
-    let name = format!("{}.features", format::name(raw.name.as_deref(), &raw.id));
+    // The name of a shared dataset starts with its owner.
+    let name = format!("{}.features", format::name(raw.name.as_deref(), &raw.id).replace(':', "-"));
     let feature_set = fields.get("feature_set").unwrap_or_default();
     let applied = client.apply_feature_set(feature_set, fields.dataset(), &name, |_| ()).await;
     let (_, derived) = applied.map_err(layout.error_page())?;

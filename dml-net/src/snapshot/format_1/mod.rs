@@ -10,7 +10,7 @@ use dml_net_client::Client;
 
 use self::contents::Contents;
 use super::{
-    report::{Report, SnapshotError},
+    report::{Report, SnapshotError, found},
     store::{Store, if_present, with_file},
 };
 
@@ -40,6 +40,10 @@ pub(super) async fn restore(store: &Store, client: &Client, paused: bool) -> Res
     let limits = "a snapshot of format 1 has no tokens, runs, tasks or batch predictions, and only the latest name of each \
                   resource: if a resource had several, check what the others refer to";
     report.notes.push(limits.into());
+    if found(client.isolation().await)?.is_some_and(|view| view.is_isolated) {
+        let note = "this cluster is isolated, so the datasets, trainings and studies get new IDs, and are private to your owner";
+        report.notes.push(note.into());
+    }
     // Registered models come first, because they are what production uses and they need no retraining.
     ledger::restore_versions(store, client, &contents, &mut report).await?;
     ledger::restore_deployments(client, &contents, &mut report).await?;

@@ -1,0 +1,41 @@
+//! The owner and the readers of a private resource, and the form that changes them.
+
+use axum::{
+    Form,
+    extract::{Extension, Path},
+};
+use dml_net_client::Client;
+use dml_net_protocol::{
+    format::counted,
+    view::{Collection, SharingView},
+};
+use maud::{Markup, html};
+
+use crate::{
+    layout::{Layout, PageResult, redirect},
+    names::{self, ShareForm, resource_path},
+};
+
+/// Renders nothing for a resource without an owner.
+pub(super) fn panel(collection: Collection, id: &str, access: &SharingView) -> Markup {
+    let Some(owner) = &access.owner else { return html! {} };
+    html! {
+        // A model is shared with its training.
+        @if access.is_writable && collection != Collection::Models {
+            details {
+                summary { "Owned by " (owner) ", with " (counted(access.readers.len() as u64, "reader")) }
+                (names::sharing(&format!("sharing/{}", resource_path(collection, id)), &access.readers))
+            }
+        } @else { p.muted { "Owned by " (owner) } }
+    }
+}
+
+pub(super) async fn submit(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path((collection, id)): Path<(Collection, String)>,
+    Form(form): Form<ShareForm>,
+) -> PageResult {
+    client.share(collection, &id, form.reader.trim(), form.is_granted).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &resource_path(collection, &id)))
+}
