@@ -1,6 +1,7 @@
 //! End-to-end tests on real datasets, in process and over sockets.
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
 
+mod access_matrix;
 mod activity;
 mod annotations;
 mod bad_input;
@@ -26,8 +27,10 @@ mod files;
 mod formats;
 #[path = "../support/generated.rs"]
 mod generated;
+mod health;
 mod hostile;
 mod inference;
+mod isolation;
 mod log_search;
 mod openapi;
 mod outages;

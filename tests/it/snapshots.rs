@@ -1,6 +1,6 @@
 //! A restored cluster shows everything that the original showed, and a damaged snapshot changes nothing.
 
-mod api;
+pub(crate) mod api;
 mod omissions;
 mod random_state;
 
@@ -45,6 +45,10 @@ async fn a_random_state_is_restored_whole_without_computing() {
             _ => Snapshot::in_bucket(bucket.storage("snapshot")),
         };
         let secrets = populate(&original, seed).await;
+        // Otherwise only the first restore would report the isolation.
+        if original.client.isolation().await.unwrap().is_isolated {
+            copy.client.isolate().await.unwrap();
+        }
         let saved = snapshot.save(&original.client, SaveOptions::default()).await.unwrap();
         assert_eq!(snapshot.verify().await.unwrap().counts, saved.counts);
         let (expected, empty_routes) = original.everything().await;

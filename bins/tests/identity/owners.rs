@@ -98,3 +98,23 @@ fn names_belong_to_the_owner_of_a_token() {
             .contains("an owner")
     );
 }
+
+#[test]
+fn isolation_needs_a_confirmation_and_makes_datasets_private() {
+    let cluster = SecuredCluster::start();
+    let added = cluster.admin(&["token", "add", "app", "--scope", "read", "--owner", "sales"]);
+    assert!(output_text(&added).contains("dml cluster isolate"));
+    let sales = done(added);
+    assert!(failed(cluster.admin(&["cluster", "isolate"]), 2).contains("--yes"));
+    done(cluster.admin(&["cluster", "isolate", "--yes"]));
+    done(cluster.admin(&["cluster", "isolate"]));
+    assert!(done(cluster.admin(&["cluster"])).contains("owners are isolated"));
+
+    done(cluster.admin(&["dataset", "add", "--example", "penguins"]));
+    let show = || cluster.with_token(sales.trim(), &["dataset", "show", "default:penguins"]);
+    failed(show(), 3);
+    done(cluster.admin(&["dataset", "share", "penguins", "*"]));
+    done(show());
+    done(cluster.admin(&["dataset", "share", "penguins", "*", "--revoke"]));
+    failed(show(), 3);
+}

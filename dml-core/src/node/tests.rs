@@ -7,10 +7,12 @@ mod cluster;
 mod dispatch;
 mod growth;
 mod guarantees;
+mod isolation;
 mod net;
 mod records;
 mod replication;
 mod revisions;
+mod streams;
 mod wire;
 
 use alloc::{

@@ -50,20 +50,20 @@ const MEASURED: [&str; 6] =
     ["workers", "assignments", "queries_per_second", "task_queries_per_second", "rate_history", "versions"];
 
 /// The names that tests give to anything.
-pub(super) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+pub(crate) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
 const ADMIN: &str = "dml_0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a";
 
 type Responses = BTreeMap<String, (u16, Value)>;
 
-pub(super) struct Api {
-    pub(super) cluster: Cluster,
-    pub(super) client: Client,
+pub(crate) struct Api {
+    pub(crate) cluster: Cluster,
+    pub(crate) client: Client,
     router: Router,
 }
 
 impl Api {
-    pub(super) async fn start(dbs: usize, storage: Option<Storage>) -> Self {
+    pub(crate) async fn start(dbs: usize, storage: Option<Storage>) -> Self {
         let mut resources = Resources::default();
         resources.storage = storage;
         let options = Options { dbs, slots: 2, guarded: true, ..Options::default() };
@@ -80,7 +80,7 @@ impl Api {
     }
 
     /// Sends further requests to a worker that computes nothing.
-    pub(super) fn with_idle_worker(self) -> Self {
+    pub(crate) fn with_idle_worker(self) -> Self {
         let link = Link::new([Peer::router(self.cluster.dbs()[0].router())]);
         let worker = Worker::new(
             link,
@@ -91,12 +91,12 @@ impl Api {
     }
 
     /// Returns a client whose requests get the responses of `routes`, if it has them.
-    pub(super) fn client_with(&self, routes: Router) -> Client {
+    pub(crate) fn client_with(&self, routes: Router) -> Client {
         as_admin(routes.fallback_service(self.router.clone()))
     }
 
     /// Sends a string as it is, and anything else as JSON. A response that is not JSON is returned as its digest.
-    pub(super) async fn call_as(&self, secret: &str, method: &str, path: &str, body: Value) -> (u16, Value) {
+    pub(crate) async fn call_as(&self, secret: &str, method: &str, path: &str, body: Value) -> (u16, Value) {
         let (kind, text) = match body.as_str().or(body.is_null().then_some("")) {
             Some(text) => ("text/csv", text.into()),
             None => ("application/json", body.to_string()),
@@ -112,39 +112,39 @@ impl Api {
         )
     }
 
-    pub(super) async fn call(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
+    pub(crate) async fn call(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
         self.call_as(ADMIN, method, path, body).await
     }
 
-    pub(super) async fn ok(&self, method: &str, path: &str, body: Value) -> Value {
+    pub(crate) async fn ok(&self, method: &str, path: &str, body: Value) -> Value {
         let (status, response) = self.call(method, path, body).await;
         assert!(status < 300, "{method} {path}: {response}");
         response
     }
 
-    pub(super) async fn get(&self, path: &str) -> Value {
+    pub(crate) async fn get(&self, path: &str) -> Value {
         self.ok("GET", path, Value::Null).await
     }
 
-    pub(super) async fn items(&self, path: &str) -> Vec<Value> {
+    pub(crate) async fn items(&self, path: &str) -> Vec<Value> {
         serde_json::from_value(self.get(path).await["items"].take())
             .unwrap_or_else(|_| panic!("{path} is no list"))
     }
 
     /// Returns the ID or else the name of each item in a list.
-    pub(super) async fn keys(&self, path: &str) -> Vec<String> {
+    pub(crate) async fn keys(&self, path: &str) -> Vec<String> {
         let key = |item: &Value| escape(item["id"].as_str().or(item["name"].as_str()).unwrap());
         self.items(path).await.iter().map(key).collect()
     }
 
     /// Creates something and waits for its end. Returns its ID.
-    pub(super) async fn finish(&self, path: &str, body: Value) -> String {
+    pub(crate) async fn finish(&self, path: &str, body: Value) -> String {
         let id = self.ok("POST", path, body).await["id"].as_str().unwrap().to_string();
         self.get(&format!("/v1/{}/{id}?wait=120s", path.rsplit('/').next().unwrap())).await;
         id
     }
 
-    pub(super) async fn upload(&self, name: &str, rows: u64) -> String {
+    pub(crate) async fn upload(&self, name: &str, rows: u64) -> String {
         let table =
             (0..rows).fold("x,y\n".to_string(), |table, n| table + &format!("{},{}.5\n", n % 11, n * 7 % 23));
         self.ok("POST", &format!("/v1/datasets?name={name}"), table.into()).await["id"]
@@ -153,7 +153,7 @@ impl Api {
             .into()
     }
 
-    pub(super) async fn train(&self, name: &str, dataset: &str, alpha: u64) -> String {
+    pub(crate) async fn train(&self, name: &str, dataset: &str, alpha: u64) -> String {
         let models = json!([{"kind": "ridge", "params": {"alpha": alpha}}]);
         self.finish(
             "/v1/trainings",
@@ -163,7 +163,7 @@ impl Api {
     }
 
     /// Registers a model as the next version of `live`, and rolls it out.
-    pub(super) async fn deploy(&self, model: &str) {
+    pub(crate) async fn deploy(&self, model: &str) {
         let version =
             self.ok("POST", "/v1/registry/live/versions", json!({"model": model})).await["version"].take();
         self.ok("PUT", "/v1/registry/live/aliases/champion", json!({"version": version})).await;
@@ -172,7 +172,7 @@ impl Api {
     }
 
     /// Reads every route in the OpenAPI document for every item. Also returns the routes that showed nothing.
-    pub(super) async fn everything(&self) -> (Responses, BTreeSet<String>) {
+    pub(crate) async fn everything(&self) -> (Responses, BTreeSet<String>) {
         let mut responses = Responses::new();
         let mut empty = BTreeSet::new();
         for (route, methods) in self.get("/openapi.json").await["paths"].as_object().unwrap() {
@@ -210,6 +210,7 @@ impl Api {
             ["v1", "annotations", ..] => {
                 vec!["datasets", "trainings", "studies", "models", "deployments", "tasks", "workflows"]
             }
+            ["v1", "readers", ..] => vec!["datasets", "trainings", "studies", "predictions"],
             ["v2", ..] | ["v1", "lineage", ..] => vec!["deployments"],
             ["v1", name, ..] if name.starts_with("file") => vec!["files?all_owners=true"],
             ref segments => vec![segments[1]],
@@ -249,7 +250,7 @@ fn remove_measurements(value: &mut Value) {
     }
 }
 
-pub(super) fn assert_same(expected: &Responses, found: &Responses, seed: u64) {
+pub(crate) fn assert_same(expected: &Responses, found: &Responses, seed: u64) {
     let different = expected.iter().filter(|(path, response)| found.get(*path) != Some(response));
     let different = different
         .map(|(path, response)| format!("{path}\n  {}\n  {}\n", json!(response), json!(found.get(path))));

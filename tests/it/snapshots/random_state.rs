@@ -17,6 +17,11 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
     api.deploy(&api.train("base", "base", 100).await).await;
     api.ok("PUT", "/v1/deployments/strict", json!({"model": "live@1", "strict_inputs": true})).await;
     api.get("/v1/deployments/strict?wait=60s").await;
+    if seed % 3 == 2 {
+        api.client.isolate().await.unwrap();
+        api.upload("private", 26).await;
+        api.ok("PUT", "/v1/readers/datasets/private/sales", Value::Null).await;
+    }
     for step in 0..3 * CHANGES {
         let name = NAMES[below(4) as usize];
         let owner = ["default", "hr"][below(2) as usize];

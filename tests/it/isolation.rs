@@ -1,0 +1,240 @@
+//! Isolated owners: what they keep from each other, what sharing grants, and what nodes of earlier versions get.
+
+use axum::{Router, http::StatusCode, routing::any};
+use dml::{
+    Db, Peer,
+    core::{
+        Body, RecordKind, Revocation, Scope,
+        node::{Request, Response},
+    },
+    net::link::Link,
+    snapshot::{RestoreOptions, SaveOptions, Snapshot},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    console::Browser,
+    console_names::{assert_hides, assert_shows, submit, user},
+    snapshots::api::Api,
+    storage::store::MockStore,
+};
+
+/// The holder of a write token.
+struct Team<'a> {
+    api: &'a Api,
+    secret: String,
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap().into()
+}
+
+impl<'a> Team<'a> {
+    /// Also returns the code of the token's warning.
+    async fn new(api: &'a Api, owner: &str) -> (Self, Value) {
+        let token =
+            api.ok("POST", "/v1/tokens", json!({"label": owner, "owner": owner, "scope": "write"})).await;
+        (Self { api, secret: text(&token["secret"]) }, token["notes"][0]["code"].clone())
+    }
+
+    async fn call(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
+        self.api.call_as(&self.secret, method, &format!("/v1/{path}"), body).await
+    }
+
+    async fn expect(&self, status: u16, method: &str, path: &str) -> Value {
+        let response = self.call(method, path, Value::Null).await;
+        assert_eq!(response.0, status, "{method} {path}: {}", response.1);
+        response.1
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.expect(200, "GET", path).await
+    }
+
+    async fn create(&self, path: &str, body: Value) -> String {
+        let (status, created) = self.call("POST", path, body).await;
+        assert!(status < 300, "{path}: {created}");
+        text(&created["id"])
+    }
+
+    async fn upload(&self, name: &str, rows: u64) -> String {
+        let table =
+            (0..rows).fold("x,y\n".to_string(), |table, n| table + &format!("{},{}.5\n", n % 11, n * 7 % 23));
+        self.create(&format!("datasets?name={name}"), table.into()).await
+    }
+
+    async fn finish(&self, collection: &str, body: Value) -> Value {
+        let id = self.create(collection, body).await;
+        let view = self.get(&format!("{collection}/{id}?wait=120s")).await;
+        assert_eq!(view["state"], "succeeded", "{view}");
+        view
+    }
+
+    async fn train(&self, name: &str, dataset: &str) -> Value {
+        let request = json!({"name": name, "dataset": dataset, "target": "y", "models": [{"kind": "ridge"}]});
+        self.finish("trainings", request).await
+    }
+
+    /// Returns what must not depend on the owner. Permutation importance uses a sampling seed.
+    async fn results(&self, model: &str) -> [Value; 3] {
+        let view = self.get(&format!("models/{model}")).await;
+        ["digest", "metrics", "permutation"].map(|field| view[field].clone())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn owners_are_isolated_until_they_share_and_after_a_restore() {
+    let bucket = MockStore::start().await;
+    let api = Api::start(1, Some(bucket.storage("tables"))).await;
+    let (hr, warning) = Team::new(&api, "hr").await;
+    assert_eq!(warning, "owners-not-isolated");
+    let common = hr.upload("customers", 60).await;
+    hr.train("old", "customers").await;
+    for _ in 0..2 {
+        assert!(api.client.isolate().await.unwrap().is_isolated);
+    }
+    let (sales, warning) = Team::new(&api, "sales").await;
+    assert_eq!(warning, Value::Null);
+
+    // A name from before stays with its resource for the others.
+    let taken = sales.upload("customers", 60).await;
+    assert_ne!(taken, common);
+    assert_eq!(sales.get("datasets/customers").await["id"], taken);
+    assert_eq!(hr.get("datasets/customers").await["id"], common);
+    let source = "name = 'w'\nsteps.fit.train = { dataset = 'customers', target = 'y', models = [{ kind = 'ridge' }] }";
+    let run = hr.finish("runs", json!({"source": source})).await;
+    assert_eq!(run["steps"]["fit"]["outputs"]["dataset"], common);
+
+    let dataset = hr.upload("pay", 60).await;
+    let training = hr.train("pay", "pay").await;
+    sales.train("own", "customers").await;
+    let expected = sales.results("old").await;
+    assert!(!expected.contains(&Value::Null));
+    assert_eq!(hr.results("pay").await, expected);
+    assert_eq!(sales.results("own").await, expected);
+    assert_eq!(hr.get("models/pay/file?format=onnx").await, sales.get("models/own/file?format=onnx").await);
+
+    let request = json!({"name": "tuned", "dataset": "pay", "target": "y", "trials": 2, "keep": 1, "models": [{"kind": "ridge"}]});
+    let study = hr.finish("studies", request).await;
+    hr.get("trainings/tuned?wait=120s").await;
+    let prediction =
+        hr.finish("predictions", json!({"name": "scores", "model": "pay", "dataset": "pay"})).await;
+    let resources = [
+        ("datasets", "pay", dataset.clone()),
+        ("trainings", "pay", text(&training["id"])),
+        ("models", "pay%2Fridge", text(&training["best"])),
+        ("studies", "tuned", text(&study["id"])),
+        ("trainings", "tuned", text(&study["training"])),
+        ("predictions", "scores", text(&prediction["id"])),
+    ];
+    for (collection, name, id) in &resources {
+        for reference in [name.to_string(), format!("hr:{name}"), id.clone(), id[..12].into()] {
+            for route in [*collection, "routing", "timelines"] {
+                // The owner's request fills the worker's cache.
+                hr.get(&format!("{route}/{reference}")).await;
+                sales.expect(404, "GET", &format!("{route}/{reference}")).await;
+            }
+        }
+        sales.expect(404, "GET", &format!("backup/records/{id}")).await;
+        for list in [*collection, &format!("{collection}?search=pay"), "timelines"] {
+            assert!(!sales.get(list).await.to_string().contains(id.as_str()), "{list}");
+        }
+    }
+    assert_eq!(sales.call("POST", "trainings", json!({"dataset": dataset, "target": "y"})).await.0, 404);
+    assert_eq!(api.get("/v1/datasets/hr:pay").await["name"], "hr:pay");
+
+    // A waiting prediction does not reveal that another owner has an equal model.
+    let waiting =
+        json!({"name": "late", "model": "pay", "dataset": "customers", "requires": {"labels": ["absent"]}});
+    hr.create("predictions", waiting).await;
+    sales.expect(204, "DELETE", "trainings/own").await;
+    let refusal = sales.expect(409, "DELETE", &format!("datasets/{common}")).await;
+    assert!(text(&refusal["detail"]).contains("a prediction of another owner"), "{refusal}");
+
+    // Sharing a result does not share its dataset.
+    for path in ["trainings/pay", "studies/tuned", "predictions/scores"] {
+        hr.expect(204, "PUT", &format!("readers/{path}/sales")).await;
+        let path = path.replace('/', "/hr:");
+        sales.expect(403, "DELETE", &path).await;
+        sales.expect(403, "PUT", &format!("readers/{path}/ops")).await;
+        assert_eq!(
+            sales.call("PATCH", &format!("annotations/{path}"), json!({"description": "x"})).await.0,
+            403
+        );
+        assert_eq!(
+            sales.get(&format!("readers/{path}")).await,
+            json!({"owner": "hr", "readers": [], "is_writable": false})
+        );
+    }
+    for (collection, name, id) in &resources[1..] {
+        assert_eq!(sales.get(&format!("{collection}/hr:{name}")).await["id"], *id);
+        sales.expect(403, "GET", &format!("backup/records/{id}")).await;
+    }
+    sales.get("predictions/hr:scores/results").await;
+    sales.expect(404, "GET", "predictions/hr:scores/results?keep=x").await;
+    hr.get("predictions/scores/results?keep=x").await;
+    hr.expect(422, "PUT", "readers/datasets/customers/sales").await;
+
+    let link = Link::new([Peer::router(api.cluster.dbs()[0].router())]);
+    let worker = Peer::router(api.cluster.workers()[0].router());
+    let owner = Browser(user(&link, &worker, "hr", Scope::Write).await);
+    let reader = Browser(user(&link, &worker, "sales", Scope::Write).await);
+    assert_shows(
+        &submit(&owner, "/sharing/datasets/pay/readers", "reader=sales&is_granted=true").await,
+        &[">sales</th>"],
+    );
+    let page = reader.get("/datasets/hr:pay").await;
+    assert_shows(&page, &["Owned by hr"]);
+    assert_hides(&page, &["Sharing", "Edit notes"]);
+    assert_ne!(sales.train("borrowed", "hr:pay").await["id"], training["id"]);
+
+    hr.expect(204, "DELETE", "readers/studies/tuned/sales").await;
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    snapshot.save(&api.client, SaveOptions::default()).await.unwrap();
+    let copy = Api::start(1, None).await;
+    snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap();
+    let [hr, sales] = [hr, sales].map(|team| Team { api: &copy, secret: team.secret });
+    for (collection, name, id) in &resources {
+        assert_eq!(hr.get(&format!("{collection}/{name}")).await["id"], *id);
+        sales.expect(if *name == "tuned" { 404 } else { 200 }, "GET", &format!("{collection}/{id}")).await;
+    }
+    assert_eq!(hr.get("datasets/customers").await["id"], common);
+    assert_eq!(sales.get("datasets/customers").await["id"], taken);
+    sales.expect(404, "GET", &format!("datasets/{}", hr.upload("new", 5).await)).await;
+
+    // A revocation reaches a study's training even without the dataset.
+    hr.expect(204, "PUT", "readers/studies/tuned/sales").await;
+    hr.expect(204, "DELETE", "datasets/pay").await;
+    let secrets = [hr.secret, sales.secret];
+    let copy = copy.with_idle_worker();
+    let [hr, sales] = secrets.map(|secret| Team { api: &copy, secret });
+    sales.get("trainings/hr:tuned").await;
+    hr.expect(204, "DELETE", "readers/studies/tuned/sales").await;
+    sales.expect(404, "GET", "trainings/hr:tuned").await;
+}
+
+#[tokio::test]
+async fn earlier_programs_serve_only_a_cluster_that_is_not_isolated() {
+    let db = Db::in_memory().unwrap();
+    let absent = || any(async || StatusCode::NOT_FOUND);
+    let earlier = Router::new().route("/v1/ask/owned", absent()).route("/v1/cluster/isolation", absent());
+    let earlier = Peer::router(earlier.fallback_service(db.router()));
+    let list = Request::List { kind: RecordKind::Dataset, after: None, limit: 1, search: None };
+    for is_isolated in [false, true] {
+        let only_earlier = Link::new([earlier.clone()]);
+        assert_eq!(only_earlier.is_isolated().await.ok(), (!is_isolated).then_some(false));
+        assert_eq!(only_earlier.ask(&list).await.is_err(), is_isolated);
+        let mixed = Link::new([earlier.clone(), Peer::router(db.router())]);
+        assert!(matches!(mixed.ask(&list).await, Ok(Response::Page { .. })));
+        assert_eq!(mixed.is_isolated().await.unwrap(), is_isolated);
+
+        let earlier_worker = Browser(Peer::router(db.router()));
+        let response =
+            earlier_worker.send("POST", "/v1/ask", "application/json", json!(list).to_string().into()).await;
+        assert_eq!(response.text.contains("upgrade-incomplete"), is_isolated, "{}", response.text);
+        db.ask(Request::Create { body: Body::Revocation(Revocation::isolation()), name: None })
+            .await
+            .unwrap();
+    }
+}
