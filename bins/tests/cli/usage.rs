@@ -14,9 +14,12 @@ fn a_quota_is_set_shown_enforced_and_removed() {
     run(at, "quota set default --storage 1kB").done();
     let space = run(at, "--json quota set default --ledger 1MB").json();
     assert_eq!(space["owners"]["default"]["quota"], json!({"storage": 1000, "ledger": 1_000_000}));
-    run(at, "file put notes.txt").done();
-    assert_contains(&run(at, "usage").done(), &["storage quota", "600 B", "notes.txt"]);
-    assert_contains(&run(at, "file put notes.txt").failed(1), &["'default' uses 600 B", "dml usage"]);
+    run(at, "file put notes.txt notes").done();
+    assert_contains(&run(at, "usage").done(), &["storage quota", "600 bytes", "notes"]);
+    assert_contains(
+        &run(at, "file put notes.txt notes").failed(1),
+        &["'default' uses 600 bytes", "dml usage"],
+    );
     run(at, "quota rm default").done();
-    run(at, "file put notes.txt").done();
+    run(at, "file put notes.txt notes").done();
 }

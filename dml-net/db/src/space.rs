@@ -11,6 +11,7 @@ use dml_core::{
     Digest, Note, Record, RecordKind,
     ledger::{DEFAULT_OWNER, Stamp},
     node::Node,
+    retention::Marks,
     stream::Segment,
     swim::Health,
 };
@@ -52,7 +53,7 @@ struct Resource {
     unmeasured: Option<u64>,
     /// The prefixes of its results in the bucket.
     prefixes: Vec<String>,
-    workflow: Option<String>,
+    marks: Marks,
     item: SpaceItem,
 }
 
@@ -128,7 +129,12 @@ async fn local_part(db: &Db, query: &SpaceQuery) -> Result<SpaceView, Problem> {
         stream::iter(resources).map(|resource| with_size(db, resource)).buffer_unordered(CONCURRENCY).boxed();
     let mut view = SpaceView::default();
     while let Some(resource) = measured.try_next().await? {
-        add_item(&mut view, resource.item, resource.workflow);
+        // A common resource must not reveal another owner's workflow.
+        let source = resource
+            .marks
+            .source()
+            .filter(|key| query.owner.as_deref().is_none_or(|owner| owner == key.owner()));
+        add_item(&mut view, resource.item, source.map(|key| format!("{}:{}", key.owner(), key.name())));
     }
     keep_largest(&mut view, query.limit);
     Ok(view)
@@ -143,7 +149,7 @@ fn list(node: &Node, owner: Option<&str>) -> Vec<Resource> {
         let Some(item) = item(id, record).filter(|item| is_selected(&item.owner)) else { continue };
         let unmeasured = record.dataset().is_none().then_some(version);
         let prefixes = record.names.metadata().prefixes().map(String::from).collect();
-        resources.push(Resource { id, unmeasured, prefixes, workflow: None, item });
+        resources.push(Resource { id, unmeasured, prefixes, marks: Marks::of(&record.names), item });
     }
     resources
 }
