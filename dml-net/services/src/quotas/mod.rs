@@ -11,6 +11,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{Quota, SpaceQuery, SpaceView},
 };
+use dml_net_worker::audit;
 
 use crate::{
     Context, Requester, Services, idempotency::IdempotencyKey, ledger::bad_name, pagination::check_limit,
@@ -54,6 +55,9 @@ impl Quotas<'_> {
     ) -> Result<SpaceView, Problem> {
         let ledger = self.0.ledger(user, Scope::Admin)?;
         let key = Quota::key(owner).map_err(|error| bad_name(owner, error))?;
+        for (name, limit) in [("storage", quota.storage), ("ledger", quota.ledger)] {
+            audit::note(name, limit.map_or_else(|| "none".into(), |bytes| bytes.to_string()));
+        }
         ledger.cx.worker.link.require(Feature::Quotas).await?;
         ledger.write(idempotency, &key, Operation::SetQuota(quota)).await?;
         report(&ledger.cx, &SpaceQuery::of_owner(owner)).await
