@@ -55,8 +55,13 @@ class Provider:
             INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "oauth2_provider"],
             MIGRATION_MODULES={"auth": None, "contenttypes": None, "oauth2_provider": None},
             MIDDLEWARE=[f"{__name__}.user_from_cookie"],
-            DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": directory / "provider.db"}},
-            OAUTH2_PROVIDER={"OIDC_ENABLED": True, "SCOPES": dict.fromkeys(["openid", "profile", "email"], "")},
+            DATABASES={
+                "default": {"ENGINE": "django.db.backends.sqlite3", "NAME": directory / "provider.db"}
+            },
+            OAUTH2_PROVIDER={
+                "OIDC_ENABLED": True,
+                "SCOPES": dict.fromkeys(["openid", "profile", "email"], ""),
+            },
         )
         self.application = get_wsgi_application()
         call_command("migrate", run_syncdb=True, verbosity=0)

@@ -183,7 +183,9 @@ def test_an_administrator_signs_in_from_python_and_issues_a_deployment_token(sit
     with pytest.raises(dml.Problem, match="out-of-scope"):
         shop.deployments.get("another")
     table.to_csv(site.directory / "rows.csv", index=False)
-    assert site.dml("--token", token, "deployment", "query", "size", site.directory / "rows.csv").returncode == 0
+    assert (
+        site.dml("--token", token, "deployment", "query", "size", site.directory / "rows.csv").returncode == 0
+    )
     assert site.session(authorization=f"Bearer {token}").get(f"https://{site.db}/metrics").status_code == 401
 
 

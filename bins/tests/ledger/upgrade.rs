@@ -303,3 +303,34 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     assert!(!cluster.processes[0].take().unwrap().0.wait().unwrap().success());
     assert!(cluster.log(0).contains("use a newer program"));
 }
+
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn an_earlier_worker_refuses_a_deployment_token() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).to_str().unwrap().to_string();
+    assert!(program(DML).args(["cert", "init", "--out", &path("")]).output().unwrap().status.success());
+    let serve = |executable: &str, log: &str, option: &str, value: &str| {
+        let key = path("cluster.pem");
+        let arguments = ["--identity", &key, "--listen", "127.0.0.1:0", option, value];
+        Process::serve(executable, &arguments, &directory.path().join(log))
+    };
+    let dml = |worker: SocketAddr, arguments: &str| {
+        let mut command = program(DML);
+        command.current_dir(directory.path()).args(["--cluster", &format!("https://{worker}")]);
+        let output = command.args(arguments.split_whitespace()).output().unwrap();
+        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    };
+    let (_db, db) = serve(DB, "db.log", "--data", &path("db"));
+    let (_new, new) = serve(WORKER, "new.log", "--join", &db.to_string());
+    until(TIMEOUT, "the worker is ready", || dml(new, "--identity admin.pem token ls").map(drop));
+    let reader = dml(new, "--identity admin.pem token add reader --scope read").unwrap();
+    let limited = dml(new, "--identity admin.pem token add shop --deployment pay").unwrap();
+
+    let release = format!("{}/0.2.0/worker", std::env::var("DML_RELEASES").unwrap());
+    let (_old, old) = serve(&release, "old.log", "--join", &db.to_string());
+    let list = |token: &str| dml(old, &format!("--ca ca.pem --token {token} dataset ls")).map(drop);
+    until(TIMEOUT, "the earlier worker accepts a read token", || list(&reader));
+    assert!(list(&limited).unwrap_err().contains("this token is unknown"));
+}

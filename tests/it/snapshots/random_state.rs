@@ -13,6 +13,8 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
     let mut draws = 0..;
     let mut below = |count: u64| rng::below(seed, draws.next().unwrap(), count);
     let mut secrets = Vec::new();
+    let limited = json!({"label": "shop", "scope": "read", "deployments": ["live"]});
+    secrets.push(api.ok("POST", "/v1/tokens", limited).await["secret"].as_str().unwrap().to_string());
     api.upload("base", 25).await;
     api.deploy(&api.train("base", "base", 100).await).await;
     api.ok("PUT", "/v1/deployments/strict", json!({"model": "live@1", "strict_inputs": true})).await;
