@@ -112,7 +112,10 @@ async fn owners_are_isolated_until_they_share_and_after_a_restore() {
     assert!(!expected.contains(&Value::Null));
     assert_eq!(hr.results("pay").await, expected);
     assert_eq!(sales.results("own").await, expected);
-    assert_eq!(hr.get("models/pay/file?format=onnx").await, sales.get("models/own/file?format=onnx").await);
+    assert_eq!(
+        hr.get("models/pay/download?format=onnx").await,
+        sales.get("models/own/download?format=onnx").await
+    );
 
     let request = json!({"name": "tuned", "dataset": "pay", "target": "y", "trials": 2, "keep": 1, "models": [{"kind": "ridge"}]});
     let study = hr.finish("studies", request).await;

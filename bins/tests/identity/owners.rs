@@ -2,8 +2,10 @@
 
 use std::process::Output;
 
-use super::{SecuredCluster, output_text};
-use crate::support::cluster::table;
+use dml_net::{transport::identity::Principal, view::Role};
+
+use super::{SecuredCluster, output_text, request_status};
+use crate::support::cluster::{DB, Process, table};
 
 #[track_caller]
 pub(super) fn done(output: Output) -> String {
@@ -117,4 +119,15 @@ fn isolation_needs_a_confirmation_and_makes_datasets_private() {
     done(show());
     done(cluster.admin(&["dataset", "share", "penguins", "*", "--revoke"]));
     failed(show(), 3);
+
+    // A db node that has lost its disk and meets no other must not report that nothing is private.
+    let [key, data] = ["secrets/cluster.pem", "lone"].map(|name| cluster.path(name).display().to_string());
+    let arguments = ["--identity", &key, "--data", &data, "--listen", "127.0.0.1:0", "--expect", "2"];
+    let (_lone, address) = Process::serve(DB, &arguments, &cluster.path("lone.log"));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let dialer = cluster.certify(Principal::worker()).dial(Role::Db).unwrap();
+        for (node, status) in [(address, 503), (cluster.dbs[1], 200)] {
+            assert_eq!(request_status(&dialer.peer(node), "GET", "/v1/cluster/isolation").await, Ok(status));
+        }
+    });
 }

@@ -23,12 +23,14 @@ use crate::Context;
 pub(super) async fn db_request(cx: &Context, request: Request) -> Result<Response, Problem> {
     // Any node answers this from its routing table, without seeing the record.
     if let Request::Route { id } = request {
-        check_readable(cx, id).await?;
+        check_requested(cx, id).await?;
     }
-    send(cx, request).await
+    let requested = if let Request::Find { text, .. } = &request { Some(text.clone()) } else { None };
+    send(cx, request, requested).await
 }
 
-async fn send(cx: &Context, request: Request) -> Result<Response, Problem> {
+/// `requested` is the resource as the user named it, for the audit trail. A reference that a service follows has none.
+async fn send(cx: &Context, request: Request, requested: Option<String>) -> Result<Response, Problem> {
     let mut extension = Extension::default();
     extension.user = Some(cx.user.actor.clone());
     let request = Extended::new(request, extension);
@@ -38,8 +40,7 @@ async fn send(cx: &Context, request: Request) -> Result<Response, Problem> {
         cx.cache.invalidate();
     }
     let response = response?;
-    // Only a lookup is the user's own attempt. Other requests also follow references, such as a model's to its dataset.
-    if let (Some(Denial::Hidden), Request::Find { text, .. }) = (response.extension.denial, &request.value) {
+    if let (Some(Denial::Hidden), Some(text)) = (response.extension.denial, requested) {
         dml_net_worker::audit::conceal(text);
     }
     accepted(response)
@@ -80,11 +81,20 @@ pub(super) async fn sees_everything(cx: &Context) -> Result<bool, Problem> {
 
 /// Fails with 404 if the user may not read a record. It may also fail so if the record does not exist.
 pub(super) async fn check_readable(cx: &Context, id: Digest) -> Result<(), Problem> {
+    probe(cx, id, None).await
+}
+
+/// Like [`check_readable`], for an ID that the user gave.
+pub(super) async fn check_requested(cx: &Context, id: Digest) -> Result<(), Problem> {
+    probe(cx, id, Some(id.to_string())).await
+}
+
+async fn probe(cx: &Context, id: Digest, requested: Option<String>) -> Result<(), Problem> {
     if sees_everything(cx).await? {
         return Ok(());
     }
     // Of the requests that a holder serves, this has the smallest response.
-    send(cx, Request::Leases { id }).await.map(drop)
+    send(cx, Request::Leases { id }, requested).await.map(drop)
 }
 
 /// Returns a record without its jobs.

@@ -90,7 +90,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Idempotent {
             user.and_then(|user| Some(format!("{}:{}", user.actor.owner, user.credential.as_ref()?)));
         let credential = account.as_ref().map(String::as_bytes).or(credential);
         // A user with a session cookie sends no such header.
-        let user = parts.extensions.get::<dml_net_services::Requester>().filter(|user| !user.actor.is_admin);
+        let user = parts.extensions.get::<Requester>().filter(|user| !user.actor.is_admin);
         let credential = credential.or_else(|| Some(user?.credential.as_ref()?.as_bytes()));
         IdempotencyKey::new(key.to_str().unwrap_or_default(), credential).map(Self)
     }

@@ -12,11 +12,12 @@ use dml_net_protocol::{
     routes::parse_digest,
     view::{Page, Paging},
 };
+use dml_net_worker::audit;
 
 use super::Backup;
 use crate::{
     Context, Requester,
-    lookup::{fetch_family, fetch_record, unexpected_response},
+    lookup::{check_requested, fetch_family, fetch_record, unexpected_response},
     pagination::fetch_page,
 };
 
@@ -44,6 +45,11 @@ impl Backup<'_> {
         let items =
             entries.into_iter().map(|entry| ListedResource { id: entry.id, names: entry.record.names });
         Ok(Page { items: items.collect(), next_cursor: next })
+    }
+
+    /// Returns the IDs of the segments of all streams.
+    pub async fn segments(&self, user: &Requester) -> Result<Vec<Digest>, Problem> {
+        self.0.authorize(user, Scope::Admin)?.worker.streams.segment_ids().await
     }
 
     /// Exports the records of a resource.
@@ -102,6 +108,7 @@ impl Backup<'_> {
                 .job()
                 .is_some_and(|job| matches!(job.spec.work, Work::Predict { model, .. } if model == digest));
             if is_model || !(is_in_prefix || record.blobs().contains(&digest)) {
+                audit::conceal(digest);
                 return Err(not_found());
             }
         }
@@ -125,6 +132,7 @@ async fn fetch(
     query: &RecordQuery,
 ) -> Result<(Record, BTreeMap<Digest, Record>), Problem> {
     let user = &cx.user;
+    check_requested(cx, id).await?;
     let entries = fetch_family(cx, id).await?;
     let mut records: BTreeMap<_, _> = entries.into_iter().map(|entry| (entry.id, entry.record)).collect();
     let record = records.remove(&id).ok_or_else(unexpected_response)?;
@@ -146,6 +154,7 @@ async fn fetch(
             None => false,
         };
         if !is_own {
+            audit::conceal(id);
             return Err(Problem::not_found(format!("there is no record '{id}'")));
         }
     }
