@@ -89,9 +89,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Idempotent {
         let account =
             user.and_then(|user| Some(format!("{}:{}", user.actor.owner, user.credential.as_ref()?)));
         let credential = account.as_ref().map(String::as_bytes).or(credential);
-        // A user with a session cookie sends no such header.
-        let user = parts.extensions.get::<Requester>().filter(|user| !user.actor.is_admin);
-        let credential = credential.or_else(|| Some(user?.credential.as_ref()?.as_bytes()));
         IdempotencyKey::new(key.to_str().unwrap_or_default(), credential).map(Self)
     }
 }
