@@ -1,5 +1,6 @@
 //! Authentication and authorization in a cluster of real processes with certificates.
 
+mod alerts;
 mod cluster_changes;
 mod deployments;
 mod feature_sets;

@@ -10,11 +10,12 @@ use dml::{
 use crate::{common::cluster, console_names::user, openapi::send};
 
 /// Returns the scope that a route needs, or `None` if it is public.
-fn expected_scope(method: &str, path: &str) -> Option<Scope> {
+pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match (method, &segments[..]) {
         (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["v1", "login", ..]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
+        (_, ["usage", "quota"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),
         (_, ["v1", "ledger" | "cluster" | "backup" | "quotas", ..]) => Some(Scope::Admin),
         (

@@ -40,6 +40,9 @@ fn scrape_until_complete() -> [String; 2] {
         // Process metrics are read from /proc.
         let expected =
             lists.lines().filter(|line| cfg!(target_os = "linux") || !line.starts_with("process_"));
+        // These follow the first sample of the disk, and the first report of the ledger.
+        let late = ["dml_worker_disk_free_bytes gauge", "dml_workflow_runs_total workflow="];
+        let expected = expected.chain(late.into_iter().filter(|_| program == "worker"));
         let mut page = String::new();
         until(TIMEOUT, &format!("{program} serves every metric"), || {
             // Drift is reported once enough queries have been sampled.

@@ -4,7 +4,11 @@
 //! taking a snapshot neither needs a quorum nor creates a ledger.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering},
+    collections::BTreeMap,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -12,15 +16,19 @@ use axum::{Router, extract::State, routing::post};
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
     clock::now,
-    health::{HealthReport, REPORT, SNAPSHOT_COMPLETED},
+    health::{HealthReport, OwnerUse, REPORT, SNAPSHOT_COMPLETED, select_owners},
     json::Json,
+    view::SpaceQuery,
 };
 use dml_net_transport::rpc::{JSON, RpcRequest, call};
 use dml_store::{Store, StoreError};
 use futures_util::future::join_all;
-use tokio::{task::spawn_blocking, time::timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
 
-use crate::Db;
+use crate::{Db, space::cluster_space};
 
 /// Takes another node's time of the last snapshot, and returns the merged one.
 const SNAPSHOT_TIME: &str = "/v1/health/snapshot-time";
@@ -33,6 +41,15 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A time further ahead came from a wrong clock. It is ignored, because it would hide that snapshots have stopped.
 const MAX_SKEW: Duration = Duration::from_secs(3600);
+
+/// The time for which a measurement of the owners' storage is reused. It visits every resource.
+const STORAGE_TTL: Duration = Duration::from_secs(30);
+
+/// The time for which a report waits for that measurement.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The stored bytes of each owner, and when they were measured.
+pub(super) type StorageCache = Mutex<(BTreeMap<String, u64>, Option<Instant>)>;
 
 /// The time at which the last complete snapshot ended, or 0.
 pub(super) struct SnapshotTime(AtomicU64);
@@ -66,8 +83,33 @@ pub(super) fn router() -> Router<Db> {
 }
 
 async fn report(State(db): State<Db>, Json(user): Json<Actor>) -> Json<HealthReport> {
-    let (report, time_ms) = tokio::join!(db.state.ledger.health(&user), synchronize(&db));
-    Json(HealthReport { last_snapshot_ms: (time_ms > 0).then_some(time_ms), ..report })
+    let (mut report, time_ms, (storage, is_measured)) =
+        tokio::join!(db.state.ledger.health(&user), synchronize(&db), storage_use(&db));
+    report.last_snapshot_ms = (time_ms > 0).then_some(time_ms);
+    report.storage = select_owners(storage, &user);
+    report.is_current &= is_measured;
+    Json(report)
+}
+
+/// Returns the use of every storage quota, and whether it is recent.
+async fn storage_use(db: &Db) -> (Vec<OwnerUse>, bool) {
+    let quotas = db.state.ledger.storage_quotas().await;
+    let cache = &db.state.storage_use;
+    let measured_at = cache.lock().expect("lock poisoned").1;
+    let mut is_recent = quotas.is_empty() || measured_at.is_some_and(|time| time.elapsed() < STORAGE_TTL);
+    let measurement = cluster_space(State(db.clone()), Json(SpaceQuery::default()));
+    if !is_recent && let Ok(Ok(Json(view))) = timeout(STORAGE_TIMEOUT, measurement).await {
+        let stored = view.owners.into_iter().map(|(owner, space)| (owner, space.used.bytes)).collect();
+        *cache.lock().expect("lock poisoned") = (stored, Some(Instant::now()));
+        is_recent = true;
+    }
+    let (stored, _) = &*cache.lock().expect("lock poisoned");
+    let used = quotas.into_iter().map(|(owner, limit)| OwnerUse {
+        bytes: stored.get(&owner).copied().unwrap_or(0),
+        owner,
+        limit,
+    });
+    (used.collect(), is_recent)
 }
 
 async fn record_snapshot(State(db): State<Db>) -> Json<u64> {

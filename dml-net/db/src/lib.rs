@@ -65,7 +65,7 @@ use self::{
     blobs::BlobService,
     changes::tracker::ChangeTracker,
     disk_health::DiskHealth,
-    health::SnapshotTime,
+    health::{SnapshotTime, StorageCache},
     ledger::{LedgerService, Peers, StoredReplica, is_ledger_key},
     ledger_host::MonitoredStore,
     membership::{Change, Membership, Neighbor},
@@ -218,6 +218,7 @@ struct DbState {
     sizes: space::SizeCache,
     activity: Arc<ActivityStore>,
     snapshot_time: SnapshotTime,
+    storage_use: StorageCache,
     worker_dialer: Dialer,
 }
 
@@ -326,6 +327,7 @@ impl Db {
             sizes: space::SizeCache::default(),
             activity,
             snapshot_time,
+            storage_use: StorageCache::default(),
             worker_dialer: worker_dialer.clone(),
         };
         let db = Self { state: Arc::new(state) };

@@ -71,7 +71,7 @@ async fn storage_quota(
     Json(db.state.ledger.storage_quota(&owner, command).await)
 }
 
-async fn cluster_space(
+pub(super) async fn cluster_space(
     State(db): State<Db>,
     Json(query): Json<SpaceQuery>,
 ) -> Result<Json<SpaceView>, Problem> {

@@ -19,7 +19,7 @@ const MAX_NAMES: usize = 500;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HealthReport {
     pub ledger: LedgerView,
-    /// Set unless the workflows and shares may lack recent changes.
+    /// Set unless the workflows and owners may lack recent changes.
     pub is_current: bool,
     pub last_snapshot_ms: Option<u64>,
     pub workflows: Vec<WorkflowHealth>,
@@ -27,6 +27,8 @@ pub struct HealthReport {
     pub other_workflows: RunProblems,
     /// The owners' shares of the ledger. One without a name is the fullest of those that are not named.
     pub shares: Vec<OwnerUse>,
+    /// The same for storage quotas.
+    pub storage: Vec<OwnerUse>,
 }
 
 /// The problems of any number of workflows.

@@ -51,6 +51,7 @@ async fn without_a_majority_an_empty_replica_does_not_pass_for_an_empty_ledger()
     let error =
         Snapshot::in_directory(directory.path()).save(&client, SaveOptions::default()).await.unwrap_err();
     assert!(error.to_string().starts_with("1 item left out: ledger of the cluster"), "{error}");
+    assert_eq!(api.client.health().await.unwrap().last_snapshot_ms, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,5 @@
 //! The ledger's part of a health report. It reads the local replica, so alerts do not lapse while there is no leader.
 
-use std::time::Duration;
-
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
     calendar::CronCalendar,
@@ -9,22 +7,15 @@ use dml_net_protocol::{
     health::{HealthReport, OwnerUse, select_owners, select_workflows},
     view::LedgerState,
 };
-use tokio::time::timeout;
 
 use super::LedgerService;
 
-/// The time for which a report waits for the replica to have all acknowledged writes.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-
 impl LedgerService {
-    /// Reports on the workflows and shares that a user may see. The time of the last snapshot is left out.
+    /// Reports on the workflows and shares that a user may see. Snapshots and storage are left out.
     pub(crate) async fn health(&self, user: &Actor) -> HealthReport {
         let context = &self.context;
         let replica = context.local.replica().await;
-        let catch_up = async {
-            replica.is_some()
-                && matches!(timeout(CATCH_UP_TIMEOUT, context.current_replica()).await, Ok(Ok(_)))
-        };
+        let catch_up = async { replica.is_some() && self.catch_up().await };
         let (view, has_caught_up) = tokio::join!(context.view(), catch_up);
         let mut workflows = Vec::new();
         let mut shares = Vec::new();
@@ -49,6 +40,15 @@ impl LedgerService {
             workflows,
             other_workflows,
             shares: select_owners(shares, user),
+            storage: Vec::new(),
         }
+    }
+
+    /// Returns each owner that has a storage quota, with that quota.
+    pub(crate) async fn storage_quotas(&self) -> Vec<(String, u64)> {
+        let Some(replica) = self.context.local.replica().await else { return Vec::new() };
+        let state = replica.machine.read();
+        let owners = state.ledger.owners_with_quota();
+        owners.filter_map(|owner| Some((owner.to_string(), state.ledger.quota(owner).storage?))).collect()
     }
 }

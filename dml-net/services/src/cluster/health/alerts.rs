@@ -31,7 +31,7 @@ pub(super) fn of_ledger(report: &HealthReport) -> Vec<Alert> {
     }
     if !report.is_current {
         let message =
-            "the ledger did not respond, so alerts on workflows and owners may be outdated or missing";
+            "some db nodes did not respond, so alerts on workflows and owners may be outdated or missing";
         alerts.push(Alert::warning("DmlHealthUnknown", None, message));
     }
     let used = fraction(ledger.bytes, ledger.quota);
@@ -47,6 +47,9 @@ pub(super) fn of_ledger(report: &HealthReport) -> Vec<Alert> {
     }
     alerts.extend(
         report.shares.iter().filter_map(|used| of_owner("DmlOwnerShareFilling", "share of the ledger", used)),
+    );
+    alerts.extend(
+        report.storage.iter().filter_map(|used| of_owner("DmlOwnerStorageFilling", "storage quota", used)),
     );
     alerts
 }

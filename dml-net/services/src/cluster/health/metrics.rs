@@ -70,4 +70,14 @@ fn add_owners(page: &mut MetricsPage, report: &HealthReport) {
         "The share of the ledger that an owner may use now",
         report.shares.iter().map(|used| ([("owner", used.owner.as_str())], used.limit)),
     );
+    page.gauges(
+        "dml_owner_storage_bytes",
+        "Size of the data of an owner with a storage quota, up to 30 s old",
+        report.storage.iter().map(|used| ([("owner", used.owner.as_str())], used.bytes)),
+    );
+    page.gauges(
+        "dml_owner_storage_limit_bytes",
+        "An owner's storage quota",
+        report.storage.iter().map(|used| ([("owner", used.owner.as_str())], used.limit)),
+    );
 }

@@ -1,0 +1,208 @@
+# Alerting rules for DML. Scrape all nodes of a cluster in one job whose name starts with "dml".
+#
+# Every worker reports the state of the whole cluster. Those rules take the maximum over the workers, and look back
+# five minutes, so that a restart neither resolves an alert nor fires it again.
+groups:
+  - name: dml-workflows
+    rules:
+      - alert: DmlWorkflowFailing
+        expr: max by (job, owner, workflow) (last_over_time(dml_workflow_failing[5m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: 'The last run of {{ with $labels.workflow }}{{ $labels.owner }}:{{ . }}{{ else }}an unnamed workflow{{ end }} failed'
+          description: '`dml status` names the run. A success, or pausing the workflow, resolves this.'
+      - alert: DmlWorkflowRunFailed
+        expr: max by (job, owner, workflow) (last_over_time(dml_workflow_recent_failures[5m])) > 0
+          unless max by (job, owner, workflow) (last_over_time(dml_workflow_failing[5m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'A run of {{ with $labels.workflow }}{{ $labels.owner }}:{{ . }}{{ else }}an unnamed workflow{{ end }} failed in the last 24 hours'
+          description: 'Use `dml run retry` if its work is still needed.'
+      - alert: DmlWorkflowOverdue
+        expr: max by (job, owner, workflow) (last_over_time(dml_workflow_overdue_seconds[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A run of {{ with $labels.workflow }}{{ $labels.owner }}:{{ . }}{{ else }}an unnamed workflow{{ end }} is overdue'
+          description: '`dml status` gives the reason.'
+  - name: dml-space
+    rules:
+      - alert: DmlLedgerFilling
+        expr: max by (job) (dml_ledger_bytes / dml_ledger_quota_bytes) > 0.8 <= 0.95
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The ledger is {{ $value | humanizePercentage }} full'
+          description: 'See `dml usage` and `dml prune`, or raise --ledger-quota.'
+      - alert: DmlLedgerFull
+        expr: max by (job) (dml_ledger_bytes / dml_ledger_quota_bytes) > 0.95
+        labels: { severity: critical }
+        annotations:
+          summary: 'The ledger is {{ $value | humanizePercentage }} full'
+          description: 'New files, models and runs are about to be refused. See `dml usage`, or raise --ledger-quota.'
+      - alert: DmlOwnerShareFilling
+        expr: max by (job, owner) (last_over_time(dml_owner_ledger_bytes[5m]) / last_over_time(dml_owner_ledger_limit_bytes[5m])) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ or $labels.owner "An unnamed owner" }} uses {{ $value | humanizePercentage }} of its share of the ledger'
+          description: 'See `dml usage` and `dml prune`, or raise the quota.'
+      - alert: DmlOwnerStorageFilling
+        expr: max by (job, owner) (last_over_time(dml_owner_storage_bytes[5m]) / last_over_time(dml_owner_storage_limit_bytes[5m])) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ or $labels.owner "An unnamed owner" }} uses {{ $value | humanizePercentage }} of its storage quota'
+          description: 'See `dml usage` and `dml prune`, or raise the quota.'
+      - alert: DmlDiskFilling
+        expr: dml_disk_free_bytes / dml_disk_total_bytes < 0.1 or dml_worker_disk_free_bytes / dml_worker_disk_total_bytes < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} has {{ $value | humanizePercentage }} free'
+          description: 'Free some space before uploads are refused.'
+      - alert: DmlDiskFullSoon
+        expr: predict_linear(dml_disk_free_bytes[6h], 2 * 86400) < 0 and dml_disk_free_bytes / dml_disk_total_bytes < 0.4
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} fills within two days at this rate'
+          description: '`dml usage` shows what takes the space.'
+      - alert: DmlDiskFull
+        expr: dml_disk_full == 1
+        labels: { severity: critical }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} is full'
+          description: 'The node refuses uploads and results. Free some space.'
+  - name: dml-nodes
+    rules:
+      - alert: DmlNodeDown
+        expr: up{job=~"dml.*"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Prometheus cannot scrape {{ $labels.instance }}'
+          description: 'Check the node, and that the token of Prometheus is still valid.'
+      - alert: DmlDbNodeFailed
+        expr: max by (job) (dml_db_nodes{state="failed"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: 'A db node is unreachable'
+          description: '`dml cluster` names it. Restart it, or remove it if it is lost.'
+      - alert: DmlNoWorkers
+        expr: max by (job) (dml_workers) == 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The cluster has no workers'
+          description: 'Nothing runs until a worker joins.'
+      - alert: DmlDbNodeSlow
+        expr: max by (job) (avg_over_time(dml_db_nodes{state="suspected"}[15m])) > 0.1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'A db node is often slow to respond to the others'
+          description: 'Check the load and the network of the db nodes.'
+      - alert: DmlDiskSlow
+        expr: avg_over_time(dml_disk_slow[15m]) > 0.2
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} takes more than a second for small writes'
+          description: 'Writes may have one replica fewer. Repair or replace the disk.'
+      - alert: DmlWritesSlow
+        expr: histogram_quantile(0.99, rate(dml_write_duration_seconds_bucket{what="records"}[10m])) > 0.25
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} is slow to sync'
+          description: 'This delays every write. Check what else uses the disk.'
+      - alert: DmlWorkerOverloaded
+        expr: rate(dml_worker_memory_refusals_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} keeps refusing requests for lack of memory'
+          description: 'Add workers, or give them more memory.'
+      - alert: DmlLeasesLost
+        expr: sum by (job) (rate(dml_leases_lost_total[10m])) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Workers keep losing their work units'
+          description: 'Look for workers that crash, hang or are cut off.'
+      - alert: DmlInternalErrors
+        expr: sum by (job) (rate(dml_requests_total{status="500"}[10m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Requests keep failing with internal errors'
+          description: 'See `dml logs --level error`.'
+      - alert: DmlHealthUnknown
+        expr: max by (job) (dml_health_current) == 0 or absent(dml_health_current)
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: 'No worker reports the current state of workflows, owners and snapshots'
+          description: 'Their alerts may be missing. Check that the workers are scraped, and see `dml cluster`.'
+      - alert: DmlCertificateExpiring
+        expr: dml_certificate_expiry_timestamp_seconds - time() < clamp_max(dml_certificate_lifetime_seconds / 4, 30 * 86400)
+        labels: { severity: warning }
+        annotations:
+          summary: 'The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          description: 'The node could not renew or save it. Run `dml cert renew` on its file.'
+      - alert: DmlCertificateAboutToExpire
+        expr: dml_certificate_expiry_timestamp_seconds - time() < clamp_max(dml_certificate_lifetime_seconds / 10, 7 * 86400)
+        labels: { severity: critical }
+        annotations:
+          summary: 'The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          description: 'The node could not renew or save it. Run `dml cert renew` on its file.'
+  - name: dml-data
+    rules:
+      - alert: DmlSnapshotMissing
+        expr: max by (job) (last_over_time(dml_last_snapshot_timestamp_seconds[5m])) == 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: 'No complete snapshot of the cluster is known'
+          description: 'Run `dml snapshot` daily, as an administrator.'
+      - alert: DmlSnapshotOld
+        expr: time() - (max by (job) (last_over_time(dml_last_snapshot_timestamp_seconds[5m])) > 0) > 36 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The last complete snapshot is {{ $value | humanizeDuration }} old'
+          description: 'Check the job that runs `dml snapshot`.'
+      - alert: DmlLedgerNoQuorum
+        expr: max by (job) (dml_ledger_quorum) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'The ledger has no quorum'
+          description: 'Files, the registry and workflows are stalled. See `dml cluster`.'
+      - alert: DmlLedgerConflict
+        expr: max by (job) (dml_ledger_conflict) == 1
+        labels: { severity: critical }
+        annotations:
+          summary: 'The db nodes have different ledgers'
+          description: 'Keep one with `dml cluster recover --keep LEDGER`.'
+      - alert: DmlUnderReplicated
+        expr: sum by (job) (dml_data_under_replicated) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Some resources lack replicas'
+          description: 'A db node does not accept them. Check its log and its disk.'
+      - alert: DmlResultsDiverged
+        expr: dml_merge_divergence_total > 0
+        labels: { severity: critical }
+        annotations:
+          summary: '{{ $labels.instance }} got two different results for one work unit'
+          description: 'Find the error in its log, and remove the suspect machines.'
+      - alert: DmlStreamRowsDropped
+        expr: increase(dml_stream_dropped_rows_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: '{{ $labels.instance }} has lost audit events'
+          description: 'It could not store them before its buffer filled. Check the db nodes and the bucket.'
