@@ -125,6 +125,12 @@ def test_a_sign_in_needs_a_group_and_stays_on_the_site(site):
     browser, url = start_login(site)
     assert "guest is in no group" in browser.get(site.provider.authorize(url, "guest")).text
     assert not browser.cookies
+    deadline = time.monotonic() + 120
+    expected = {"user": "guest", "action": "GET /login/callback", "outcome": "refused"}.items()
+    token = site.provider.token("operator")
+    while not any(expected <= event.items() for event in site.call(token, path="/v1/audit").json()["items"]):
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
     browser, url = start_login(site, site.provider.issuer)
     response = browser.get(site.provider.authorize(url, "writer"), allow_redirects=False)
     assert response.headers["location"] == f"{site.url}/"

@@ -6,7 +6,7 @@ use axum::{
     Extension, Router,
     extract::{DefaultBodyLimit, Request, State},
     handler::Handler,
-    middleware::{from_fn_with_state, map_request_with_state},
+    middleware::{from_fn_with_state, map_request_with_state, map_response},
 };
 use dml_core::{ErrorCode, Scope, ledger::Actor};
 use dml_net_client::Client;
@@ -17,6 +17,7 @@ use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
 
 use super::{
+    audit::{self, Origin, Subject},
     browser_login::{self, BrowserLogin},
     call,
     middleware::{self, Gate},
@@ -41,19 +42,30 @@ impl Routers {
         let guard = |permission| from_fn_with_state((gate.clone(), permission), middleware::handle);
 
         let login = BrowserLogin::new(&services);
+        let trail = worker.audit.clone();
+        let observe = |subject: Subject| from_fn_with_state((trail.clone(), subject), audit::observe);
 
         let mut internal = Router::new();
         let mut public = Router::new();
         for route in Operations::routes(routes::declare) {
-            let handler = route.handler.route_layer(DefaultBodyLimit::max(route.body_limit));
-            internal = internal.route(route.path, handler.clone());
-            public = public.route(route.path, handler.route_layer(guard(route.permission)));
+            let mut handler = route.handler.route_layer(DefaultBodyLimit::max(route.body_limit));
+            if route.is_change {
+                handler = handler.route_layer(map_response(audit::note_result));
+            }
+            let subject = Subject::Operation { path: route.path, is_change: route.is_change };
+            internal = internal.route(route.path, handler.clone().route_layer(observe(subject)));
+            public = public.route(
+                route.path,
+                handler.route_layer(guard(route.permission)).route_layer(observe(subject)),
+            );
         }
         let internal =
             internal.fallback(no_route).method_not_allowed_fallback(no_method).with_state(services.clone());
         let mut public = public
-            .fallback(no_route.layer(guard(Permission::ByMethod)))
-            .method_not_allowed_fallback(no_method.layer(guard(Permission::ByMethod)))
+            .fallback(no_route.layer((observe(Subject::Undeclared), guard(Permission::ByMethod))))
+            .method_not_allowed_fallback(
+                no_method.layer((observe(Subject::Undeclared), guard(Permission::ByMethod))),
+            )
             .with_state(services);
 
         let requests = worker.metrics.requests.clone();
@@ -63,11 +75,14 @@ impl Routers {
             async move { worker.stopping().await }.boxed()
         };
         for (permission, pages) in dml_net_console::routers(Arc::new(stopping)) {
-            public = public.merge(pages.layer(client.clone()).layer(guard(permission)));
+            public = public
+                .merge(pages.layer(client.clone()).layer(guard(permission)).layer(observe(Subject::Page)));
         }
         if let Some(login) = login {
-            for (permission, routes) in login.routers() {
-                public = public.merge(routes.route_layer(guard(permission)));
+            for (path, permission, handler) in browser_login::routes() {
+                let subject = Subject::Operation { path, is_change: false };
+                let handler = handler.route_layer(guard(permission)).route_layer(observe(subject));
+                public = public.route(path, handler.with_state(login.clone()));
             }
             public = public.layer(from_fn_with_state(login, browser_login::with_session));
         }
@@ -76,7 +91,11 @@ impl Routers {
 
     /// Returns the client through which a workflow's step calls the API.
     pub(crate) fn client_for(&self, actor: Actor) -> Client {
-        call::client_for(self.internal.clone(), Requester::for_actor(actor, self.step_scope))
+        call::client_for(
+            self.internal.clone(),
+            Requester::for_actor(actor, self.step_scope),
+            Origin::WORKFLOW,
+        )
     }
 }
 
@@ -89,7 +108,8 @@ async fn add_client(
     if user.is_single_sign_on() {
         request.extensions_mut().insert(Arc::new(user.view()));
     }
-    request.extensions_mut().insert(call::client_for(api, user));
+    let origin = Origin::console(&request);
+    request.extensions_mut().insert(call::client_for(api, user, origin));
     request
 }
 

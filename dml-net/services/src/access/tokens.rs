@@ -51,6 +51,7 @@ impl Credentials<'_> {
         let deployments = check_deployments(&new)?;
         let is_limited = !deployments.is_empty();
         if is_limited {
+            dml_net_worker::audit::note("deployments", deployments.join(", "));
             cx.worker.link.require(Feature::DeploymentTokens).await?;
         }
         let created = now();

@@ -7,13 +7,13 @@ mod cookies;
 use std::sync::Arc;
 
 use axum::{
-    Form, Router,
+    Form,
     body::{Body, to_bytes},
     extract::{DefaultBodyLimit, Request, State},
     http::{HeaderMap, HeaderValue, Method, header},
     middleware::Next,
     response::{IntoResponse, Redirect, Response},
-    routing::{get, post},
+    routing::{MethodRouter, get, post},
 };
 use dml_core::ErrorCode;
 use dml_net_console::login as pages;
@@ -57,19 +57,6 @@ impl BrowserLogin {
         }))
     }
 
-    /// Returns the routes, by the permission that they need.
-    pub(super) fn routers(self: &Arc<Self>) -> [(Permission, Router); 2] {
-        let public = Router::new()
-            .route("/login", get(start))
-            .route("/login/callback", get(callback))
-            .route("/login/console.css", get(async || pages::stylesheet()))
-            .route("/login/owner", post(switch_owner))
-            .route("/logout", post(logout))
-            .layer(DefaultBodyLimit::max(MAX_FORM_BYTES));
-        let with_token = Router::new().route(TOKEN_LOGIN, get(async || Redirect::to("./")));
-        [(Permission::Public, public.with_state(self.clone())), (Permission::Read, with_token)]
-    }
-
     fn redirect(&self, next: &str) -> Response {
         Redirect::to(&format!("{}{}", self.console_url, local_path(next))).into_response()
     }
@@ -82,6 +69,22 @@ impl BrowserLogin {
         });
         attributed(user, response.into_response())
     }
+}
+
+/// Returns the path, the permission and the handler of each route.
+pub(super) fn routes() -> [(&'static str, Permission, MethodRouter<Arc<BrowserLogin>>); 6] {
+    [
+        ("/login", Permission::Public, get(start)),
+        ("/login/callback", Permission::Public, get(callback)),
+        ("/login/console.css", Permission::Public, get(async || pages::stylesheet())),
+        (
+            "/login/owner",
+            Permission::Public,
+            post(switch_owner).route_layer(DefaultBodyLimit::max(MAX_FORM_BYTES)),
+        ),
+        ("/logout", Permission::Public, post(logout)),
+        (TOKEN_LOGIN, Permission::Read, get(async || Redirect::to("./"))),
+    ]
 }
 
 /// Returns `next` if appending it to the console's URL cannot lead to another site, and otherwise the overview.
