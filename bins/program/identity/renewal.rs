@@ -169,3 +169,33 @@ impl Renewal {
         Ok(addresses)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dml_net::transport::identity::{CertificateOptions, Principal};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_file_that_cannot_be_saved_keeps_its_expiry_monitored() {
+        let key = ClusterKey::generate().unwrap();
+        let short = CertificateOptions::new([], Some(Duration::from_secs(3600)));
+        for is_saved in [true, false] {
+            let identity = key.issue(Principal::worker(), &short).unwrap();
+            let in_file = identity.validity();
+            let renewal = Renewal {
+                identity: identity.clone(),
+                file: PathBuf::new(),
+                key: None,
+                seeds: Vec::new(),
+                link: None,
+                content: Vec::new(),
+                is_saved,
+            };
+            // Without a file, the first pass ends within one poll.
+            tokio::time::timeout(Duration::ZERO, renewal.run()).await.unwrap_err();
+            identity.replace(&key.renew(&identity, &CertificateOptions::default()).unwrap()).unwrap();
+            assert_eq!(identity.validity() == in_file, !is_saved);
+        }
+    }
+}

@@ -74,12 +74,12 @@ POST /files/{name}/readers reader={reader}&is_granted=true
 POST /models/{id} x=1
 POST /models/{id}/inputs FILE
 POST /predictions model=<models>&dataset=<datasets>
-POST /readers/{collection}/{id} reader={reader}&is_granted=true
 POST /registry model=<models>&name=<registry>
 POST /registry/{name} description=changed
 POST /registry/{name}/aliases alias=changed&version=1
 POST /registry/{name}/readers reader={reader}&is_granted=true
 POST /registry/{name}/versions/{version} description=changed
+POST /sharing/{collection}/{id}/readers reader={reader}&is_granted=true
 POST /train dataset=<datasets>&target=y&kind=ridge
 POST /train/features dataset=<datasets>&target=y&feature_set=doubled
 POST /tune dataset=<datasets>&target=y&kind=ridge&trials=2
