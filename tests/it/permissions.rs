@@ -15,7 +15,8 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
     match (method, &segments[..]) {
         (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["v1", "login", ..]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
-        (_, ["usage", "quota"]) => Some(Scope::Admin),
+        (_, ["audit"] | ["usage", "quota"]) => Some(Scope::Admin),
+        (_, ["v1", "audit"] | ["v1", "backup", "segments"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),
         (_, ["v1", "ledger" | "cluster" | "backup" | "quotas", ..]) => Some(Scope::Admin),
         (
