@@ -83,6 +83,12 @@ pub enum Feature {
     LocalDates,
     /// Feature sets of format 2, which has revised SQL functions.
     FeatureSet2,
+    /// Appending to streams, whose segments an earlier node would list as datasets.
+    Segments,
+    /// Reading streams.
+    Streams,
+    /// The cleanup of expired runs, and pruning.
+    Retention,
     /// Tokens that can only query some deployments.
     DeploymentTokens,
     /// Private datasets, trainings, studies and predictions.
@@ -97,7 +103,7 @@ impl Feature {
     /// Returns the first level that has the feature.
     pub const fn level(self) -> FeatureLevel {
         match self {
-            Self::Recipe2 | Self::ObjectStorage | Self::Annotations => FeatureLevel(2),
+            Self::Recipe2 | Self::ObjectStorage | Self::Annotations | Self::Segments => FeatureLevel(2),
             Self::Restore
             | Self::InputFormats
             | Self::StrictInputs
@@ -105,6 +111,8 @@ impl Feature {
             | Self::EmptyTables
             | Self::CheckAndCompare
             | Self::Reruns
+            | Self::Streams
+            | Self::Retention
             | Self::CompactedNames
             | Self::ManyAliases
             | Self::LocalDates
@@ -129,6 +137,8 @@ impl fmt::Display for Feature {
             Self::StrictInputs => "strict inputs",
             Self::DeploymentTokens => "deployment tokens",
             Self::Reruns => "reruns",
+            Self::Segments | Self::Streams => "the audit trail and other streams",
+            Self::Retention => "cleanup and pruning",
             Self::CompactedNames => "compacted names",
             Self::ManyAliases => "more than 64 aliases",
             Self::Isolation => "isolated owners",

@@ -67,6 +67,8 @@ pub mod recipe;
 pub mod record;
 pub mod replication;
 pub mod resources;
+#[doc(hidden)]
+pub mod retention;
 pub mod revocation;
 pub mod rng;
 pub mod routing;
@@ -76,6 +78,8 @@ pub mod serving;
 pub mod sim;
 pub mod split;
 mod stored;
+#[doc(hidden)]
+pub mod stream;
 pub mod study;
 pub mod swim;
 pub mod token;

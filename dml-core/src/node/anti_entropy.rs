@@ -94,6 +94,7 @@ impl Node {
         if self.anti_entropy_deadline().is_none_or(|next| next > self.now) {
             return;
         }
+        self.collect_deleted_segments();
         self.propose_tombstone_gc();
         if self.is_alone() {
             self.anti_entropy.next = Some(self.now + self.settings.sweep.max(self.settings.bury_after / 8));

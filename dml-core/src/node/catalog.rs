@@ -23,8 +23,10 @@ use crate::{
     merge::Merge,
     parent::{self, Parent},
     record::{Body, Metadata, Record, RecordKind},
+    retention::Mark,
     routing::ReplicaState,
     schedule::SchedulingParams,
+    stream,
     study::Study,
     training::Training,
 };
@@ -61,6 +63,8 @@ pub(super) struct Catalog {
     /// The records that hold the content of the ledger's versions. They are not in `by_kind`, so no list or lookup
     /// finds them.
     contents: BTreeMap<Digest, Stamp>,
+    /// The content records that are segments of streams.
+    segments: BTreeSet<Digest>,
 }
 
 impl Catalog {
@@ -105,6 +109,10 @@ impl Catalog {
     /// Returns the ID and stamp of each content record.
     pub(super) fn contents(&self) -> impl Iterator<Item = (Digest, Stamp)> {
         self.contents.iter().map(|(id, stamp)| (*id, *stamp))
+    }
+
+    pub(super) fn segments(&self) -> impl Iterator<Item = Digest> {
+        self.segments.iter().copied()
     }
 
     pub(super) fn is_content(&self, id: &Digest) -> bool {
@@ -204,6 +212,7 @@ impl Catalog {
         }
         if let Some(stamp) = body.as_dataset().and_then(Stamp::of) {
             self.contents.insert(id, stamp);
+            self.segments.extend(body.as_dataset().and_then(stream::marker).map(|_| id));
         } else {
             self.by_kind.insert((body.kind(), Reverse(record.names.created_ms()), id));
         }
@@ -238,6 +247,7 @@ impl Catalog {
         }
         self.by_kind.remove(&(body.kind(), Reverse(record.names.created_ms()), id));
         self.contents.remove(&id);
+        self.segments.remove(&id);
     }
 
     /// Returns the current indices, and indices rebuilt from the records.
@@ -411,9 +421,10 @@ impl Node {
             None => record,
         };
         self.adopt_prefix(ticket, &mut merged.names, time_ms);
+        let named_ms = self.mark_creation(ticket, id, &mut merged.names, name.as_deref(), time_ms);
         if let Some(name) = name.filter(|name| !name.is_empty()) {
             let time_ms = time_ms.max(merged.names.earliest_assignment());
-            let at = self.assignment_time(id, kind, merged.owner(), &name, time_ms);
+            let at = self.assignment_time(id, kind, merged.owner(), &name, named_ms);
             merged.names.assign(name, at);
         }
         self.compact_names(&id, &mut merged.names);
@@ -494,6 +505,9 @@ impl Node {
     }
 
     pub(super) fn delete(&mut self, ticket: Ticket, id: Digest, name: Option<String>) {
+        if self.catalog.segments.contains(&id) {
+            return self.delete_segment(ticket, id);
+        }
         if name.is_some_and(|name| self.remove_name(id, &name)) {
             return self.respond_when_replicated(ticket, Response::Found(id), id);
         }
@@ -530,7 +544,7 @@ impl Node {
     }
 
     /// Removes a name from a resource that has other names. Returns `false` if it has none.
-    fn remove_name(&mut self, id: Digest, name: &str) -> bool {
+    pub(super) fn remove_name(&mut self, id: Digest, name: &str) -> bool {
         let mut has_other = false;
         self.catalog.update(id, |record| has_other = record.names.unassign(name));
         if has_other {

@@ -34,7 +34,9 @@ mod replica_report;
 mod replication;
 mod restore;
 mod results;
+mod retention;
 mod rpc;
+mod segments;
 mod space;
 mod stats;
 mod tombstone_gc;
@@ -439,7 +441,10 @@ impl Node {
                 let response = self.on_report(lease, outcome, self.request_extension(ticket));
                 return self.respond_when_durable(ticket, response);
             }
-            Request::Leases { id } => self.list_leases(id),
+            Request::Leases { id } => match self.request_extension(ticket).retention {
+                Some(change) => return self.apply_retention(ticket, id, change, time_ms),
+                None => self.list_leases(id),
+            },
             // These never get here: `rpc.rs` handles them by scatter-gather or from the routing table.
             Request::Renew { .. } | Request::Leave { .. } | Request::Route { .. } => Response::Done,
             Request::Find { .. } | Request::List { .. } | Request::Workers => Response::Done,

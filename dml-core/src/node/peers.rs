@@ -157,9 +157,11 @@ impl Node {
         self.peers.values().map(|peer| (peer.member, peer.active))
     }
 
-    /// Returns the number of resources that a node holds, according to the routing table.
+    /// Returns the number of resources that a node holds, according to the routing table. Those that this node knows
+    /// to be segments of streams do not count.
     pub fn load(&self, node: NodeId) -> u64 {
-        self.routing.load(node)
+        let segments = self.catalog.segments().filter(|id| self.routes_to(node, id)).count();
+        self.routing.load(node) - segments as u64
     }
 
     /// Returns `true` if some resource may be only on inactive nodes, other than those that a new node has replaced.

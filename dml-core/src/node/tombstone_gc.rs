@@ -7,7 +7,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Message, Node, peers::PeerState};
+use super::{Message, Node, peers::PeerState, segments::DeletedSegments};
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
@@ -23,6 +23,7 @@ pub(super) struct TombstoneGc {
     proposal: Option<GcProposal>,
     /// The earliest time of the next scan for old tombstones.
     next_scan: Duration,
+    pub(super) segments: DeletedSegments,
 }
 
 /// A proposal to collect tombstones.

@@ -1,11 +1,6 @@
 //! Catalog queries: paginated listing, search by name, and resolution of names and ID prefixes.
 
-use alloc::{
-    boxed::Box,
-    format,
-    string::ToString,
-    vec::Vec,
-};
+use alloc::{boxed::Box, format, string::ToString, vec::Vec};
 use core::cmp::Reverse;
 
 use super::{Catalog, Cursor, MAX_BEARERS};
@@ -14,6 +9,7 @@ use crate::{
     ledger::Actor,
     node::{Node, RecordEntry, Response, isolation::ScopedName},
     record::{Record, RecordKind},
+    stream,
 };
 
 /// The minimum length of an ID prefix. Shorter text is more likely a mistyped name or the name of a deleted
@@ -32,8 +28,10 @@ impl Node {
         let limit = limit.max(1);
         // Fetch one extra entry to detect whether there is a next page.
         let count = limit.saturating_add(1);
-        let search = search.map(str::to_lowercase);
-        let mut page = self.catalog.newest(kind, after, count, search.as_deref(), user);
+        let mut page = match search.filter(|text| user.is_none() && stream::is_list_request(kind, text)) {
+            Some(prefix) => self.catalog.newest_segments(prefix, after, count),
+            None => self.catalog.newest(kind, after, count, search.map(str::to_lowercase).as_deref(), user),
+        };
         let more = page.len() > limit;
         page.truncate(limit);
         let next = page.last().copied().filter(|_| more);
@@ -184,6 +182,20 @@ impl Catalog {
             let model = model.to_lowercase();
             names.iter().any(|training| format!("{training}/{model}").contains(text))
         })
+    }
+
+    /// Returns a page of the segments whose markers start with `prefix`.
+    fn newest_segments(&self, prefix: &str, after: Option<Cursor>, count: usize) -> Vec<Cursor> {
+        let cursor = |id: Digest| {
+            let record = self.get(&id)?;
+            let is_match = stream::marker(record.dataset()?)?.starts_with(prefix);
+            is_match.then(|| Cursor { created_ms: record.names.created_ms(), id })
+        };
+        let mut found: Vec<Cursor> = self.segments().filter_map(cursor).collect();
+        found.retain(|segment| after.is_none_or(|after| sort_key(segment) > sort_key(&after)));
+        found.sort_unstable_by_key(sort_key);
+        found.truncate(count);
+        found
     }
 
     /// Returns the IDs indexed under this record type, newest first.

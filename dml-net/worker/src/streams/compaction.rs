@@ -1,0 +1,86 @@
+//! Merging and expiring segments. Any number of workers may do so at once, and may fail at any point.
+
+use dml_core::{
+    Digest,
+    stream::{Segment, plan_merges},
+};
+use dml_net_client::link::Link;
+use dml_net_protocol::problem::Problem;
+use tokio::sync::Mutex;
+
+use super::{
+    blocking,
+    chunk::{self, CHUNK_BYTES},
+    reader::StreamReader,
+    segments::{self, SegmentUpload, Segments},
+};
+
+pub(super) struct Compactor {
+    link: Link,
+    /// Limits a worker to the memory of one merge.
+    running: Mutex<()>,
+}
+
+impl Compactor {
+    pub(super) fn new(link: Link) -> Self {
+        Self { link, running: Mutex::new(()) }
+    }
+
+    /// Makes one pass over one stream or over all. The next pass repeats what fails.
+    pub(super) async fn run(&self, stream: Option<&str>, now_ms: i64) {
+        let _running = self.running.lock().await;
+        if let Err(error) = self.pass(stream, now_ms).await {
+            tracing::info!(%error, stream, "a compaction did not finish, and will be repeated");
+        }
+    }
+
+    async fn pass(&self, stream: Option<&str>, now_ms: i64) -> Result<(), Problem> {
+        let (mut all, latest_ms) = segments::list(&self.link, stream).await?;
+        for (id, segment) in &all {
+            // A db node's clock must agree, so that one wrong clock cannot erase a stream.
+            if segment.has_expired(now_ms.min(latest_ms)) {
+                segments::delete(&self.link, *id).await?;
+            }
+        }
+        let mut outcome = Ok(());
+        for ids in plan_merges(&all, now_ms) {
+            let inputs: Segments = ids.iter().filter_map(|id| all.remove_entry(id)).collect();
+            // A merge that fails must not hold up the others.
+            let replaced = self.replace(&inputs).await;
+            outcome = outcome.and(replaced);
+        }
+        outcome
+    }
+
+    async fn replace(&self, inputs: &Segments) -> Result<(), Problem> {
+        // The result is durable before any input is deleted.
+        self.merge(inputs).await?;
+        for id in inputs.keys() {
+            segments::delete(&self.link, *id).await?;
+        }
+        Ok(())
+    }
+
+    /// Stores the union of segments that have the same stream, retention and columns.
+    pub(super) async fn merge(&self, inputs: &Segments) -> Result<(), Problem> {
+        let Some(like) = inputs.values().next() else { return Ok(()) };
+        let mut segment = Segment::new(like.stream.clone(), like.retention_ms, like.columns.clone());
+        segment.merged_from = Some(Digest::of_value(&Vec::from_iter(inputs.keys())));
+        let bytes: u64 = inputs.values().flat_map(|input| &input.chunks).map(|chunk| chunk.bytes).sum();
+        let mut upload = SegmentUpload::begin(&self.link, segment, bytes).await?;
+        let mut reader = StreamReader::of_segments(&self.link, inputs);
+        loop {
+            let mut batches = Vec::new();
+            let mut size = 0;
+            while size < CHUNK_BYTES {
+                let Some(rows) = reader.next_batch().await? else { break };
+                size += rows.get_array_memory_size();
+                batches.push(rows);
+            }
+            if batches.is_empty() {
+                return upload.finish().await;
+            }
+            upload.add(blocking(move || chunk::encode(&batches)).await?).await?;
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Streams: append-only tables that any worker writes without the ledger. [`dml_core::stream`] describes their records.
+//!
+//! This layer authorizes nothing. A service derives a [`Stream`] from a resource that its user may access.
+
+mod buffer;
+mod chunk;
+mod compaction;
+mod reader;
+mod segments;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use arrow_array::RecordBatch;
+use dml_core::{Digest, Feature};
+use dml_net_client::link::Link;
+use dml_net_protocol::{clock::now, compile_once, problem::Problem, random::random};
+use futures_util::future::join_all;
+use tokio::{
+    sync::Semaphore,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+pub use self::{
+    chunk::{DROPPED_COLUMN, TIME_COLUMN, positions},
+    reader::{Selection, StreamReader},
+};
+use self::{compaction::Compactor, writer::Writer};
+
+/// The memory for buffered rows. The cluster's streams have their own, so that no owner can crowd them out.
+const CLUSTER_BUFFER_BYTES: usize = 8 << 20;
+const OWNER_BUFFER_BYTES: usize = 16 << 20;
+
+/// The mean interval at which a worker compacts and expires the streams that no one writes.
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The time that a stopping worker spends on compaction. Short-lived processes have no other.
+const FINAL_COMPACTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A stream, and the retention of the rows that are appended to it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stream {
+    key: String,
+    retention_ms: i64,
+}
+
+impl Stream {
+    /// Names a stream of an owner, or of the cluster.
+    pub fn new(owner: Option<&str>, name: &str, retention: Duration) -> Self {
+        let key = format!("{}:{name}", owner.unwrap_or_default());
+        Self { key, retention_ms: retention.as_millis().try_into().unwrap_or(i64::MAX) }
+    }
+
+    fn has_owner(&self) -> bool {
+        !self.key.starts_with(':')
+    }
+}
+
+/// A worker's access to streams. Use it within a tokio runtime.
+pub struct Streams {
+    link: Link,
+    compactor: Arc<Compactor>,
+    cluster_memory: Arc<Semaphore>,
+    owner_memory: Arc<Semaphore>,
+    writers: Mutex<BTreeMap<Stream, Arc<Writer>>>,
+    /// One task for each writer. Dropping the set ends them.
+    tasks: Mutex<JoinSet<()>>,
+}
+
+#[compile_once]
+impl Streams {
+    pub(crate) fn new(link: Link) -> Self {
+        Self {
+            compactor: Arc::new(Compactor::new(link.clone())),
+            link,
+            cluster_memory: Arc::new(Semaphore::new(CLUSTER_BUFFER_BYTES)),
+            owner_memory: Arc::new(Semaphore::new(OWNER_BUFFER_BYTES)),
+            writers: Mutex::default(),
+            tasks: Mutex::default(),
+        }
+    }
+
+    /// Buffers rows, which are stored within about a second. This never waits: rows that do not fit, or that have a
+    /// column which a stream cannot hold, are dropped and counted.
+    pub fn append(&self, stream: &Stream, time_ms: i64, rows: RecordBatch) {
+        self.writer(stream).append(time_ms, rows);
+    }
+
+    /// Stores rows without buffering them, and returns when they are durable.
+    pub async fn write(&self, stream: &Stream, time_ms: i64, rows: RecordBatch) -> Result<(), Problem> {
+        self.writer(stream).write(time_ms, rows).await
+    }
+
+    /// Opens a range of a stream as a table. It includes what this worker has buffered.
+    pub async fn read(&self, stream: &Stream, selection: Selection) -> Result<StreamReader, Problem> {
+        self.link.require(Feature::Streams).await?;
+        if !self.flush(Some(stream)).await && selection.until_ms.is_none() {
+            return Err(Problem::unavailable(
+                "this worker cannot store the latest rows: see its log, or set `until` to read only the stored ones",
+            ));
+        }
+        if self.link.cluster_details().await?.iter().any(|node| node.lacks_resources) {
+            return Err(Problem::unavailable(
+                "some rows may be only on unreachable db nodes: start those, or remove them if they are lost",
+            ));
+        }
+        StreamReader::open(&self.link, &stream.key, selection).await
+    }
+
+    /// Returns the IDs of the segments of all streams, after storing what this worker has buffered.
+    pub async fn segment_ids(&self) -> Result<Vec<Digest>, Problem> {
+        self.link.require(Feature::Streams).await?;
+        self.flush(None).await;
+        Ok(segments::list_consistently(&self.link, None).await?.into_keys().collect())
+    }
+
+    /// Returns the number of rows that were dropped since the worker started.
+    pub(crate) fn dropped_rows(&self) -> u64 {
+        self.writers().iter().map(|writer| writer.dropped_rows.get()).sum()
+    }
+
+    /// Stores the buffered rows of one stream or of all. Returns `false` if some remain.
+    pub(crate) async fn flush(&self, stream: Option<&Stream>) -> bool {
+        let mut writers = self.writers();
+        writers.retain(|writer| stream.is_none_or(|stream| stream.key == writer.stream.key));
+        // A flush must not be cancelled with its caller, because it holds rows.
+        let flushes: Vec<_> = writers.into_iter().map(Writer::flush).map(tokio::spawn).collect();
+        join_all(flushes).await.into_iter().all(|is_stored| is_stored.unwrap_or(false))
+    }
+
+    /// Stores all buffered rows before the worker stops, unless that takes longer than `limit`.
+    pub(crate) async fn close(&self, limit: Duration) {
+        if timeout(limit, self.flush(None)).await != Ok(true) {
+            tracing::error!("stopping with audit events or other buffered rows that could not be stored");
+            return;
+        }
+        let compact = async {
+            for writer in self.writers() {
+                writer.compact().await;
+            }
+        };
+        // An interrupted compaction is harmless.
+        let _ = timeout(FINAL_COMPACTION_TIMEOUT, compact).await;
+    }
+
+    /// Compacts and expires all streams from time to time. Never completes.
+    pub(crate) async fn maintain(&self) {
+        loop {
+            let jitter = Duration::from_secs(random() % MAINTENANCE_INTERVAL.as_secs());
+            sleep(MAINTENANCE_INTERVAL / 2 + jitter).await;
+            self.compactor.run(None, now_ms()).await;
+        }
+    }
+
+    fn writers(&self) -> Vec<Arc<Writer>> {
+        self.writers.lock().expect("lock poisoned").values().cloned().collect()
+    }
+
+    fn writer(&self, stream: &Stream) -> Arc<Writer> {
+        let mut writers = self.writers.lock().expect("lock poisoned");
+        if let Some(writer) = writers.get(stream) {
+            return writer.clone();
+        }
+        let memory = if stream.has_owner() { &self.owner_memory } else { &self.cluster_memory };
+        let writer =
+            Arc::new(Writer::new(stream.clone(), self.link.clone(), self.compactor.clone(), memory.clone()));
+        self.tasks.lock().expect("lock poisoned").spawn(writer.clone().run());
+        writers.insert(stream.clone(), writer.clone());
+        writer
+    }
+}
+
+/// Returns the time of this worker's clock, as streams store it.
+pub fn now_ms() -> i64 {
+    now().as_millis() as i64
+}
+
+fn malformed(error: impl std::fmt::Display) -> Problem {
+    Problem::internal(format!("cannot process the rows of a stream: {error}"))
+}
+
+/// Encodes or decodes rows on a blocking thread.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
+) -> Result<T, Problem> {
+    tokio::task::spawn_blocking(work).await.map_err(malformed)?
+}

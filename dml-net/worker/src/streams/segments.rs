@@ -1,0 +1,98 @@
+//! Creating, listing and deleting the records of segments.
+
+use std::collections::BTreeMap;
+
+use dml_core::{
+    Body, Chunk, Digest,
+    node::{Refusal, Request, Response},
+    stream::{MIN_BUCKET_BYTES, Segment, list_request},
+};
+use dml_net_client::link::{Link, LinkError, Upload};
+use dml_net_protocol::problem::Problem;
+
+use super::{chunk::EncodedChunk, malformed};
+
+/// The number of times that a listing is repeated while compactions keep changing it.
+const MAX_LISTINGS: usize = 20;
+
+pub(super) type Segments = BTreeMap<Digest, Segment>;
+
+/// A segment whose chunks are being stored.
+pub(super) struct SegmentUpload {
+    segment: Segment,
+    upload: Upload,
+}
+
+impl SegmentUpload {
+    /// Starts a segment of about `bytes`.
+    pub(super) async fn begin(link: &Link, segment: Segment, bytes: u64) -> Result<Self, Problem> {
+        let upload = if bytes < MIN_BUCKET_BYTES { link.local_upload() } else { link.begin_upload().await? };
+        Ok(Self { segment, upload })
+    }
+
+    pub(super) async fn add(&mut self, chunks: Vec<EncodedChunk>) -> Result<(), Problem> {
+        for EncodedChunk { bytes, rows, bounds } in chunks {
+            let stored = self.upload.put(bytes).await?;
+            self.segment.chunks.push(Chunk { rows, ..stored });
+            self.segment.bounds.push(bounds);
+        }
+        Ok(())
+    }
+
+    /// Creates the record, and returns when it is durable.
+    pub(super) async fn finish(self) -> Result<(), Problem> {
+        let response = self.upload.create(Body::Dataset(self.segment.record()), None).await?;
+        if matches!(response, Response::Created { .. }) { Ok(()) } else { Err(unexpected(response)) }
+    }
+}
+
+/// Returns the segments of one stream or of all, and the time at which a db node last created one.
+pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<(Segments, i64), Problem> {
+    let mut segments = Segments::new();
+    let mut latest_ms = 0;
+    let mut after = None;
+    loop {
+        let response = link.ask(&list_request(stream, after)).await?;
+        let Response::Page { entries, next } = response else { return Err(unexpected(response)) };
+        for entry in entries {
+            let segment = entry.record.dataset().and_then(Segment::of);
+            let segment =
+                segment.ok_or_else(|| malformed("a segment has a later format; upgrade this worker"))?;
+            segments.insert(entry.id, segment);
+            latest_ms = entry.created_ms.max(latest_ms);
+        }
+        if next.is_none() {
+            return Ok((segments, latest_ms as i64));
+        }
+        after = next;
+    }
+}
+
+/// Returns segments that together hold every stored row.
+///
+/// A listing is not atomic. It can miss both the result of a concurrent merge and its inputs, but then the next one
+/// shows a result that is new.
+pub(super) async fn list_consistently(link: &Link, stream: Option<&str>) -> Result<Segments, Problem> {
+    let (mut segments, _) = list(link, stream).await?;
+    for _ in 0..MAX_LISTINGS {
+        let (next, _) = list(link, stream).await?;
+        if next.iter().all(|(id, segment)| segment.merged_from.is_none() || segments.contains_key(id)) {
+            return Ok(segments);
+        }
+        segments = next;
+    }
+    Err(Problem::unavailable("the stream is being compacted: try again"))
+}
+
+pub(super) async fn delete(link: &Link, id: Digest) -> Result<(), Problem> {
+    let response = link.ask(&Request::Delete { id, name: None }).await?;
+    let is_gone = matches!(response, Response::Done | Response::Refused(Refusal::NotFound { .. }));
+    if is_gone { Ok(()) } else { Err(unexpected(response)) }
+}
+
+fn unexpected(response: Response) -> Problem {
+    let Response::Refused(refusal) = response else {
+        return LinkError::Garbled("a response that does not match the request").into();
+    };
+    refusal.into()
+}

@@ -1,0 +1,204 @@
+//! Streams on a real db node.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use arrow_array::{ArrayRef, Float64Array, Int64Array, StringArray, cast::AsArray, types::Int64Type};
+use axum::{
+    extract::Request,
+    middleware::{Next, from_fn},
+    response::IntoResponse,
+};
+use dml_compute::table::to_json_rows;
+use dml_core::{ColumnType, RecordKind, node};
+use dml_net_db::Db;
+use dml_net_protocol::routes::{LEVEL, RECIPE};
+use dml_net_transport::peer::Peer;
+use serde_json::json;
+
+use super::{segments::Segments, *};
+
+const DAY_MS: i64 = 24 * 3_600_000;
+
+fn log(owner: &str) -> Stream {
+    Stream::new(Some(owner), "log", Duration::from_millis(16 * DAY_MS as u64))
+}
+
+fn connect(db: &Db) -> Streams {
+    Streams::new(Link::new([Peer::router(db.router())]))
+}
+
+/// Connects to a db node that performs every request, but whose response `fault` may replace by the request's path.
+fn connect_with_fault(
+    db: &Db,
+    fault: impl Fn(&str) -> Option<Problem> + Clone + Send + Sync + 'static,
+) -> Streams {
+    let layer = from_fn(move |request: Request, next: Next| {
+        let problem = fault(request.uri().path());
+        async move {
+            let response = next.run(request).await;
+            problem.map_or(response, IntoResponse::into_response)
+        }
+    });
+    Streams::new(Link::new([Peer::router(db.router().layer(layer))]))
+}
+
+fn numbers(values: impl IntoIterator<Item = i64>) -> RecordBatch {
+    RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from_iter_values(values)) as ArrayRef)]).unwrap()
+}
+
+async fn column(mut reader: StreamReader, name: &str) -> Vec<i64> {
+    let mut values = Vec::new();
+    while let Some(rows) = reader.next_batch().await.unwrap() {
+        values.extend_from_slice(rows[name].as_primitive::<Int64Type>().values());
+    }
+    values
+}
+
+async fn open(streams: &Streams) -> StreamReader {
+    streams.read(&log("hr"), Selection::default()).await.unwrap()
+}
+
+async fn stored(streams: &Streams) -> Segments {
+    segments::list(&streams.link, None).await.unwrap().0
+}
+
+#[tokio::test]
+async fn overlapping_and_interrupted_compactions_neither_lose_nor_repeat_a_row() {
+    let db = Db::in_memory().unwrap();
+    let [a, b] = [connect(&db), connect(&db)];
+    let start = now_ms() / DAY_MS * DAY_MS - DAY_MS;
+    for round in 0..6 {
+        let writer = if round % 2 == 0 { &a } else { &b };
+        // The segments interleave, and the clock runs backward.
+        for n in (0..100).rev().map(|n| n * 6 + round) {
+            writer.append(&log("hr"), start + n, numbers([n]));
+        }
+        assert!(writer.flush(None).await);
+    }
+    let all = stored(&a).await;
+    for skipped in [0, 2] {
+        a.compactor.merge(&all.clone().into_iter().skip(skipped).take(4).collect()).await.unwrap();
+    }
+    assert_eq!(stored(&a).await.len(), 8);
+    assert_eq!(column(open(&b).await, "n").await, Vec::from_iter(0..600));
+    tokio::join!(a.compactor.run(None, now_ms()), b.compactor.run(None, now_ms()));
+    a.compactor.run(None, now_ms()).await;
+    assert_eq!(Vec::from_iter(stored(&a).await.values().map(|segment| segment.chunks[0].rows)), [600]);
+    assert_eq!(column(open(&b).await, "n").await, Vec::from_iter(0..600));
+
+    let range =
+        Selection { since_ms: Some(start + 7), until_ms: Some(start + 9), after: None, newest_first: true };
+    assert_eq!(column(a.read(&log("hr"), range).await.unwrap(), "n").await, [9, 8, 7]);
+    assert!(column(a.read(&log("sales"), range).await.unwrap(), "n").await.is_empty());
+    let datasets = node::Request::List { kind: RecordKind::Dataset, after: None, limit: 9, search: None };
+    assert_eq!(
+        a.link.ask(&datasets).await.unwrap(),
+        node::Response::Page { entries: Vec::new(), next: None }
+    );
+}
+
+#[tokio::test]
+async fn a_read_takes_one_chunk_at_a_time_and_survives_a_compaction() {
+    let db = Db::in_memory().unwrap();
+    let collected = Arc::new(Mutex::new(Vec::<String>::new()));
+    let paths = collected.clone();
+    let streams = connect_with_fault(&db, move |path| {
+        paths
+            .lock()
+            .unwrap()
+            .iter()
+            .any(|blob| path.ends_with(blob.as_str()))
+            .then(|| Problem::not_found("collected"))
+    });
+    let yesterday = now_ms() - DAY_MS;
+    for rows in [0..60_000, 60_000..60_001, 60_001..60_002] {
+        streams.write(&log("hr"), yesterday, numbers(rows)).await.unwrap();
+    }
+    let mut reader = open(&streams).await;
+    let first = reader.next_batch().await.unwrap().unwrap().num_rows() as i64;
+    assert!(first <= 30_000, "{first}");
+    let chunks = stored(&streams).await.into_values().flat_map(|segment| segment.chunks);
+    streams.compactor.run(None, now_ms()).await;
+    collected
+        .lock()
+        .unwrap()
+        .extend(chunks.filter(|chunk| chunk.rows == 1).map(|chunk| chunk.digest.to_string()));
+    assert!(column(reader, "n").await.into_iter().eq(first..60_002));
+}
+
+#[tokio::test]
+async fn columns_may_change_and_rows_expire_only_by_two_clocks() {
+    let db = Db::in_memory().unwrap();
+    let streams = connect(&db);
+    let now = now_ms();
+    let changed = RecordBatch::try_from_iter([
+        ("shop", Arc::new(StringArray::from(vec!["007"])) as ArrayRef),
+        ("n", Arc::new(Float64Array::from(vec![2.5])) as ArrayRef),
+    ]);
+    streams.write(&log("hr"), now - 17 * DAY_MS, numbers([0])).await.unwrap();
+    streams.append(&log("hr"), now, numbers([1]));
+    streams.append(&log("hr"), now, changed.unwrap());
+    let mut reader = open(&streams).await;
+    assert_eq!(
+        reader.columns()[4..],
+        [("n".to_string(), ColumnType::Float), ("shop".to_string(), ColumnType::Text)]
+    );
+    for expected in [json!([{ "n": 1.0, "shop": null }]), json!([{ "n": 2.5, "shop": "007" }])] {
+        let rows = reader.next_batch().await.unwrap().unwrap();
+        assert_eq!(json!(to_json_rows(&rows.project(&[4, 5]).unwrap())), expected);
+    }
+    assert_eq!(stored(&streams).await.len(), 3);
+    streams.compactor.run(None, now + 1000 * DAY_MS).await;
+    assert_eq!(stored(&streams).await.len(), 2);
+}
+
+#[tokio::test]
+async fn an_outage_drops_and_counts_only_what_does_not_fit_and_retries_add_nothing() {
+    let db = Db::in_memory().unwrap();
+    let is_down = Arc::new(AtomicBool::new(true));
+    let flag = is_down.clone();
+    let mut streams = connect_with_fault(&db, move |path| {
+        (path == "/v1/ask" && flag.load(SeqCst)).then(|| Problem::internal("the response was lost"))
+    });
+    streams.owner_memory = Arc::new(Semaphore::new(100_000));
+    let now = now_ms();
+    for n in 0..10 {
+        streams.append(&log("hr"), now, numbers(n * 1000..(n + 1) * 1000));
+    }
+    for _ in 0..2 {
+        assert!(!streams.flush(None).await);
+    }
+    is_down.store(false, SeqCst);
+    streams.close(Duration::from_secs(60)).await;
+    assert_eq!((streams.dropped_rows(), streams.owner_memory.available_permits()), (7000, 100_000));
+    assert_eq!(column(open(&streams).await, "n").await, Vec::from_iter(0..3000));
+    assert_eq!(column(open(&streams).await, DROPPED_COLUMN).await.iter().sum::<i64>(), 7000);
+}
+
+#[tokio::test]
+async fn short_lived_workers_lose_no_row_and_leave_few_segments() {
+    let db = Db::in_memory().unwrap();
+    let now = now_ms();
+    for n in 0..20 {
+        let streams = connect(&db);
+        streams.append(&log("hr"), now + n, numbers([n]));
+        streams.close(Duration::from_secs(60)).await;
+    }
+    assert_eq!(column(open(&connect(&db)).await, "n").await, Vec::from_iter(0..20));
+    assert!(stored(&connect(&db)).await.len() < 20);
+}
+
+#[tokio::test]
+async fn earlier_nodes_get_only_what_they_hide_and_are_not_trusted_to_list_it() {
+    let db = Db::in_memory().unwrap();
+    for (level, expected) in [(1, vec![]), (2, vec![2])] {
+        let streams = connect_with_fault(&db, move |path| {
+            (path == LEVEL || (level == 1 && path == RECIPE)).then(|| Problem::not_found("no such route"))
+        });
+        streams.append(&log("hr"), now_ms(), numbers([level]));
+        assert_eq!(streams.flush(None).await, level == 2);
+        let refusal = streams.read(&log("hr"), Selection::default()).await.err().unwrap();
+        assert!(refusal.detail.contains("upgrade every node"), "{refusal}");
+        assert_eq!(column(open(&connect(&db)).await, "n").await, expected);
+    }
+}

@@ -1,0 +1,202 @@
+//! Stores the rows that a worker appends to one stream.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use arrow_array::RecordBatch;
+use dml_core::{
+    Feature,
+    stream::{FAN_IN, Segment},
+};
+use dml_net_client::link::Link;
+use dml_net_protocol::{problem::Problem, random::random};
+use dml_net_transport::telemetry::metrics::Counter;
+use tokio::{
+    sync::{Notify, Semaphore},
+    time::timeout,
+};
+
+use super::{
+    Stream, blocking,
+    buffer::{Buffer, EncodedSegment, Part},
+    chunk,
+    compaction::Compactor,
+    malformed, now_ms,
+    segments::SegmentUpload,
+};
+
+/// The time for which a row is buffered, and thus what a killed worker can lose.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The size from which a buffer is flushed early.
+const FLUSH_BYTES: usize = 2 << 20;
+
+pub(super) struct Writer {
+    pub(super) stream: Stream,
+    pub(super) dropped_rows: Counter,
+    link: Link,
+    compactor: Arc<Compactor>,
+    memory: Arc<Semaphore>,
+    id: i64,
+    next_sequence: AtomicI64,
+    buffer: Mutex<Buffer>,
+    /// The segments that are not known to be durable. A flush holds the lock throughout.
+    unstored: tokio::sync::Mutex<VecDeque<EncodedSegment>>,
+    /// The number of segments that were stored since the last compaction.
+    uncompacted: AtomicUsize,
+    /// Set once the feature levels of the nodes have allowed a segment.
+    is_supported: AtomicBool,
+    is_failing: AtomicBool,
+    has_rows: Notify,
+    is_filling: Notify,
+    needs_compaction: Notify,
+}
+
+impl Writer {
+    pub(super) fn new(stream: Stream, link: Link, compactor: Arc<Compactor>, memory: Arc<Semaphore>) -> Self {
+        Self {
+            stream,
+            dropped_rows: Counter::default(),
+            link,
+            compactor,
+            memory,
+            id: (random() >> 1) as i64,
+            next_sequence: AtomicI64::new(0),
+            buffer: Mutex::default(),
+            unstored: tokio::sync::Mutex::default(),
+            uncompacted: AtomicUsize::new(0),
+            is_supported: AtomicBool::new(false),
+            is_failing: AtomicBool::new(false),
+            has_rows: Notify::new(),
+            is_filling: Notify::new(),
+            needs_compaction: Notify::new(),
+        }
+    }
+
+    pub(super) fn append(&self, time_ms: i64, rows: RecordBatch) {
+        let count = rows.num_rows() as u64;
+        let part = self.assign_positions(time_ms, rows);
+        let bytes = u32::try_from(part.bytes()).ok().filter(|_| count > 0 && chunk::is_storable(&part.rows));
+        let Some(memory) = bytes.and_then(|bytes| self.memory.clone().try_acquire_many_owned(bytes).ok())
+        else {
+            return self.count_dropped(count);
+        };
+        let mut buffer = self.buffer();
+        let before = buffer.bytes();
+        buffer.push(part, memory);
+        self.has_rows.notify_one();
+        if before < FLUSH_BYTES && buffer.bytes() >= FLUSH_BYTES {
+            self.is_filling.notify_one();
+        }
+    }
+
+    pub(super) async fn write(&self, time_ms: i64, rows: RecordBatch) -> Result<(), Problem> {
+        if !chunk::is_storable(&rows) {
+            return Err(malformed("a column has an unsupported type or a reserved name"));
+        }
+        if rows.num_rows() == 0 {
+            return Ok(());
+        }
+        let part = self.assign_positions(time_ms, rows);
+        self.store(&blocking(move || part.encode(0)).await?).await
+    }
+
+    /// Flushes and compacts in the background. Never completes.
+    pub(super) async fn run(self: Arc<Self>) {
+        tokio::join!(self.keep_flushing(), self.keep_compacting());
+    }
+
+    async fn keep_flushing(self: &Arc<Self>) {
+        loop {
+            self.has_rows.notified().await;
+            let _ = timeout(FLUSH_INTERVAL, self.is_filling.notified()).await;
+            self.clone().flush().await;
+        }
+    }
+
+    async fn keep_compacting(&self) {
+        loop {
+            self.needs_compaction.notified().await;
+            self.compact().await;
+        }
+    }
+
+    /// Stores all rows that were appended so far. Returns `false` if some remain for the next attempt.
+    pub(super) async fn flush(self: Arc<Self>) -> bool {
+        let mut unstored = self.unstored.lock().await;
+        if let Some(buffer) = self.take_rows() {
+            let count = buffer.rows();
+            match blocking(move || buffer.encode()).await {
+                Ok(segments) => unstored.extend(segments),
+                Err(error) => {
+                    tracing::error!(%error, stream = self.stream.key, "dropping rows that cannot be encoded");
+                    self.count_dropped(count);
+                }
+            }
+        }
+        while let Some(segment) = unstored.front() {
+            if let Err(error) = self.store(segment).await {
+                if !self.is_failing.swap(true, Relaxed) {
+                    tracing::warn!(%error, stream = self.stream.key, "cannot store rows; keeping them in memory");
+                }
+                self.has_rows.notify_one();
+                return false;
+            }
+            unstored.pop_front();
+        }
+        self.is_failing.store(false, Relaxed);
+        true
+    }
+
+    /// Compacts the stream if this writer has added to it.
+    pub(super) async fn compact(&self) {
+        if self.uncompacted.swap(0, Relaxed) > 0 {
+            self.compactor.run(Some(&self.stream.key), now_ms()).await;
+        }
+    }
+
+    async fn store(&self, encoded: &EncodedSegment) -> Result<(), Problem> {
+        if !self.is_supported.load(Relaxed) {
+            self.link.require(Feature::Segments).await?;
+        }
+        let segment =
+            Segment::new(self.stream.key.clone(), self.stream.retention_ms, encoded.columns.clone());
+        let mut upload = SegmentUpload::begin(&self.link, segment, encoded.bytes() as u64).await?;
+        upload.add(encoded.chunks.clone()).await?;
+        upload.finish().await?;
+        self.is_supported.store(true, Relaxed);
+        if self.uncompacted.fetch_add(1, Relaxed) + 1 >= FAN_IN {
+            self.needs_compaction.notify_one();
+        }
+        Ok(())
+    }
+
+    fn assign_positions(&self, time_ms: i64, rows: RecordBatch) -> Part {
+        let count = rows.num_rows() as i64;
+        let first = self.next_sequence.fetch_add(count, Relaxed);
+        Part {
+            rows,
+            positions: (first..first + count).map(|sequence| [time_ms, self.id, sequence]).collect(),
+        }
+    }
+
+    fn take_rows(&self) -> Option<Buffer> {
+        let mut buffer = self.buffer();
+        (buffer.rows() > 0).then(|| std::mem::take(&mut *buffer))
+    }
+
+    fn count_dropped(&self, rows: u64) {
+        self.dropped_rows.inc_by(rows);
+        self.buffer().dropped += rows;
+    }
+
+    fn buffer(&self) -> MutexGuard<'_, Buffer> {
+        self.buffer.lock().expect("lock poisoned")
+    }
+}
