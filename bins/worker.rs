@@ -144,7 +144,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         options.shutdown.drain_on_shutdown(&worker).await;
         worker.stop(SHUTDOWN_GRACE_PERIOD).await;
     };
-    server.behind(proxy).serve(listener, router, shutdown).await;
+    server.behind(proxy).on_refusal(worker.refusal_observer()).serve(listener, router, shutdown).await;
     computing.abort();
     Ok(())
 }

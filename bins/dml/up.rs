@@ -96,8 +96,9 @@ pub(crate) async fn run(
         // Stopping the workers ends long polls immediately, so they do not delay the server's shutdown.
         cluster.stop_workers().await;
     };
+    let server = server.behind(proxy).on_refusal(cluster.workers()[0].refusal_observer());
     let result = tokio::select! {
-        () = server.behind(proxy).serve(listener, cluster.workers()[0].router(), shutdown) => Ok(()),
+        () = server.serve(listener, cluster.workers()[0].router(), shutdown) => Ok(()),
         error = cluster.failed() => Err(CliError::failed(error.to_string())),
     };
     cluster.stop().await;

@@ -1,7 +1,9 @@
 //! Options for the labels and the memory of workers.
 
+use std::time::Duration;
+
 use dml_core::resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label};
-use dml_net::worker::Resources;
+use dml_net::{protocol::format::parse_duration, worker::Resources};
 
 use crate::{onnx::OnnxArgs, steps::StepArgs, storage::StorageArgs};
 
@@ -17,6 +19,9 @@ pub struct ResourceArgs {
     /// Advertise a label that jobs can require, such as gpu or zone=eu-1 (repeatable)
     #[arg(long, value_name = "LABEL", env = "DML_LABEL", hide_env_values = true, value_delimiter = ',', value_parser = parse_label)]
     label: Vec<String>,
+    /// Keep new audit events for this long [default: 400d]
+    #[arg(long, value_name = "AGE", env = "DML_AUDIT_RETENTION", hide_env_values = true, value_parser = parse_retention)]
+    audit_retention: Option<Duration>,
     #[command(flatten)]
     storage: StorageArgs,
     #[command(flatten)]
@@ -32,6 +37,7 @@ impl ResourceArgs {
         let mut resources = Resources::default();
         resources.labels = self.label.iter().cloned().collect();
         resources.memory = self.memory;
+        resources.audit_retention = self.audit_retention;
         resources.onnx = self.onnx.options(self.memory);
         resources.workflows = self.steps.options()?;
         resources.storage = self.storage.storage()?;
@@ -57,6 +63,12 @@ fn parse_limit(text: &str) -> Result<u64, String> {
         }
         bytes => Ok(bytes),
     }
+}
+
+fn parse_retention(text: &str) -> Result<Duration, String> {
+    // The minimum keeps `12m` from passing for twelve months.
+    let retention = parse_duration(text).filter(|retention| retention.as_secs() >= 24 * 3600);
+    retention.ok_or_else(|| "expected at least one day, such as 90d".into())
 }
 
 /// Validates a label.

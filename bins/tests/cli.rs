@@ -1,6 +1,7 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
 #[cfg(target_os = "linux")] // Finds processes in /proc.
+mod audit;
 mod commands;
 mod deployments;
 mod explanations;

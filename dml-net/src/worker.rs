@@ -10,9 +10,10 @@ use axum::Router;
 use dml_compute::Engine;
 use dml_net_client::link::Link;
 use dml_net_protocol::compile_once;
+use dml_net_transport::server::RefusalObserver;
 use dml_net_worker::WorkerState;
 
-use crate::api::Routers;
+use crate::api::{Routers, audit::unrouted_refusal};
 
 pub use dml_net_worker::{Options, Resources};
 
@@ -71,6 +72,13 @@ impl Worker {
     /// are served as before.
     pub async fn stop(&self, timeout: Duration) {
         self.shared.stop(timeout).await;
+    }
+
+    /// Returns an observer that adds the HTTP server's own refusals to the audit trail.
+    #[doc(hidden)]
+    pub fn refusal_observer(&self) -> RefusalObserver {
+        let trail = self.shared.audit.clone();
+        Box::new(move |request, problem| trail.record(&unrouted_refusal(request, problem)))
     }
 
     fn routers(&self) -> &Routers {

@@ -203,7 +203,7 @@ def check_every_page(browser):
         queue += filter(is_page, browser.attributes("a[href]:not(svg a, [download])", "href"))
         queue += [f"{browser.url}/{link['baseVal']}" for link in browser.attributes("svg a", "href")]
     sections = "datasets files trainings studies models registry deployments tasks predictions workflows"
-    others = "train tune cluster jobs jobs-id logs docs"
+    others = "train tune cluster jobs jobs-id logs audit docs"
     others += " runs-id runs-id-steps-id registry-id-versions-id deployments-id-drift"
     expected = {*sections.split(), *(f"{section}-id" for section in sections.split()), *others.split()}
     assert expected <= visited.keys(), f"never reached: {expected - visited.keys()}"

@@ -4,6 +4,7 @@
 mod access_matrix;
 mod activity;
 mod annotations;
+mod audit;
 mod bad_input;
 mod changed_inputs;
 mod common;

@@ -105,7 +105,10 @@ async fn damage_to_any_file_is_refused_before_anything_changes_and_repaired_by_t
     original.upload("t", 30).await;
     original.train("m", "t", 1).await;
     original.ok("PUT", "/v1/files/f", "text".into()).await;
-    save(&snapshot, &original).await;
+    // Reporting each snapshot would grow the audit trail, whose compaction would leave some of the files unused.
+    let unreported = axum::Router::new().route("/v1/backup/completed", axum::routing::post(async || ()));
+    let client = original.client_with(unreported);
+    snapshot.save(&client, SaveOptions::default()).await.unwrap();
     let empty = Api::start(1, None).await;
     let before = empty.everything().await;
     for file in files(directory.path()) {
@@ -122,7 +125,7 @@ async fn damage_to_any_file_is_refused_before_anything_changes_and_repaired_by_t
             }
         }
         fs::write(&file, flipped).unwrap();
-        save(&snapshot, &original).await;
+        snapshot.save(&client, SaveOptions::default()).await.unwrap();
         snapshot.verify().await.unwrap();
     }
     assert_eq!(empty.everything().await, before);

@@ -12,7 +12,7 @@ pub(super) const TOP_LEVEL: Groups = &[
     ("Experiment commands", &["training", "study", "model"]),
     ("Serving commands", &["registry", "deployment", "task", "prediction"]),
     ("Workflow commands", &["workflow", "run", "lineage"]),
-    ("Monitoring commands", &["status", "top", "usage", "logs"]),
+    ("Monitoring commands", &["status", "top", "usage", "logs", "audit"]),
     ("Administration commands", &["cluster", "autoscale", "cert", "token", "quota", "snapshot", "restore"]),
     ("Account commands", &["login", "logout", "whoami"]),
     ("Other commands", &["annotate", "completions", "man"]),

@@ -22,7 +22,14 @@ const GROUPS: [(&str, &[(&str, &str)]); 6] = [
     ("Automation", &[("workflows", "Workflows")]),
     (
         "System",
-        &[("cluster", "Cluster"), ("jobs", "Jobs"), ("usage", "Usage"), ("logs", "Logs"), ("docs", "API")],
+        &[
+            ("cluster", "Cluster"),
+            ("jobs", "Jobs"),
+            ("usage", "Usage"),
+            ("logs", "Logs"),
+            ("audit", "Audit trail"),
+            ("docs", "API"),
+        ],
     ),
 ];
 

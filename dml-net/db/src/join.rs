@@ -47,6 +47,7 @@ pub(super) async fn join(
     };
     let redeemed = is_valid && dispatch(&db, Request::Redeem { id }).await? == Response::Done;
     if !redeemed {
+        tracing::info!(token = %id.short(), "refused to let a machine join");
         let detail = "this token is unknown, used or expired: ask an administrator for another one";
         return Err(Problem::of(ErrorCode::UnknownToken, detail).with_status(StatusCode::FORBIDDEN));
     }

@@ -17,6 +17,9 @@ pub const LIST: &str = "/v1/backup/lists/{kind}";
 /// Takes a [`SavedResource`] and then its blobs, each as a [`frame`], and returns a [`RestoredRecord`].
 pub const RECORDS: &str = "/v1/backup/records";
 
+/// Returns the IDs of the segments of all streams.
+pub const SEGMENTS: &str = "/v1/backup/segments";
+
 /// Returns a [`SavedResource`].
 pub const RECORD: &str = "/v1/backup/records/{record}";
 

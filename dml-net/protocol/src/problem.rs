@@ -69,6 +69,13 @@ impl Problem {
         self.code == code.name()
     }
 
+    /// Returns the time after which to repeat the request, if the node refused it only because it is busy. The
+    /// response states it in `Retry-After`.
+    pub fn retry_after(&self) -> Option<std::time::Duration> {
+        let busy = [ErrorCode::TooMuchAtOnce, ErrorCode::TooManyUploads, ErrorCode::UploadGaveWay];
+        busy.into_iter().any(|code| self.is(code)).then_some(std::time::Duration::from_secs(2))
+    }
+
     /// Creates a 400 problem for a malformed request.
     pub fn bad_request(code: &str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, detail)
@@ -105,10 +112,21 @@ impl Problem {
     }
 }
 
+/// The code of the problem in a response, as an extension, so that middleware need not read the body.
+#[derive(Debug, Clone)]
+#[doc(hidden)]
+pub struct ProblemCode(pub String);
+
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let retry_after = self.retry_after();
+        let code = ProblemCode(self.code.clone());
         let mut response = (status, Json(self)).into_response();
+        response.extensions_mut().insert(code);
+        if let Some(delay) = retry_after {
+            response.headers_mut().insert(header::RETRY_AFTER, delay.as_secs().into());
+        }
         let content_type = HeaderValue::from_static("application/problem+json");
         response.headers_mut().insert(header::CONTENT_TYPE, content_type);
         response

@@ -9,6 +9,7 @@ use dml_core::{
     record::RecordKind,
 };
 use dml_net_protocol::{compile_once, problem::Problem, view::RetainedResource};
+use dml_net_worker::audit;
 
 use crate::{
     Requester, Services,
@@ -27,6 +28,7 @@ impl Services {
     ) -> Result<Option<RetainedResource>, Problem> {
         let cx = self.authorize(user, Scope::Write)?;
         let id = resolve_id(&cx, kind, id_or_name).await?;
+        audit::note("id", id);
         let name = name.or_else(|| (!id.to_string().starts_with(id_or_name)).then(|| id_or_name.into()));
         let name = name.map(|name| without_owner(&name).to_owned());
         let Response::Found(id) = db_request(&cx, Request::Delete { id, name }).await? else {

@@ -14,6 +14,7 @@ use dml_net_protocol::{
     problem::Problem,
     view::{NameQuery, NamedVersion, Page, Paging},
 };
+use dml_net_worker::audit;
 
 use crate::{
     Context, Requester, Services,
@@ -201,6 +202,9 @@ impl UserLedger {
         let noun =
             if key.namespace() == Namespace::Model { "registered model" } else { key.namespace().name() };
         let command = key.namespace().name();
+        if matches!(rejection, Rejection::NoName) && !self.may_write(key) {
+            audit::conceal(&name);
+        }
         let versions = format!("`dml {command} versions` lists them");
         match rejection {
             Rejection::NoName => Problem::not_found(format!("there is no {noun} '{name}'")),

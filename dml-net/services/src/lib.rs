@@ -5,6 +5,7 @@
 
 pub mod access;
 mod annotations;
+mod audit;
 mod backup;
 pub mod byte_stream;
 mod cache;

@@ -11,7 +11,10 @@ use dml_net_services::{Requester, Services, idempotency::IdempotencyKey};
 use dml_net_transport::peer::Peer;
 use tower::ServiceExt;
 
-use super::extract::{Idempotent, NoParameters, QueryParams};
+use super::{
+    audit::Origin,
+    extract::{Idempotent, NoParameters, QueryParams},
+};
 
 /// An extractor for the services, and the user to call them for.
 pub(crate) struct Call(pub(crate) Services, pub(crate) Requester);
@@ -40,9 +43,10 @@ impl FromRequestParts<Services> for Change {
 }
 
 /// Returns a client that calls `api` in this process on behalf of `user`.
-pub(crate) fn client_for(api: Router, user: Requester) -> Client {
+pub(super) fn client_for(api: Router, user: Requester, origin: Origin) -> Client {
     let call = move |mut request: Request| {
         request.extensions_mut().insert(user);
+        request.extensions_mut().insert(origin);
         api.oneshot(request)
     };
     Client::new([Peer::router(Router::new().fallback(call))])

@@ -18,10 +18,7 @@ use dml_net_transport::{
     server::{BodyBudget, MountPath},
 };
 
-use super::{access, online, range, remedies::Wording};
-
-/// Total memory for request bodies that are buffered in full.
-const MAX_BODY_MEMORY: usize = 256 << 20;
+use super::{access, audit, online, range, remedies::Wording};
 
 /// The middleware's state, which all routes of a worker share.
 pub(super) struct Gate {
@@ -30,9 +27,14 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(services: Services) -> Arc<Self> {
-        Arc::new(Self { services, body_budget: BodyBudget::new(MAX_BODY_MEMORY) })
+    pub(super) fn new(services: Services, body_budget: BodyBudget) -> Arc<Self> {
+        Arc::new(Self { services, body_budget })
     }
+}
+
+/// Charges a request of the console or of a step to the memory budget.
+pub(super) async fn charge(State(gate): State<Arc<Gate>>, request: Request, next: Next) -> Response {
+    gate.body_budget.answer(request, next).await
 }
 
 /// Applies authorization, preconditions, the body memory budget, the wording of remedies, ETags and compression to every request.
@@ -51,6 +53,9 @@ pub(super) async fn handle(
         Err(rejection) if is_inference_protocol => return online::add_error_field(rejection).await,
         Err(rejection) => return rejection,
     };
+    if permission != Permission::Public {
+        audit::identify(&requester);
+    }
     let headers = request.headers();
     let is_get = request.method() == Method::GET;
     let etags = [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| headers.get(name).cloned());

@@ -2,6 +2,7 @@
 //! encodes the result.
 
 mod access;
+pub(crate) mod audit;
 mod browser_login;
 mod call;
 mod extract;

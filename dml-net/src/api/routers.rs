@@ -12,7 +12,7 @@ use dml_core::{ErrorCode, Scope, ledger::Actor};
 use dml_net_client::Client;
 use dml_net_protocol::{permission::Permission, problem::Problem};
 use dml_net_services::{Requester, Services};
-use dml_net_transport::telemetry::metrics::instrument;
+use dml_net_transport::{server::BodyBudget, telemetry::metrics::instrument};
 use dml_net_worker::WorkerState;
 use futures_util::FutureExt;
 
@@ -38,7 +38,7 @@ impl Routers {
         let services = Services::new(worker.clone());
         // Without authentication, everyone is an administrator.
         let step_scope = if services.is_guarded() { Scope::Write } else { Scope::Admin };
-        let gate = Gate::new(services.clone());
+        let gate = Gate::new(services.clone(), BodyBudget::within(worker.memory.clone()));
         let guard = |permission| from_fn_with_state((gate.clone(), permission), middleware::handle);
 
         let login = BrowserLogin::new(&services);
@@ -59,8 +59,11 @@ impl Routers {
                 handler.route_layer(guard(route.permission)).route_layer(observe(subject)),
             );
         }
-        let internal =
-            internal.fallback(no_route).method_not_allowed_fallback(no_method).with_state(services.clone());
+        let internal = internal
+            .route_layer(from_fn_with_state(gate.clone(), middleware::charge))
+            .fallback(no_route)
+            .method_not_allowed_fallback(no_method)
+            .with_state(services.clone());
         let mut public = public
             .fallback(no_route.layer((observe(Subject::Undeclared), guard(Permission::ByMethod))))
             .method_not_allowed_fallback(

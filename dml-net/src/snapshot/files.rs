@@ -6,6 +6,7 @@ use axum::body::Body;
 use dml_core::{
     Digest,
     ledger::{Key, Stamp},
+    stream::Segment,
 };
 use dml_net_client::{Client, client::UploadChunk};
 use dml_net_protocol::backup::{RestoredRecord, SavedResource, frame};
@@ -40,6 +41,7 @@ pub(super) async fn read_records(store: &Store, digest: Digest) -> Result<SavedR
 pub(super) fn blob_files(resource: &SavedResource) -> Vec<BlobFile> {
     let chunks = BTreeSet::from_iter(resource.chunks());
     let is_content = resource.root.dataset().and_then(Stamp::of).is_some();
+    let is_segment = resource.root.dataset().and_then(Segment::of).is_some();
     let whole_models = resource.models().filter(|job| job.result_parts().next().is_none());
     let models: BTreeSet<Digest> = whole_models.filter_map(|job| job.result()).collect();
     let mut records = BTreeMap::new();
@@ -49,7 +51,9 @@ pub(super) fn blob_files(resource: &SavedResource) -> Vec<BlobFile> {
     }
     let file = |(digest, record): (Digest, Digest)| {
         let is_chunk = chunks.contains(&digest);
-        let path = if is_chunk && !is_content {
+        let path = if is_segment {
+            format!("streams/{digest}.parquet")
+        } else if is_chunk && !is_content {
             format!("tables/{digest}.arrows")
         } else if models.contains(&digest) {
             format!("models/{digest}.dml")

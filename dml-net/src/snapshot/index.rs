@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 use super::{
     report::{Omission, SnapshotError},
     store::Store,
+    streams::SavedSegments,
 };
 
 pub(super) const INDEX: &str = "snapshot.json";
@@ -63,6 +64,8 @@ pub(super) struct Index {
     /// The number of resources and versions that only earlier snapshots found in the cluster.
     pub(super) kept: u64,
     pub(super) omissions: Vec<Omission>,
+    #[serde(default)]
+    pub(super) segments: SavedSegments,
 }
 
 #[derive(Serialize, Deserialize)]

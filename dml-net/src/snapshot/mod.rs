@@ -21,6 +21,7 @@ mod restore_ledger;
 mod retain;
 mod save;
 mod store;
+mod streams;
 mod verify;
 
 use std::{path::PathBuf, sync::Arc};

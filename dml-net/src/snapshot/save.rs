@@ -54,16 +54,25 @@ pub(super) async fn run(store: &Store, client: &Client, prune: bool) -> Result<R
         }
     }
     let Saving { mut index, mut report, is_partial, .. } = saving;
+    let has_segments = actor.is_admin && index.segments.save(store, client, &mut report).await?;
     if !report.silent_db_nodes.is_empty() {
         report.notes.push(format!("these db nodes are unreachable: {}", report.silent_db_nodes.join(", ")));
     }
     if !actor.is_admin {
         report
             .notes
-            .push("tokens, batch predictions and the names of other owners were not saved, which needs an administrator".into());
+            .push("the audit trail, tokens, batch predictions and the names of other owners were not saved, which needs an administrator".into());
     }
     let is_complete = report.omissions.is_empty();
     let retention = Retention { actor: &actor, prunes: prune && !is_partial && is_complete, is_complete };
+    if let Some(earlier) = earlier.as_ref().filter(|_| !(retention.prunes && has_segments)) {
+        let is_same_cluster = !earlier.db_nodes.is_disjoint(&index.db_nodes);
+        index.segments.inherit(
+            &earlier.segments,
+            is_same_cluster,
+            has_segments && is_complete && !is_partial,
+        );
+    }
     let has_dropped = earlier.is_none_or(|earlier| retention.apply(earlier, &mut index, &mut report.notes));
     if let Some(bytes) = earlier_file.filter(|_| has_dropped || !is_complete) {
         let archive = format!("earlier/before-{}.json", index.created_ms);
@@ -88,7 +97,7 @@ pub(super) async fn run(store: &Store, client: &Client, prune: bool) -> Result<R
 }
 
 /// Saves a resource or content, unless it has been deleted. Returns it with the digest of its records.
-async fn save_records(
+pub(super) async fn save_records(
     store: &Store,
     client: &Client,
     id: Digest,

@@ -7,6 +7,7 @@ use super::{
     index::{Index, describe, label},
     report::{Counts, SnapshotError},
     store::{CONCURRENCY, Store},
+    streams,
 };
 
 pub(super) async fn run(store: &Store, index: &Index) -> Result<Counts, SnapshotError> {
@@ -25,6 +26,9 @@ pub(super) async fn run(store: &Store, index: &Index) -> Result<Counts, Snapshot
         for records in item.state.contents().iter().filter_map(|content| index.contents.get(&content.id)) {
             subjects.push((*records, describe(&item.key).1, false));
         }
+    }
+    for (id, records) in index.segments.iter() {
+        subjects.push((records, format!("{} {}", streams::KIND, id.short()), false));
     }
     let total = subjects.len();
     let checks = stream::iter(subjects).map(|(records, subject, is_resource)| async move {

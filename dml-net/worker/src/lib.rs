@@ -27,7 +27,7 @@ use dml_compute::Engine;
 use dml_core::node::Request;
 use dml_net_client::link::{InputCache, Link};
 use dml_net_protocol::{compile_once, random::random_name};
-use dml_net_transport::{oidc::IdentityProvider, telemetry::logs::LogBuffer};
+use dml_net_transport::{memory::MemoryBudget, oidc::IdentityProvider, telemetry::logs::LogBuffer};
 use dml_net_workflows::{Connector, StepRunner};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -83,6 +83,7 @@ pub struct WorkerState {
     pub link: Link,
     pub engine: Arc<Engine>,
     pub cache: Arc<InputCache>,
+    pub memory: MemoryBudget,
     pub slots: Arc<SlotTable>,
     pub metrics: WorkerMetrics,
     pub serving: Arc<Serving>,
@@ -124,7 +125,12 @@ impl WorkerState {
         let workflows = resources.workflows.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
         let cache = Arc::new(InputCache::new(cache_bytes));
-        let for_serving = ServingResources { slots: idle.slots as usize, memory: idle.memory / 2, onnx };
+        let memory = MemoryBudget::new(resources::budget_capacity(&idle));
+        let borrower = engine.clone();
+        memory.lend_free_memory(Box::new(move |free| {
+            borrower.limit_cache(usize::try_from(free).unwrap_or(usize::MAX))
+        }));
+        let for_serving = ServingResources { slots: idle.slots as usize, memory: memory.clone(), onnx };
         let serving = Arc::new(Serving::new(
             options.name.clone(),
             link.clone(),
@@ -132,8 +138,9 @@ impl WorkerState {
             cache.clone(),
             for_serving,
         ));
-        let steps = StepRunner::new(options.name.clone(), link.clone(), workflows, idle.clone());
-        let slots = Arc::new(SlotTable::new(idle, engine.clone()));
+        let steps =
+            StepRunner::new(options.name.clone(), link.clone(), workflows, idle.clone(), memory.clone());
+        let slots = Arc::new(SlotTable::new(idle, memory.clone()));
         let draining = watch::Sender::new(false);
         let stop = watch::Sender::new(false);
         Arc::new(Self {
@@ -141,6 +148,7 @@ impl WorkerState {
             link,
             engine,
             cache,
+            memory,
             slots,
             metrics,
             serving,

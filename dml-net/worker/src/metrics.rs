@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use dml_net_protocol::view::DiskUsage;
 use dml_net_transport::{
     identity::Identity,
+    memory::MemoryUse,
     telemetry::{
         activity::SpanRecorder,
         metrics::{
@@ -59,6 +60,23 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
         "Memory reserved by work units",
         resources.memory - resources.free_memory,
     );
+    let memory = &worker.memory;
+    page.gauge(
+        "dml_worker_memory_budget_bytes",
+        "Memory that all work and requests share",
+        memory.capacity(),
+    );
+    page.gauges(
+        "dml_worker_memory_used_bytes",
+        "Reserved part of the memory budget, by use",
+        MemoryUse::LABELS.map(|(purpose, label)| ([("use", label)], memory.used(purpose))),
+    );
+    page.gauge("dml_worker_memory_waiting", "Requests and work that wait for memory", memory.waiting());
+    page.counter(
+        "dml_worker_memory_refusals_total",
+        "Reservations that were refused because others held the memory",
+        memory.refusals(),
+    );
     page.gauge("dml_worker_slots", "Maximum number of concurrent work units", resources.slots.into());
     page.histograms(
         "dml_worker_piece_duration_seconds",
@@ -99,6 +117,11 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
         page.gauge("dml_worker_disk_total_bytes", "Size of the disk for temporary files", disk.total);
     }
     add_certificate_metrics(&mut page, metrics.identity.as_ref());
+    page.counter(
+        "dml_stream_dropped_rows_total",
+        "Audit events and other rows that were lost because their buffer was full",
+        worker.streams.dropped_rows(),
+    );
     metrics.requests.add_to(&mut page);
     add_process_metrics(&mut page);
     page

@@ -1,6 +1,6 @@
 //! The labels and the memory that a worker offers to work units.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use dml_core::{WorkerResources, resources::NEGLIGIBLE_MEMORY};
 use dml_net_transport::{identity::Identity, oidc::IdentityProvider, storage::Storage};
@@ -11,7 +11,7 @@ use crate::serving::onnx::OnnxOptions;
 /// Memory that a worker needs for its code, threads and connections.
 const BASE_MEMORY: u64 = 48 << 20;
 
-/// The limit divided by this is left for API requests and for memory that the allocator has not returned yet.
+/// The limit divided by this is left for small requests and for the allocator's fragmentation.
 const HEADROOM_DIVISOR: u64 = 8;
 
 /// The blob cache may use at most the limit divided by this.
@@ -19,6 +19,15 @@ const BLOB_CACHE_DIVISOR: u64 = 16;
 
 /// Small work units may use at most the limit divided by this.
 const SMALL_UNITS_DIVISOR: u64 = 4;
+
+/// The smallest memory budget. With less, a worker could not even read a table.
+const MIN_BUDGET: u64 = 48 << 20;
+
+/// Returns the capacity of the memory budget of a worker with these resources. Small work units are not in the budget,
+/// and need only half of their share on average.
+pub(super) fn budget_capacity(idle: &WorkerResources) -> u64 {
+    (idle.memory + u64::from(idle.slots) * NEGLIGIBLE_MEMORY / 2).max(MIN_BUDGET)
+}
 
 /// The resources that a worker advertises, in addition to its [slots](crate::Options::slots).
 #[derive(Debug, Clone, Default)]
@@ -35,6 +44,8 @@ pub struct Resources {
     pub workflows: WorkflowOptions,
     /// The bucket for datasets, batch predictions and files. Without one, they are kept on the db nodes.
     pub storage: Option<Storage>,
+    /// The time for which this worker's audit events are kept. The default is 400 days.
+    pub audit_retention: Option<Duration>,
     /// The provider for single sign-on. It implies [`guarded`](crate::Options::guarded).
     pub identity_provider: Option<IdentityProvider>,
     /// The certificate with which the worker is served, so that its expiry is monitored.

@@ -40,6 +40,8 @@ const NOT_STATE: &[&str] = &[
     "/v1/file-replicas/",
     "/v1/login",
     "/v1/logs",
+    // A restore adds events of its own. The tests of the audit trail cover the others.
+    "/v1/audit",
     "/v1/whoami",
     "/v1/space",
     "/v1/timelines",

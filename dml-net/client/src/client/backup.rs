@@ -6,7 +6,9 @@ use dml_core::{
     ledger::{Key, SavedItem},
 };
 use dml_net_protocol::{
-    backup::{BACKUP, LEDGER, LedgerExport, ListedResource, RECORDS, RestoredRecord, SavedResource},
+    backup::{
+        BACKUP, LEDGER, LedgerExport, ListedResource, RECORDS, RestoredRecord, SEGMENTS, SavedResource,
+    },
     compile_once,
     health::SNAPSHOT_COMPLETED,
     routes::escape,
@@ -34,6 +36,11 @@ impl Client {
     #[doc(hidden)]
     pub async fn record_snapshot(&self) -> Result<(), ClientError> {
         self.send_empty(Method::POST, SNAPSHOT_COMPLETED).await.map(drop)
+    }
+
+    #[doc(hidden)]
+    pub async fn export_segments(&self) -> Result<Vec<Digest>, ClientError> {
+        self.get(SEGMENTS).await
     }
 
     /// Lists all resources of a type.

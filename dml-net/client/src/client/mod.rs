@@ -2,6 +2,7 @@
 
 mod activity;
 mod annotations;
+mod audit;
 mod backup;
 mod batches;
 #[doc(hidden)]

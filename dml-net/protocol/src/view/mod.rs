@@ -3,6 +3,7 @@
 mod activity;
 #[cfg(feature = "compute")]
 mod annotations;
+mod audit;
 mod backlog;
 mod cluster_changes;
 mod deployment;
@@ -59,6 +60,7 @@ pub use crate::compat::view::*;
 pub use activity::{DiskUsage, JobTiming, NodeUsage, Timeline, UnitOutcome, UnitSpan, UsageSample};
 #[cfg(feature = "compute")]
 pub use annotations::{Annotated, Annotations, Collection};
+pub use audit::{AuditEvent, AuditOutcome, AuditQuery};
 pub use backlog::{BacklogQuery, BacklogView, ClassBacklog, SchedulingClass, WorkKind};
 #[doc(hidden)]
 pub use cluster_changes::NodeList;

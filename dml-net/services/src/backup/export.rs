@@ -12,6 +12,7 @@ use dml_net_protocol::{
     routes::parse_digest,
     view::{Page, Paging},
 };
+use dml_net_transport::memory::Reservation;
 use dml_net_worker::audit;
 
 use super::Backup;
@@ -112,6 +113,7 @@ impl Backup<'_> {
                 return Err(not_found());
             }
         }
+        Reservation::of_request().grow_toward(dml_compute::table::CHUNK_BYTES).await?;
         let link = &cx.worker.link;
         match if query.chunk { link.chunk(id, digest).await } else { link.blob(digest).await } {
             Err(LinkError::NoBlob(_)) => Err(not_found()),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dml_core::{
     Body, Digest, ErrorCode, Feature, FeatureLevel, Scope,
     ledger::{Namespace, Operation, SavedItem, Stamp},
+    stream::{MIN_BUCKET_BYTES, Segment},
 };
 use dml_net_protocol::{
     backup::{RecordQuery, RestoredRecord, SavedResource},
@@ -57,7 +58,8 @@ impl Backup<'_> {
         if matches!(body, Body::Token(_) | Body::Revocation(_)) {
             require_authentication(&ledger.cx)?;
         }
-        let content = body.as_dataset().filter(|record| Stamp::of(record).is_some());
+        let is_segment = body.as_dataset().and_then(Segment::of).is_some();
+        let content = body.as_dataset().filter(|record| Stamp::of(record).is_some() && !is_segment);
         if content.is_some() != query.key.is_some() {
             return Err(invalid("content needs a key, and other records have none"));
         }
@@ -68,6 +70,7 @@ impl Backup<'_> {
         let uses_bucket = match &query.key {
             // Models and logs stay on the db nodes.
             Some(key) => matches!(key.namespace(), Namespace::File | Namespace::Task),
+            None if is_segment => body.bytes() >= MIN_BUCKET_BYTES,
             None => matches!(body, Body::Dataset(_) | Body::Job(_)),
         };
         let upload = if uses_bucket { link.begin_upload().await? } else { link.local_upload() };

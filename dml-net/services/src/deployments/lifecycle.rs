@@ -17,6 +17,7 @@ use dml_net_protocol::{
         Percentiles, RolloutFailure, VersionStats,
     },
 };
+use dml_net_worker::audit;
 
 use super::{
     Deployments,
@@ -47,6 +48,7 @@ impl Deployments<'_> {
     ) -> Result<DeploymentView, Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
+        audit::note("model", &new.model);
         let NewDeployment { canary, min_workers, .. } = new;
         let change = |model, selector| DeploymentChange::Deploy { model, selector, canary, min_workers };
         // A request that is bound to fail should not register a model first.

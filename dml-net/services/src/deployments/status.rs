@@ -11,6 +11,7 @@ use dml_net_protocol::{
     problem::Problem,
     serving::{StatusQuery, StatusRequest, StatusResponse},
 };
+use dml_net_worker::audit;
 use tokio::time::{Instant, sleep};
 
 use crate::{Context, ledger::UserLedger};
@@ -36,7 +37,11 @@ pub(crate) fn undeployed(key: &Key, own: &str) -> Problem {
 /// Parses the name of a deployment, a task, a workflow or a run. Those of other owners do not exist, except for an administrator.
 pub(crate) fn own_key(ledger: &UserLedger, namespace: Namespace, name: &str) -> Result<Key, Problem> {
     let key = ledger.key(namespace, name)?;
-    if ledger.may_write(&key) { Ok(key) } else { Err(not_found(&key, ledger.own())) }
+    if !ledger.may_write(&key) {
+        audit::conceal(key.relative_to(ledger.own()));
+        return Err(not_found(&key, ledger.own()));
+    }
+    Ok(key)
 }
 
 /// Returns the text with which the owner `own` refers to a version that the deployment or the task `referrer` uses.

@@ -38,6 +38,12 @@ impl Operation<'_> {
         self
     }
 
+    /// Overrides whether the audit trail treats the operation as a change, which follows from its method and permission.
+    pub(crate) fn audited(mut self, is_change: bool) -> Self {
+        self.route().is_change = is_change;
+        self
+    }
+
     /// Leaves the operation out of the OpenAPI document and the reference.
     pub(crate) fn unlisted(mut self) {
         self.route().description = None;

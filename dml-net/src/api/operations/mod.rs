@@ -28,6 +28,8 @@ pub(super) struct Route {
     pub(super) permission: Permission,
     pub(super) handler: MethodRouter<Services>,
     pub(super) body_limit: usize,
+    /// Set if the audit trail records every request, and not only refusals.
+    pub(super) is_change: bool,
     description: Option<Value>,
 }
 
@@ -103,6 +105,7 @@ impl Operations {
             permission,
             handler,
             body_limit: MAX_BODY_BYTES,
+            is_change: method != "get" && matches!(permission, Permission::Write | Permission::Admin),
             description,
         });
         Operation(self)

@@ -5,11 +5,11 @@ use axum::{
     extract::Path,
     http::{HeaderMap, StatusCode},
 };
-use dml_core::ledger::SavedItem;
+use dml_core::{Digest, ledger::SavedItem};
 use dml_net_protocol::{
     backup::{
         BLOB, LEDGER, LIST, LedgerExport, ListedResource, MAX_ITEM_BYTES, RECORD, RECORDS, RecordQuery,
-        RestoredRecord, SavedResource,
+        RestoredRecord, SEGMENTS, SavedResource,
     },
     health::SNAPSHOT_COMPLETED,
     json::{Json, JsonBody},
@@ -46,6 +46,9 @@ pub(super) fn declare(api: &mut Operations) {
         "One page of results.",
         stored(),
     );
+    api.get(SEGMENTS, Admin, segments, "Lists the segments of the audit trail and other streams")
+        .description("For `dml snapshot`.")
+        .json::<Vec<Digest>>("200", "The IDs of their records.");
     api.path_parameter("record", text(), "The full ID.");
     api.get(RECORD, Read, records, "Exports the records of a resource")
         .description(READS)
@@ -99,6 +102,10 @@ async fn list(
     QueryParams(query): QueryParams<Paging>,
 ) -> Result<PageResponse<ListedResource>, Problem> {
     Ok(PageResponse::new(services.backup().list(&user, &kind, &query).await?, query))
+}
+
+async fn segments(Call(services, user): Call) -> JsonResult<Vec<Digest>> {
+    services.backup().segments(&user).await.map(Json)
 }
 
 async fn records(

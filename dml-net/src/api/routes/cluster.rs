@@ -93,6 +93,7 @@ pub(super) fn declare(api: &mut Operations) {
         )
         .json::<Page<LogLine>>("200", "The log entries.");
     api.post(LOG_SEARCH, Admin, search_logs, "Searches the logs of all nodes")
+        .audited(false)
         .body_limit(MAX_QUERY_BYTES)
         .description(
             "Requires an administrator if the cluster uses authentication. To follow the logs, repeat the \

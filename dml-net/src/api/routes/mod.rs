@@ -1,6 +1,7 @@
 //! The operations of the API. Each file declares a group of them, and contains their handlers.
 
 mod annotations;
+mod audit;
 mod backup;
 mod cluster;
 mod cluster_changes;
@@ -45,6 +46,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Backup", backup::declare);
     api.group("Tokens", tokens::declare);
     api.group("Sign-in", login::declare);
+    api.group("Audit trail", audit::declare);
     api.group("Cluster", cluster::declare);
     api.group("Cluster", cluster_changes::declare);
     api.get("/openapi.json", Read, document, "Describes the API").unlisted();

@@ -109,6 +109,7 @@ fn declare_model_files(api: &mut Operations) {
     });
     let predicted = api.json_body::<OnlinePredictions>();
     api.post("/v1/model-files/predict", Write, model_file::predict, "Predicts rows with a model file")
+        .audited(false)
         .body_limit(model_file::MAX_FORM_BYTES)
         .description(
             "The form has a native model file in `model`, and a body of `POST /v1/models/{id}/predict` with its \

@@ -36,6 +36,7 @@ pub(super) fn declare(api: &mut Operations) {
 
 fn declare_definitions(api: &mut Operations) {
     api.post("/v1/workflow-checks", Write, check, "Checks a definition without storing it")
+        .audited(false)
         .json_request::<NewWorkflow>()
         .json::<WorkflowCheck>("200", "The errors, or the structure of a valid definition.");
     api.get("/v1/workflow-schema", Read, schema, "Returns the JSON Schema of definitions")

@@ -14,7 +14,7 @@ mod stream;
 
 use std::{
     convert::Infallible,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -22,6 +22,8 @@ use std::{
 use axum::{
     Extension, Router,
     body::{Body, HttpBody},
+    extract::ConnectInfo,
+    http::request::Parts,
     response::{IntoResponse, Response},
 };
 use dml_core::ErrorCode;
@@ -179,7 +181,7 @@ impl Server {
 
     /// Places the server behind a reverse proxy or a load balancer.
     pub fn behind(self, proxy: ProxyOptions) -> ProxiedServer {
-        ProxiedServer { server: self, proxy }
+        ProxiedServer { server: self, proxy, on_refusal: None }
     }
 }
 
@@ -187,9 +189,19 @@ impl Server {
 pub struct ProxiedServer {
     server: Server,
     proxy: ProxyOptions,
+    on_refusal: Option<RefusalObserver>,
 }
 
+/// Observes the requests that are refused for their origin or host, which never reach the router.
+#[doc(hidden)]
+pub type RefusalObserver = Box<dyn Fn(&Parts, &Problem) + Send + Sync>;
+
 impl ProxiedServer {
+    #[doc(hidden)]
+    pub fn on_refusal(self, observer: RefusalObserver) -> Self {
+        Self { on_refusal: Some(observer), ..self }
+    }
+
     /// Serves a router until `end` completes, then drains the requests in progress.
     pub async fn serve(self, listener: TcpListener, router: Router, end: impl Future<Output = ()>) {
         let limits = &self.server.limits;
@@ -255,7 +267,10 @@ impl ProxiedServer {
     ) {
         let _ = stream.set_nodelay(true);
         let Ok(to) = stream.local_addr().map(|address| address.ip()) else { return };
-        let Some(tls) = self.server.tls.clone() else { return self.http(stream, to, router, shutdown).await };
+        let Ok(from) = stream.peer_addr() else { return };
+        let Some(tls) = self.server.tls.clone() else {
+            return self.http(stream, from, to, router, shutdown).await;
+        };
         let deadline = Instant::now() + self.server.limits.head;
         let mut first = [0];
         if let Ok(Ok(1)) = timeout_at(deadline, stream.peek(&mut first)).await
@@ -268,7 +283,7 @@ impl ProxiedServer {
         match timeout_at(deadline, TlsAcceptor::from(tls).accept(stream)).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::of(stream.get_ref().1);
-                self.http(stream, to, router.layer(Extension(caller)), shutdown).await;
+                self.http(stream, from, to, router.layer(Extension(caller)), shutdown).await;
             }
             Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
             Err(_) => tracing::debug!("TLS handshake timed out"),
@@ -278,6 +293,7 @@ impl ProxiedServer {
     async fn http<S>(
         self: Arc<Self>,
         stream: S,
+        from: SocketAddr,
         to: IpAddr,
         router: Router,
         mut shutdown: watch::Receiver<()>,
@@ -288,7 +304,8 @@ impl ProxiedServer {
         let activity = ReadActivity::default();
         let stream = TimedStream::new(stream, limits.unread, activity.clone());
         let unread = UnreadBody::default();
-        let service = service_fn(|request: Request<Incoming>| {
+        let service = service_fn(|mut request: Request<Incoming>| {
+            request.extensions_mut().insert(ConnectInfo(from));
             let shared = self.clone();
             let router = router.clone();
             let unread = unread.clone();
@@ -358,7 +375,12 @@ impl ProxiedServer {
         let is_rebindable = origin::is_rebindable(to, self.server.tls.is_some());
         let allowed_origin = match origin::check(&self.server.origins, &head, is_rebindable) {
             Ok(allowed_origin) => allowed_origin,
-            Err(problem) => return rejection(problem),
+            Err(problem) => {
+                if let Some(observer) = &self.on_refusal {
+                    observer(&head, &problem);
+                }
+                return rejection(problem);
+            }
         };
         if let Some(preflight) =
             allowed_origin.and_then(|allowed_origin| allowed_origin.preflight_response(&head))
