@@ -338,11 +338,15 @@ fn scaling_up_replicates_existing_data() {
     }
     (0..5).for_each(|n| read_back(worker, n).unwrap());
     for other in ["db-2", "db-3"] {
-        let blobs = blobs_in(&data.join(other));
-        assert!(
-            !blobs.is_empty() && blobs == blobs_in(&data),
-            "{other} and the first node have different blobs"
-        );
+        // The audit trail's replicas may still be on their way.
+        until(TIMEOUT, &format!("{other} has the blobs of the first node"), || {
+            let blobs = blobs_in(&data.join(other));
+            if !blobs.is_empty() && blobs == blobs_in(&data) {
+                Ok(())
+            } else {
+                Err(format!("it has {blobs:?}"))
+            }
+        });
     }
 }
 

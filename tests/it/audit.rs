@@ -205,13 +205,14 @@ async fn the_trail_outlives_its_worker_and_is_restored_once() {
     let link = Link::new([Peer::router(original.dbs()[0].router())]);
     let worker = Worker::new(link, Engine::new(Registry::default()), Default::default());
     let client = Client::new([Peer::router(worker.router())]);
-    upload(&client, "t", b"a,b\n1,2\n".to_vec()).await;
+    let id = upload(&client, "t", b"a,b\n1,2\n".to_vec()).await.id;
     worker.stop(Duration::ZERO).await;
     assert_eq!(events(&original.client(), json!({})).await.len(), 1);
     // A server finishes its requests after its worker has stopped.
-    client.delete(RecordKind::Dataset, "t").await.unwrap();
+    client.delete(RecordKind::Dataset, &id.to_string()).await.unwrap();
     let expected = events(&original.client(), json!({})).await;
     assert_eq!(expected.len(), 2);
+    assert_eq!(expected[1].details["name"], "t");
 
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());

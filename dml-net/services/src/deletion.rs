@@ -13,7 +13,7 @@ use dml_net_worker::audit;
 
 use crate::{
     Requester, Services,
-    lookup::{db_request, fetch_family, resolve_id, without_owner},
+    lookup::{db_request, fetch_family, fetch_record, resolve_id, without_owner},
 };
 
 #[compile_once]
@@ -31,6 +31,13 @@ impl Services {
         audit::note("id", id);
         let name = name.or_else(|| (!id.to_string().starts_with(id_or_name)).then(|| id_or_name.into()));
         let name = name.map(|name| without_owner(&name).to_owned());
+        // A search of the audit trail by name must also find a deletion by ID.
+        if name.is_none()
+            && let Ok(record) = fetch_record(&cx, id).await
+            && let Some(latest) = record.names.latest()
+        {
+            audit::note("name", latest);
+        }
         let Response::Found(id) = db_request(&cx, Request::Delete { id, name }).await? else {
             return Ok(None);
         };

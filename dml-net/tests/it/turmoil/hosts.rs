@@ -192,6 +192,16 @@ impl Machine {
         records
     }
 
+    /// Like [`Self::records`], without tombstones and the audit trail.
+    pub(crate) fn user_records(&self) -> Vec<(Digest, Vec<u8>)> {
+        let mut records = self.records();
+        records.retain(|(_, bytes)| {
+            let body = dml_core::Record::from_bytes(bytes).expect("stored records are valid").body;
+            body.is_some_and(|body| body.as_dataset().and_then(dml_core::stream::Segment::of).is_none())
+        });
+        records
+    }
+
     /// Returns the blobs that the node's records reference but its store lacks.
     pub(crate) fn missing_blobs(&self) -> Vec<Digest> {
         let record = |bytes: &[u8]| Record::from_bytes(bytes).expect("stored records are valid");

@@ -80,7 +80,7 @@ fn a_db_dies(seed: u64) {
     cluster.await_membership();
     let trained = cluster.start(train(client(1)));
     let victim = seed as usize % 3;
-    cluster.run_until("the training has started", |dbs| dbs.iter().all(|db| db.records().len() > 2));
+    cluster.run_until("the training has started", |dbs| dbs.iter().all(|db| db.user_records().len() > 2));
     // Cut the power during a write.
     cluster.dbs[victim].disk().cut_power_after(1 + cluster.draw(0, 80));
     cluster

@@ -15,7 +15,7 @@ fn contents(machine: &Machine) -> BTreeSet<Digest> {
         let body = Record::from_bytes(bytes).expect("stored records are valid").body;
         body.and_then(|body| Stamp::of(&body.into_dataset()?)).is_some()
     };
-    machine.records().into_iter().filter(|(_, bytes)| is_content(bytes)).map(|(id, _)| id).collect()
+    machine.user_records().into_iter().filter(|(_, bytes)| is_content(bytes)).map(|(id, _)| id).collect()
 }
 
 #[test]
