@@ -41,6 +41,11 @@ impl CliError {
         Self { code, message: message.into(), hint: None, problem: None }
     }
 
+    /// Returns the time after which to try again, if a worker was only busy.
+    pub(crate) fn retry_after(&self) -> Option<std::time::Duration> {
+        self.problem.as_ref()?.retry_after()
+    }
+
     /// Creates a general error.
     pub(crate) fn failed(message: impl Into<String>) -> Self {
         Self::new(FAILED, message)

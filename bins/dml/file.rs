@@ -24,7 +24,7 @@ pub(crate) async fn run(session: &Session<'_>, command: FileCommand) -> Result<(
     let client = &session.client;
     match command {
         FileCommand::Put { local, name, expect } => {
-            let send = async |chunks| client.upload_file(&name, chunks, expect).await;
+            let send = |chunks| client.upload_file(&name, chunks, expect);
             let stored = match local.as_str() {
                 "-" => transfer::upload(console, "stdin", Box::new(stdin()), None, send).await?,
                 path => transfer::upload_file(console, Path::new(path), send).await?,

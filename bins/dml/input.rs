@@ -15,7 +15,7 @@ use dml_compute::table::{OutputFormat, TableError, pack_directory};
 use dml_core::ledger::Reference;
 use dml_net::{
     Problem,
-    client::FILE_PREFIX,
+    client::{FILE_PREFIX, busy::BusyRetries},
     protocol::format::{MAX_NAME_LEN, is_name_char},
     protocol::remedies::Interface,
     transport::source::TableUrl,
@@ -120,9 +120,17 @@ async fn send(
         let _spinner = progress::spinner(session.console, format!("reading {name}"));
         session.client.import_file(name, options).await.map_err(CliError::from)
     } else {
-        let (input, size) = open(session.console, file, &options.read)?;
-        let send = async |chunks| session.client.create_dataset(options, media_type, chunks).await;
-        transfer::upload(session.console, display_name(file), input, size, send).await
+        let mut retries = BusyRetries::default();
+        loop {
+            let (input, size) = open(session.console, file, &options.read)?;
+            let send = |chunks| session.client.create_dataset(options, media_type, chunks);
+            let uploaded = transfer::upload(session.console, display_name(file), input, size, send).await;
+            // A pipe has no size, and cannot be read again.
+            let delay = size.and(uploaded.as_ref().err()).and_then(CliError::retry_after);
+            if !retries.wait(delay).await {
+                break uploaded;
+            }
+        }
     };
     let dataset = uploaded.map_err(|error| error.with_input_name(display_name(file)))?;
     announce(session, &dataset);

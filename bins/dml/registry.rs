@@ -183,9 +183,9 @@ pub(crate) async fn register_file(
     new: &NewModelVersion,
     declaration: &DeclarationArgs,
 ) -> Result<NamedVersion, CliError> {
-    let suffix = declaration_suffix(&new.model, declaration)?.map(|suffix| Ok(Bytes::from(suffix)));
-    let send = async |chunks: transfer::Chunks| {
-        session.client.register_file(name, new, chunks.chain(stream::iter(suffix))).await
+    let suffix = declaration_suffix(&new.model, declaration)?.map(Bytes::from);
+    let send = |chunks: transfer::Chunks| {
+        session.client.register_file(name, new, chunks.chain(stream::iter(suffix.clone().map(Ok))))
     };
     transfer::upload_file(session.console, Path::new(&new.model), send).await
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dml_core::{Digest, id::Digester};
 use dml_net::{
     ClientError,
-    client::{Body, UploadChunk},
+    client::{Body, UploadChunk, busy::BusyRetries},
 };
 use futures_util::{
     StreamExt,
@@ -31,12 +31,12 @@ const BUFFERED_CHUNKS: usize = 4;
 pub(crate) type Chunks = BoxStream<'static, UploadChunk>;
 
 /// Passes `input`, which has `size` bytes if that is known, to `send`.
-pub(crate) async fn upload<T>(
+pub(crate) async fn upload<T, F: Future<Output = Result<T, ClientError>>>(
     console: &Console,
     name: &str,
     input: Box<dyn Read + Send>,
     size: Option<u64>,
-    send: impl AsyncFnOnce(Chunks) -> Result<T, ClientError>,
+    send: impl FnOnce(Chunks) -> F,
 ) -> Result<T, CliError> {
     let bar = progress::upload(console, name);
     if let Some(size) = size {
@@ -52,26 +52,28 @@ pub(crate) async fn upload<T>(
     Ok(uploaded?)
 }
 
-/// Like [`upload`], for a local file.
-pub(crate) async fn upload_file<T>(
+/// Like [`upload`], for a local file. It is sent again while the worker is busy.
+pub(crate) async fn upload_file<T, F: Future<Output = Result<T, ClientError>>>(
     console: &Console,
     path: &Path,
-    send: impl AsyncFnOnce(Chunks) -> Result<T, ClientError>,
+    send: impl Fn(Chunks) -> F,
 ) -> Result<T, CliError> {
-    let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
-    let (metadata, file) = opened.map_err(|error| CliError::file(path, &error))?;
-    if metadata.is_dir() {
-        return Err(CliError::usage(format!("{} is a directory", path.display()))
-            .hint("archive it first, or store its files one by one"));
+    let mut retries = BusyRetries::default();
+    loop {
+        let opened = File::open(path).and_then(|file| Ok((file.metadata()?, file)));
+        let (metadata, file) = opened.map_err(|error| CliError::file(path, &error))?;
+        if metadata.is_dir() {
+            return Err(CliError::usage(format!("{} is a directory", path.display()))
+                .hint("archive it first, or store its files one by one"));
+        }
+        let size = metadata.is_file().then_some(metadata.len());
+        let uploaded = upload(console, &path.to_string_lossy(), Box::new(file), size, &send).await;
+        // A pipe has no size, and cannot be read again.
+        let delay = size.and(uploaded.as_ref().err()).and_then(CliError::retry_after);
+        if !retries.wait(delay).await {
+            return uploaded;
+        }
     }
-    upload(
-        console,
-        &path.to_string_lossy(),
-        Box::new(file),
-        metadata.is_file().then_some(metadata.len()),
-        send,
-    )
-    .await
 }
 
 /// Writes a response body of `size` bytes to `out`, and fails unless it has this digest.

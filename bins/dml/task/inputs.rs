@@ -82,7 +82,8 @@ async fn store_one(
     let stored = match input {
         Input::Stored(reference) => return Ok((reference.clone(), false)),
         Input::Stdin => {
-            let send = async |chunks| client.upload_file(&format!("{FOLDER}stdin"), chunks, None).await;
+            let name = format!("{FOLDER}stdin");
+            let send = |chunks| client.upload_file(&name, chunks, None);
             transfer::upload(console, "stdin", Box::new(stdin()), None, send).await?
         }
         Input::Local(path) => {
@@ -90,8 +91,7 @@ async fn store_one(
             if let Some(version) = unchanged_version(session, &name, path).await? {
                 return Ok((format!("{name}@{version}"), false));
             }
-            transfer::upload_file(console, path, async |chunks| client.upload_file(&name, chunks, None).await)
-                .await?
+            transfer::upload_file(console, path, |chunks| client.upload_file(&name, chunks, None)).await?
         }
     };
     Ok((format!("{}@{}", stored.name, stored.version), true))

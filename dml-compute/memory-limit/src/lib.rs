@@ -1,6 +1,8 @@
-//! Detection of the total memory available to the process. Db nodes need it without the rest of `dml-compute`.
+//! The memory that the process may use, and its measurement. Db nodes need this without the rest of `dml-compute`.
 
 mod cgroup;
+pub mod child;
+pub mod meter;
 
 use std::path::Path;
 

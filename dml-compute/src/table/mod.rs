@@ -39,6 +39,7 @@ mod error;
 mod expansion;
 mod export;
 mod feather;
+mod footprint;
 mod format;
 mod formats;
 mod identifier;

@@ -27,6 +27,9 @@ use crate::{
 /// The number of chunks that one transfer has in flight.
 const CHUNKS_IN_FLIGHT: usize = 2;
 
+/// The memory of one transfer.
+pub(crate) const TRANSFER_BYTES: u64 = ((CHUNKS_IN_FLIGHT + 1) * CONTENT_CHUNK_BYTES) as u64;
+
 /// The maximum size of a file. The record that lists its chunks then takes 26 MiB.
 const MAX_FILE_BYTES: u64 = 1 << 40;
 
@@ -85,6 +88,7 @@ impl<'a> ContentWriter<'a> {
             self.check_quota(length).await?;
         }
         let permit = self.ledger.cx.upload_permits.acquire().await?;
+        permit.memory.grow_to(content.length.unwrap_or(u64::MAX).min(TRANSFER_BYTES)).await?;
         self.upload(permit.preemptible(content.bytes)).await
     }
 

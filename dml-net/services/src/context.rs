@@ -20,9 +20,10 @@ pub struct Services(Arc<SharedState>);
 impl Services {
     /// Creates the services, with empty caches.
     pub fn new(worker: Arc<WorkerState>) -> Self {
+        let upload_permits = UploadPermits::new(worker.memory.clone());
         Self(Arc::new(SharedState {
             worker,
-            upload_permits: UploadPermits::default(),
+            upload_permits,
             credentials: CredentialCache::default(),
             encoded_lengths: EncodedLengthCache::default(),
             idempotency: IdempotencyCache::default(),

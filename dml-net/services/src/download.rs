@@ -13,7 +13,10 @@ use bytes::Bytes;
 use dml_compute::table::{self, OutputFormat, TableWriter};
 use dml_core::Digest;
 use dml_net_protocol::{problem::Problem, view::DownloadOptions};
-use dml_net_transport::gzip::parts::{self, Checksum, Part};
+use dml_net_transport::{
+    gzip::parts::{self, Checksum, Part},
+    memory::Reservation,
+};
 use dml_net_worker::{ChunkOwner, WorkerState};
 use futures_util::{
     Stream, StreamExt, TryStreamExt,
@@ -91,9 +94,10 @@ impl Layout {
 }
 
 impl TableDownload {
-    /// Creates the download of `table`, whose rows `version` identifies.
-    pub(super) fn new(cx: Context, version: impl std::fmt::Display, table: StoredTable) -> Self {
-        Self { cx, tag: format!("{version}-{}", table.encoding_tag()), table: Arc::new(table) }
+    /// Creates the download of `table`, whose rows `version` identifies, and reserves memory for it.
+    pub(super) async fn new(cx: Context, version: String, table: StoredTable) -> Result<Self, Problem> {
+        Reservation::of_request().grow_toward(table.working_bytes(&cx.worker).await).await?;
+        Ok(Self { cx, tag: format!("{version}-{}", table.encoding_tag()), table: Arc::new(table) })
     }
 
     /// Returns the format of the bytes.
@@ -131,6 +135,25 @@ impl TableDownload {
 }
 
 impl StoredTable {
+    /// Estimates the memory for the chunks that are being encoded and sent.
+    async fn working_bytes(&self, worker: &WorkerState) -> u64 {
+        /// The usual size of a full chunk. The sizes of a prediction's chunks are not recorded.
+        const FULL_CHUNK_BYTES: u64 = (table::CHUNK_CELLS * size_of::<f64>()) as u64;
+        let dataset = match self.owner {
+            ChunkOwner::Dataset(id) => worker.dataset(id).await.ok(),
+            ChunkOwner::Prediction(_) => None,
+        };
+        let largest = dataset.and_then(|dataset| dataset.chunks.iter().map(|chunk| chunk.bytes).max());
+        let copies = if self.format == OutputFormat::Arrow || self.format.has_footer_index() {
+            2
+        } else if matches!(self.format, OutputFormat::Json | OutputFormat::NdJson) {
+            8
+        } else {
+            5
+        };
+        copies * largest.unwrap_or(FULL_CHUNK_BYTES) * (1 + self.chunks.len().min(ENCODE_CONCURRENCY) as u64)
+    }
+
     /// Returns the part of an ETag that identifies the encoding.
     fn encoding_tag(&self) -> String {
         let format = self.format.name();

@@ -11,11 +11,12 @@ use dml_net_protocol::{
     problem::Problem,
     view::{FileQuery, FileReplicas, FileView, HolderView, NameQuery, NamedVersion, Page, StoredFile},
 };
+use dml_net_transport::memory::Reservation;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use crate::{
     Context, Requester, Services,
-    content::{ContentReader, ContentUpload, ContentWriter},
+    content::{ContentReader, ContentUpload, ContentWriter, TRANSFER_BYTES},
     idempotency::IdempotencyKey,
     ledger::UserLedger,
     lookup::{FETCH_CONCURRENCY, db_request, unexpected_response},
@@ -88,6 +89,7 @@ impl Files<'_> {
         let ledger = self.0.ledger(user, Scope::Read)?.stale_if(query.stale);
         let item = select(&ledger, name, &query).await?;
         let reader = ContentReader::open(&ledger.cx, &item).await?;
+        Reservation::of_request().grow_toward(reader.content.bytes.min(TRANSFER_BYTES)).await?;
         let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
         Ok(FileDownload { name: file_name.into(), version: item.version.number, reader })
     }

@@ -1,7 +1,8 @@
 //! Limits concurrent uploads, each of which takes a thread and some memory.
 //!
 //! While an upload waits for a permit, the slowest of the stalled uploads is preempted. A client that
-//! trickles bytes into every slot therefore cannot lock others out.
+//! trickles bytes into every slot therefore cannot lock others out. A stalled upload that holds much memory also gives
+//! way, once others have been refused memory.
 
 use std::{
     pin::pin,
@@ -12,17 +13,27 @@ use std::{
 use bytes::Bytes;
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
-use dml_net_transport::server::is_too_slow;
+use dml_net_transport::{
+    memory::{MemoryBudget, MemoryUse, Reservation},
+    server::is_too_slow,
+};
 use futures_util::{StreamExt, stream};
 use tokio::{
+    runtime::Handle,
     sync::{Notify, OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::byte_stream::ByteStream;
 
 /// Maximum number of concurrent uploads per worker.
 const MAX_UPLOADS: usize = 32;
+
+/// The memory for receiving a table. Its reader announces the rest.
+const RECEIVING_BYTES: u64 = 4 << 20;
+
+/// The budget per permit, so that uploads that wait for more memory leave most of it to those that run.
+const BUDGET_PER_UPLOAD: u64 = 24 << 20;
 
 /// Maximum time that an upload waits for a permit.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -37,24 +48,25 @@ const DECAY_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// A worker's pool of upload permits.
 pub(crate) struct UploadPermits {
+    budget: MemoryBudget,
     free: Arc<Semaphore>,
     active: Arc<Mutex<Vec<Arc<UploadMeter>>>>,
-}
-
-impl Default for UploadPermits {
-    fn default() -> Self {
-        Self { free: Arc::new(Semaphore::new(MAX_UPLOADS)), active: Arc::default() }
-    }
 }
 
 /// Permission to run one upload. Released on drop.
 pub(crate) struct UploadPermit {
     meter: Arc<UploadMeter>,
     active: Arc<Mutex<Vec<Arc<UploadMeter>>>>,
+    pub(crate) memory: Reservation,
     _permit: OwnedSemaphorePermit,
 }
 
 impl UploadPermits {
+    pub(crate) fn new(budget: MemoryBudget) -> Self {
+        let permits = (budget.capacity() / BUDGET_PER_UPLOAD).clamp(2, MAX_UPLOADS as u64) as usize;
+        Self { budget, free: Arc::new(Semaphore::new(permits)), active: Arc::default() }
+    }
+
     /// Waits for a permit, preempting slow uploads in the meantime. Fails after [`ACQUIRE_TIMEOUT`].
     pub(crate) async fn acquire(&self) -> Result<UploadPermit, Problem> {
         let start = Instant::now();
@@ -63,10 +75,12 @@ impl UploadPermits {
             tokio::select! {
                 permit = &mut free => {
                     let permit = permit.map_err(|closed| Problem::internal(closed.to_string()))?;
+                    let memory = self.budget.reservation(MemoryUse::Upload);
+                    memory.grow_to(RECEIVING_BYTES).await?;
                     let meter = Arc::<UploadMeter>::default();
                     let active = self.active.clone();
                     lock(&active).push(meter.clone());
-                    return Ok(UploadPermit { meter, active, _permit: permit });
+                    return Ok(UploadPermit { meter, active, memory, _permit: permit });
                 }
                 () = sleep(PREEMPT_INTERVAL) => {}
             }
@@ -83,11 +97,17 @@ impl UploadPermits {
 }
 
 impl UploadPermit {
+    /// Reads a table on this thread, which blocks whenever the reader has to wait for memory.
+    pub(crate) fn read_table<T>(self, read: impl FnOnce() -> T) -> T {
+        self.memory.metered(RECEIVING_BYTES, Some(Handle::current()), read)
+    }
+
     /// Wraps the upload's bytes so that they fail if it is preempted.
     pub(crate) fn preemptible(&self, chunks: ByteStream) -> ByteStream {
-        let metered = stream::unfold((chunks, self.meter.clone()), |(mut chunks, meter)| async move {
-            let chunk = meter.next(&mut chunks).await?;
-            Some((chunk, (chunks, meter)))
+        let state = (chunks, self.meter.clone(), self.memory.clone());
+        let metered = stream::unfold(state, |(mut chunks, meter, memory)| async move {
+            let chunk = meter.next(&mut chunks, &memory).await?;
+            Some((chunk, (chunks, meter, memory)))
         });
         metered.fuse().boxed()
     }
@@ -95,6 +115,8 @@ impl UploadPermit {
 
 impl Drop for UploadPermit {
     fn drop(&mut self) {
+        // The stream of bytes may outlive the upload.
+        self.memory.set(0);
         lock(&self.active).retain(|meter| !Arc::ptr_eq(meter, &self.meter));
     }
 }
@@ -115,11 +137,21 @@ struct UploadCounters {
 }
 
 impl UploadMeter {
-    async fn next(&self, chunks: &mut ByteStream) -> Option<Result<Bytes, Problem>> {
+    async fn next(&self, chunks: &mut ByteStream, memory: &Reservation) -> Option<Result<Bytes, Problem>> {
         lock(&self.counters).waiting_since = Some(Instant::now());
-        let chunk = tokio::select! {
-            chunk = chunks.next() => chunk,
-            () = self.preempt.notified() => return Some(Err(preempted())),
+        let chunk = loop {
+            let refusals = memory.budget().refusals();
+            let chunk = tokio::select! {
+                chunk = timeout(PREEMPT_INTERVAL, chunks.next()) => chunk,
+                () = self.preempt.notified() => return Some(Err(preempted())),
+            };
+            let is_in_the_way = memory.budget().refusals() > refusals && memory.bytes() > BUDGET_PER_UPLOAD;
+            if is_in_the_way && self.speed_if_preemptible().is_some() {
+                return Some(Err(preempted()));
+            }
+            if let Ok(chunk) = chunk {
+                break chunk;
+            }
         };
         let mut counters = lock(&self.counters);
         let waited = counters.waiting_since.take().map_or(Duration::ZERO, |since| since.elapsed());
@@ -147,9 +179,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn too_many_uploads() -> Problem {
-    let detail = format!(
-        "this worker is at its limit of {MAX_UPLOADS} concurrent uploads: retry, or use another worker"
-    );
+    let detail = "this worker is at its limit of concurrent uploads: retry, or use another worker";
     Problem::of(ErrorCode::TooManyUploads, detail)
 }
 
@@ -165,7 +195,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn permits_are_limited_and_waiting_times_out() {
-        let permits = UploadPermits::default();
+        let permits = UploadPermits::new(MemoryBudget::new(1 << 30));
         let mut active = Vec::new();
         for _ in 0..MAX_UPLOADS {
             active.push(permits.acquire().await.ok().unwrap());

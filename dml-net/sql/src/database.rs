@@ -202,7 +202,7 @@ impl Database {
             // Other queries share the memory, so a retry may succeed.
             Some(SqliteCode::OutOfMemory) => Problem::unavailable(format!(
                 "the queries in this process need more than {} of memory: compute fewer or shorter strings",
-                size(MAX_HEAP_BYTES)
+                size(*MAX_HEAP_BYTES)
             )),
             Some(SqliteCode::CannotOpen | SqliteCode::SystemIoFailure) => Problem::unavailable(format!(
                 "cannot write a temporary file for the query ({error}): set TMPDIR to a writable directory"
@@ -243,8 +243,9 @@ fn connect(
     // The empty path selects a temporary database. Its one transaction is never committed.
     let mut connection = Connection::open("")?;
     connection.execute_batch(&format!(
-        "pragma hard_heap_limit = {MAX_HEAP_BYTES}; pragma page_size = {PAGE_BYTES}; pragma cache_size = {};
+        "pragma hard_heap_limit = {}; pragma page_size = {PAGE_BYTES}; pragma cache_size = {};
          pragma max_page_count = {}; pragma journal_mode = off; pragma temp_store = file; begin",
+        *MAX_HEAP_BYTES,
         CACHE_BYTES / PAGE_BYTES,
         (limits.disk / PAGE_BYTES).clamp(1, i32::MAX as u64),
     ))?;

@@ -11,6 +11,7 @@ mod quantiles;
 mod selection;
 mod text;
 
+use dml_memory_limit::meter::Purpose;
 use rusqlite::{
     Connection,
     functions::{Context, FunctionFlags},
@@ -53,7 +54,7 @@ pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::R
     math::register(connection)?;
     dates::register_parts(connection)?;
     // Frames are recorded in case they slide, which must not take the memory that quantiles need.
-    let frames = Budget::new(fold::MAX_FRAME_BYTES);
+    let frames = Budget::new(fold::MAX_FRAME_BYTES, Purpose::Computation);
     moments::register(connection, &frames)?;
     selection::register(connection, &frames)?;
     quantiles::register(connection)

@@ -11,6 +11,8 @@ pub mod external;
 pub mod gzip;
 pub mod handshake;
 pub mod identity;
+#[doc(hidden)]
+pub mod memory;
 pub mod oidc;
 pub mod peer;
 #[doc(hidden)]

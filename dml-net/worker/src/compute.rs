@@ -58,6 +58,7 @@ pub(super) async fn compute(
     assignment: Assignment,
     permit: &UnitPermit,
 ) -> Result<UnitReport, UnitError> {
+    let _memory = permit.reserve_memory().await?;
     let Assignment { lease, spec, progress, lost, .. } = assignment;
     let spec = Arc::new(spec);
     let state = match progress.state {

@@ -6,6 +6,7 @@ use dml_core::{
 };
 use dml_net_client::link::LinkError;
 use dml_net_protocol::compile_once;
+use dml_net_transport::memory::Reservation;
 
 use crate::{WorkerState, compute::UnitError};
 
@@ -58,7 +59,10 @@ impl WorkerState {
         } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
             body.as_job().map(|job| &job.spec)
         {
-            requirements.set_estimate(role, estimator.predict(&self.blob(*model).await?).max(floor(*plan)));
+            let file = self.blob(*model).await?;
+            // The estimator parses the file and the members of an ensemble.
+            Reservation::of_request().grow_toward(3 * file.len() as u64).await?;
+            requirements.set_estimate(role, estimator.predict(&file).max(floor(*plan)));
         }
         Ok(requirements)
     }

@@ -14,16 +14,16 @@ use std::{
     time::Duration,
 };
 
-use dml_compute::Engine;
 use dml_core::{
     Digest, WorkerResources,
     lease::{Lease, Slot},
     node::{Extension, JobClass, Preemption},
     resources::OwnerLoad,
 };
+use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
 use tokio::{sync::watch, time::Instant};
 
-use crate::interrupt::Interrupt;
+use crate::{compute::UnitError, interrupt::Interrupt};
 
 /// The interval at which work units of equal priority take turns.
 const TIME_SLICE: Duration = Duration::from_millis(250);
@@ -48,7 +48,7 @@ const SUSPENSION_FACTOR: u32 = 4;
 pub struct SlotTable {
     /// The worker's resources when it has no work.
     idle: WorkerResources,
-    engine: Arc<Engine>,
+    budget: MemoryBudget,
     state: Mutex<SlotState>,
     /// Set while there is any work unit.
     has_units: watch::Sender<bool>,
@@ -97,14 +97,14 @@ pub(super) struct UnitPermit {
 }
 
 impl SlotTable {
-    pub(super) fn new(idle: WorkerResources, engine: Arc<Engine>) -> Self {
+    pub(super) fn new(idle: WorkerResources, budget: MemoryBudget) -> Self {
         let state = SlotState {
             units: BTreeMap::new(),
             service: BTreeMap::new(),
             owner_service: BTreeMap::new(),
             charged_at: Instant::now(),
         };
-        Self { idle, engine, state: Mutex::new(state), has_units: watch::Sender::new(false) }
+        Self { idle, budget, state: Mutex::new(state), has_units: watch::Sender::new(false) }
     }
 
     /// Returns the worker's resources and their current use.
@@ -119,6 +119,9 @@ impl SlotTable {
 
     fn resources_with<'a>(&self, units: impl Iterator<Item = &'a ActiveUnit>) -> WorkerResources {
         let mut resources = self.idle.clone();
+        // Deployed models keep their memory. Requests and steps end, so a work unit waits here for theirs.
+        resources.memory = resources.memory.min(self.budget.ceiling(MemoryUse::Work));
+        resources.free_memory = resources.memory;
         for unit in units {
             let needs = &unit.class.requirements;
             resources.free_memory = resources.free_memory.saturating_sub(needs.memory);
@@ -186,8 +189,6 @@ impl SlotTable {
 
     fn on_changed(&self, state: &mut SlotState) {
         state.choose_running(self.idle.slots);
-        let free_memory = self.resources_with(state.units.values()).free_memory;
-        self.engine.limit_cache(usize::try_from(free_memory).unwrap_or(usize::MAX));
         let has_units = !state.units.is_empty();
         self.has_units.send_if_modified(|had_units| std::mem::replace(had_units, has_units) != has_units);
     }
@@ -358,6 +359,23 @@ impl SlotState {
 }
 
 impl UnitPermit {
+    /// Waits for the work unit's memory, unless it is cancelled first.
+    pub(super) async fn reserve_memory(&self) -> Result<Reservation, UnitError> {
+        let bytes = self.table.lock().units[&self.slot].class.requirements.memory;
+        let memory = self.table.budget.reservation(MemoryUse::Work);
+        let cancelled = async {
+            while self.interrupt.check_cancelled().is_ok() {
+                tokio::time::sleep(TIME_SLICE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            grown = memory.grow_to(bytes) => grown.map_err(|problem| UnitError::Transient(problem.detail))?,
+            () = cancelled => return Err(UnitError::Cancelled),
+        }
+        Ok(memory)
+    }
+
     /// Returns the latest lease on the work unit.
     pub(super) fn lease(&self) -> Lease {
         self.table.lock().units[&self.slot].lease
@@ -393,7 +411,6 @@ impl Drop for UnitPermit {
 
 #[cfg(test)]
 mod tests {
-    use dml_compute::Registry;
     use dml_core::lease::WorkUnit;
     use tokio::time::sleep;
 
@@ -404,7 +421,7 @@ mod tests {
         idle.slots = slots;
         idle.memory = 100;
         idle.free_memory = 100;
-        let table = Arc::new(SlotTable::new(idle, Arc::new(Engine::new(Registry::empty()))));
+        let table = Arc::new(SlotTable::new(idle, MemoryBudget::new(100)));
         let rotating = table.clone();
         tokio::spawn(async move { rotating.rotate().await });
         table
@@ -553,6 +570,20 @@ mod tests {
         assert_eq!((free_memory(None), free_memory(Some(lease("a", 0).slot))), (40, 100));
         drop(first);
         assert!(admit(&table, lease("a", 1), 0, 100).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_unit_waits_for_requests_but_not_for_deployed_models() {
+        let table = table(1);
+        let [model, request] =
+            [MemoryUse::Model, MemoryUse::Request].map(|purpose| table.budget.reservation(purpose));
+        model.set(30);
+        request.set(30);
+        assert_eq!(admit(&table, lease("a", 0), 0, 71).err(), Some(NotAdmitted::NoMemory));
+        let unit = admit(&table, lease("a", 0), 0, 70).unwrap();
+        assert!(tokio::time::timeout(MAX_LAG, unit.reserve_memory()).await.is_err());
+        drop(request);
+        assert!(unit.reserve_memory().await.is_ok_and(|memory| memory.bytes() == 70));
     }
 
     #[tokio::test]

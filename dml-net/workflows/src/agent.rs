@@ -13,6 +13,7 @@ use dml_core::{
 };
 use dml_net_client::{Client, link::Link};
 use dml_net_protocol::compile_once;
+use dml_net_transport::memory::{MemoryBudget, MemoryUse};
 use tokio::{
     sync::{Notify, watch},
     task::{Id, JoinSet},
@@ -48,6 +49,7 @@ pub struct StepRunner {
     link: Link,
     pub options: Arc<WorkflowOptions>,
     idle: WorkerResources,
+    memory: MemoryBudget,
     /// Set when the time for running attempts to finish is over. The agent holds a receiver while it has any.
     abandoned: watch::Sender<bool>,
 }
@@ -55,10 +57,16 @@ pub struct StepRunner {
 #[compile_once]
 impl StepRunner {
     /// Creates a runner for a worker with these labels, memory and slots for work units.
-    pub fn new(worker: String, link: Link, mut options: WorkflowOptions, mut idle: WorkerResources) -> Self {
+    pub fn new(
+        worker: String,
+        link: Link,
+        mut options: WorkflowOptions,
+        mut idle: WorkerResources,
+        memory: MemoryBudget,
+    ) -> Self {
         options.duckdb = DuckDb::find(&idle).map(Arc::new);
         idle.slots = options.slots.map_or(2 * idle.slots, |slots| u32::try_from(slots).unwrap_or(u32::MAX));
-        Self { worker, link, options: Arc::new(options), idle, abandoned: watch::Sender::new(false) }
+        Self { worker, link, options: Arc::new(options), idle, memory, abandoned: watch::Sender::new(false) }
     }
 
     /// Performs attempts until `stop` becomes true and the running ones have ended. Those that wait are released at once.
@@ -181,6 +189,8 @@ impl Agent<'_> {
         let mut claim = Claim::default();
         claim.worker.clone_from(&self.runner.worker);
         claim.resources = self.runner.idle.clone();
+        claim.resources.memory = claim.resources.memory.min(self.runner.memory.ceiling(MemoryUse::Step));
+        claim.resources.free_memory = claim.resources.memory;
         claim.capabilities = self.runner.capabilities();
         claim.program_owners = self.runner.options.programs.owners().cloned();
         claim.watches = self.watches.borrow().clone();
@@ -215,8 +225,12 @@ impl Agent<'_> {
             if self.attempts.contains_key(&id) {
                 continue;
             }
-            let client = (self.connect)(Actor::new(id.run.owner(), Workflow::author(&grant.workflow), false));
-            let context = StepContext::new(grant, client, self.runner.options.clone(), self.news.clone());
+            let mut actor = Actor::new(id.run.owner(), Workflow::author(&grant.workflow), false);
+            actor.run = grant.run.clone().map(Box::new);
+            let client = (self.connect)(actor);
+            let memory = self.runner.memory.reservation(MemoryUse::Step);
+            let context =
+                StepContext::new(grant, client, self.runner.options.clone(), memory, self.news.clone());
             let (interrupt, interrupted) = watch::channel(None);
             let perform = attempt::perform(
                 self.runner.link.clone(),

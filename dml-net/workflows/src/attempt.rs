@@ -24,8 +24,14 @@ use tokio::{
 };
 
 use crate::{
-    connection::Connections, context::StepContext, definition::CUSTOM, empty_result, kinds::built_in,
-    log::printable, step::StepError, template,
+    connection::Connections,
+    context::{STREAMING_BYTES, StepContext},
+    definition::CUSTOM,
+    empty_result,
+    kinds::built_in,
+    log::printable,
+    step::StepError,
+    template,
 };
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -41,6 +47,9 @@ const RESTART_DELAY: Duration = Duration::from_millis(500);
 
 /// The time for undoing the work of an attempt that was cancelled or timed out.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The kinds of steps through which rows pass.
+const STREAMING_KINDS: [&str; 4] = ["import", "export", "check", "command"];
 
 /// The reason why the worker stops an attempt early.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -119,6 +128,8 @@ async fn execute(context: &StepContext) -> Result<Value, StepError> {
         .get(name)
         .ok_or_else(|| StepError::new(format!("this worker does not know the step '{name}'")))?;
     let arguments = template::render(arguments, kind, &grant.scope).map_err(StepError::permanent)?;
+    let buffers = if STREAMING_KINDS.contains(&grant.step.kind.as_str()) { STREAMING_BYTES } else { 0 };
+    context.reserve_memory(buffers.max(grant.step.requires.memory)).await;
     let result = AssertUnwindSafe(kind.step.run_json(arguments, context)).catch_unwind().await;
     let outputs = result.unwrap_or_else(|panic| {
         let message =

@@ -19,6 +19,7 @@ use dml_net_protocol::{
     remedies::{Interface, OptionGroup, Syntax},
     routes::FILE_PREFIX,
 };
+use dml_net_transport::memory::{MemoryUse, Reservation};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -34,6 +35,9 @@ const MAX_NOTE_TEXT_BYTES: usize = 2048;
 /// The number of notes from which an attempt only logs further ones.
 const MAX_NOTES: usize = 1000;
 
+/// The memory for the buffers of a step through which rows pass.
+pub(super) const STREAMING_BYTES: u64 = 32 << 20;
+
 /// The fields of `run` that SQL and commands can use by name.
 pub(crate) const INTERVAL_BINDINGS: [&str; 4] = ["interval_start", "interval_end", "start_date", "end_date"];
 
@@ -46,6 +50,7 @@ struct Attempt {
     client: Client,
     outages: Arc<Outages>,
     options: Arc<WorkflowOptions>,
+    memory: Reservation,
     log: Mutex<StepLog>,
     notes: Mutex<Vec<Note>>,
     progress: Mutex<Option<String>>,
@@ -65,6 +70,7 @@ impl StepContext {
         grant: Grant,
         client: Client,
         options: Arc<WorkflowOptions>,
+        memory: Reservation,
         news: Arc<Notify>,
     ) -> Self {
         let outages = Arc::<Outages>::default();
@@ -73,6 +79,7 @@ impl StepContext {
             client: client.outlasting(outages.clone()),
             outages,
             options,
+            memory,
             log: Mutex::default(),
             notes: Mutex::default(),
             progress: Mutex::default(),
@@ -198,6 +205,7 @@ impl StepContext {
 
     /// Gives the step's slots and memory to other steps for the rest of the attempt. Call it before a long wait.
     pub fn release_slot(&self) {
+        self.0.memory.set(0);
         if !self.0.is_waiting.swap(true, Ordering::Relaxed) {
             self.0.news.notify_one();
         }
@@ -221,6 +229,30 @@ impl StepContext {
     /// Returns the memory in bytes that the step's `requires` declares, if any.
     pub(crate) fn declared_memory(&self) -> Option<u64> {
         Some(self.0.grant.step.requires.memory).filter(|bytes| *bytes > 0)
+    }
+
+    /// Returns the attempt's share of the worker's memory budget.
+    pub(crate) fn memory(&self) -> &Reservation {
+        &self.0.memory
+    }
+
+    /// Waits until the attempt has `bytes`, or as much as a step can get on this worker. Call it before using any.
+    pub(crate) async fn reserve_memory(&self, bytes: u64) {
+        let memory = &self.0.memory;
+        let attainable = || bytes.min(memory.budget().ceiling(MemoryUse::Step));
+        if attainable() <= memory.bytes() {
+            return;
+        }
+        self.progress("waiting for memory");
+        // A waiter that holds nothing cannot deadlock.
+        memory.set(0);
+        while memory.grow_to(attainable()).await.is_err() {}
+        *lock(&self.0.progress) = None;
+    }
+
+    /// Releases all memory but that for streaming a result.
+    pub(crate) fn release_working_memory(&self) {
+        self.0.memory.set(self.0.memory.bytes().min(STREAMING_BYTES));
     }
 
     pub(super) fn grant(&self) -> &Grant {

@@ -8,6 +8,7 @@ use std::{
 
 use arrow_buffer::Buffer;
 use arrow_ipc::CompressionType;
+use dml_memory_limit::meter::{Purpose, require};
 use lz4_flex::frame::FrameDecoder;
 use ruzstd::decoding::StreamingDecoder;
 
@@ -96,6 +97,7 @@ impl Body {
     ) -> Result<Self, TableError> {
         let resident = if let Self::Memory(bytes) = self { bytes.len() } else { 0 };
         if total <= MAX_RESIDENT_BYTES - resident {
+            require(Purpose::Decoder, (resident + total) as u64)?;
             let mut bytes = Vec::with_capacity(total);
             self.decompress_into(ranges, codec, &mut bytes)?;
             return Ok(Self::Memory(bytes.into()));

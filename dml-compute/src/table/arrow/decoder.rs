@@ -7,6 +7,7 @@ use arrow_buffer::{NullBuffer, ScalarBuffer};
 use arrow_ipc::DictionaryBatch;
 use arrow_schema::DataType;
 use arrow_select::{concat::concat, take::take};
+use dml_memory_limit::meter::{Purpose, require};
 
 use super::{
     batch::Batch,
@@ -149,6 +150,7 @@ impl<R: Read> ArrowDecoder<R> {
                 let why = "the Arrow file's dictionaries are larger than 512 MiB: write the columns as plain values";
                 return Err(TableError::TooLarge { why: why.into() });
             }
+            require(Purpose::Metadata, (all_bytes + kept_bytes + new_bytes) as u64)?;
             // A delta copies the existing entries, so many small ones are limited like one large one.
             charge(&mut self.buffer_bytes, kept_bytes + new_bytes, self.expansion, &self.messages)
         };
@@ -301,6 +303,7 @@ fn decode_columns(batch: &Batch, columns: &[ColumnLayout]) -> Result<Vec<Decoded
     let mut available = MAX_DECODED_BYTES;
     let mut decode_whole = |node: usize, data_type: &DataType| {
         available = available.checked_sub(batch.node_bytes(node)).ok_or_else(batch_too_large)?;
+        require(Purpose::Computation, (MAX_DECODED_BYTES - available) as u64)?;
         batch.decode(node, data_type, &(0..batch.node_length(node)))
     };
     let mut decoded = Vec::with_capacity(columns.len());

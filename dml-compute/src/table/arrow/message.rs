@@ -6,6 +6,7 @@ use std::{
 };
 
 use arrow_ipc::{Footer, Message, root_as_footer, root_as_message};
+use dml_memory_limit::meter::{Purpose, require};
 
 use super::{
     body::{Body, MAX_RESIDENT_BYTES},
@@ -194,6 +195,8 @@ impl<R: Read> MessageReader<R> {
         let length =
             message.bodyLength().try_into().map_err(|_| corrupt("a message has a negative length"))?;
         if length <= MAX_RESIDENT_BYTES {
+            // The buffer is copied as it grows.
+            require(Purpose::Decoder, length as u64 * 3 / 2)?;
             return Ok(Body::Memory(self.read_exact(length)?.into()));
         }
         let mut file = tempfile::tempfile()?;

@@ -154,7 +154,7 @@ pub(in crate::table) fn child_name(
 }
 
 /// Like [`ExpansionLimit::check`], but states an absolute limit exactly even if it is not a multiple of
-/// 1 MiB.
+/// 1 MiB. It also announces the memory for a table of that size.
 pub(in crate::table) fn check_expansion(
     limit: ExpansionLimit,
     what: &str,
@@ -166,7 +166,8 @@ pub(in crate::table) fn check_expansion(
         let why = format!("{what} expands to more than {max_bytes} bytes: split the table");
         return Err(TableError::TooLarge { why });
     }
-    limit.check(what, stored, expanded)
+    limit.check(what, stored, expanded)?;
+    crate::table::footprint::require_buffers(expanded)
 }
 
 /// Returns byte strings as views of the same memory, and any other array unchanged. Views can be repeated

@@ -24,6 +24,8 @@ use std::{
     io::{IntoInnerError, Seek},
 };
 
+use dml_memory_limit::meter::{Purpose, require};
+
 use self::{
     framing::{FramingEvent, LineCounter, MAX_DOCUMENT_BYTES, RecordFramer},
     layout::DocumentLayout,
@@ -199,6 +201,7 @@ impl NdJson {
     fn end_file(&mut self) -> Result<(), TableError> {
         if self.framer.is_complete() {
             let Some((record, line)) = self.pending.take() else { return Ok(()) };
+            require(Purpose::Decoder, 3 * record.len() as u64)?;
             return self
                 .add_document(&record)
                 .map_err(|error| locate(error, &self.writer, &record, line, false));

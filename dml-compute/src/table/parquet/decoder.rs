@@ -2,6 +2,7 @@
 
 use std::{fmt, io::SeekFrom, sync::Arc};
 
+use dml_memory_limit::meter::{Purpose, require};
 use rayon::prelude::*;
 
 use super::{
@@ -79,6 +80,9 @@ impl BatchSource for ParquetDecoder {
     fn start(&mut self, columns: &[usize]) -> Result<(), TableError> {
         // Release the memory of the previous readers first.
         self.readers.clear();
+        let leaves: Vec<usize> =
+            columns.iter().filter_map(|position| Some(self.leaves[*position].as_ref()?.position)).collect();
+        require(Purpose::Decoder, self.file.expected_bytes(&leaves))?;
         let target_rows = batch_rows(columns.len()).min(self.rows).max(1);
         let string_quota = (BATCH_STRING_BYTES / columns.len() as u64).max(1);
         for leaf in columns.iter().filter_map(|position| self.leaves[*position].as_ref()) {

@@ -5,6 +5,7 @@
 
 use std::io::{Read, Seek, SeekFrom};
 
+use dml_memory_limit::meter::{Purpose, require};
 use parquet::file::metadata::{
     ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader, ParquetStatisticsPolicy,
 };
@@ -14,6 +15,9 @@ use crate::table::error::TableError;
 
 /// Maximum size of the footer.
 const MAX_FOOTER_BYTES: u64 = 1 << 30;
+
+/// The memory of a parsed footer, as a multiple of its size.
+const PARSED_FOOTER_FACTOR: u64 = 8;
 
 /// Maximum nesting depth of the schema, and of Thrift values.
 const MAX_DEPTH: usize = 64;
@@ -42,6 +46,7 @@ pub(super) fn read(mut file: impl Read + Seek, length: u64) -> Result<ParquetMet
     if footer_bytes > footer_end.min(MAX_FOOTER_BYTES) {
         return Err(corrupt("its footer is larger than the file or than 1 GiB"));
     }
+    require(Purpose::Metadata, PARSED_FOOTER_FACTOR * footer_bytes)?;
     let mut footer = vec![0; footer_bytes as usize];
     file.seek(SeekFrom::Start(footer_end - footer_bytes))?;
     file.read_exact(&mut footer)?;

@@ -9,12 +9,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use dml_memory_limit::meter::{Meter, Purpose};
 use parquet::{
     basic::{Compression, Encoding, Type as Physical},
     column::page::{Page, PageIterator, PageMetadata, PageReader},
     errors::{ParquetError, Result},
     file::{
-        metadata::ParquetMetaData,
+        metadata::{ParquetMetaData, RowGroupMetaData},
         reader::{ChunkReader, Length},
         serialized_reader::SerializedPageReader,
     },
@@ -25,6 +26,9 @@ use crate::table::{error::TableError, temporary::TemporaryFile};
 
 /// Maximum uncompressed size of a page.
 const MAX_PAGE_BYTES: u64 = 512 << 20;
+
+/// The usual size of a dictionary and a page together. Most writers end each at 1 MiB.
+const TYPICAL_COLUMN_BYTES: i64 = 2 << 20;
 
 /// Memory for each string of a dictionary in addition to its bytes.
 const VIEW_BYTES: u64 = 16;
@@ -41,6 +45,8 @@ pub(super) struct SharedFile {
     /// The budget in bytes. Each column holds its dictionary and one page.
     budget: u64,
     reserved: AtomicU64,
+    /// The meter of the thread that opened the file. Pages are read on others.
+    meter: Option<Arc<Meter>>,
 }
 
 impl SharedFile {
@@ -50,7 +56,25 @@ impl SharedFile {
         metadata: ParquetMetaData,
         budget: u64,
     ) -> Self {
-        Self { file: Mutex::new(file), length, metadata, budget, reserved: AtomicU64::new(0) }
+        Self {
+            file: Mutex::new(file),
+            length,
+            metadata,
+            budget,
+            reserved: AtomicU64::new(0),
+            meter: Meter::current(),
+        }
+    }
+
+    /// Returns the likely memory for the dictionary and a page of each of these columns.
+    pub(super) fn expected_bytes(&self, leaves: &[usize]) -> u64 {
+        let of_group = |group: &RowGroupMetaData| {
+            let columns = leaves.iter().filter_map(|leaf| group.columns().get(*leaf));
+            columns
+                .map(|column| column.uncompressed_size().clamp(0, TYPICAL_COLUMN_BYTES) as u64)
+                .sum::<u64>()
+        };
+        self.metadata.row_groups().iter().map(of_group).max().unwrap_or(0).min(self.budget)
     }
 
     fn seek(&self, position: u64) -> io::Result<MutexGuard<'_, Box<dyn TemporaryFile>>> {
@@ -75,8 +99,13 @@ impl Reservation {
         let budget = self.file.budget;
         let update =
             |reserved: u64| (reserved - self.bytes).checked_add(bytes).filter(|total| *total <= budget);
-        self.file.reserved.fetch_update(Relaxed, Relaxed, update).map_err(|_| too_large(budget))?;
+        let before =
+            self.file.reserved.fetch_update(Relaxed, Relaxed, update).map_err(|_| too_large(budget))?;
+        let total = before - self.bytes + bytes;
         self.bytes = bytes;
+        if let Some(meter) = &self.file.meter {
+            meter.try_require(Purpose::Decoder, total)?;
+        }
         Ok(())
     }
 }

@@ -3,13 +3,18 @@
 use std::io::{self, BufWriter, Read, Seek};
 
 use super::{
-    ChunkSink, ReadContext, TableSummary, archive::Archive, decompress, encoding, layout::Layout,
-    lookahead::Lookahead, output, parts, text,
+    ChunkSink, ReadContext, TableSummary,
+    archive::Archive,
+    decompress, encoding,
+    layout::Layout,
+    lookahead::{Counted, Lookahead},
+    output, parts, text,
 };
 use crate::table::{
     arrow::{ArrowTable, is_arrow},
     columnar::TypedTable,
     error::TableError,
+    footprint::{SMALL_TABLE_BYTES, require_buffers},
     infer::TextSource,
     ndjson::{NdJson, looks_like_json},
     options::flag,
@@ -97,7 +102,7 @@ pub(super) fn open<'a>(context: &'a ReadContext, input: Lookahead<'a>) -> Result
         )?;
         Content::Typed(Box::new(table.into_typed()))
     } else {
-        let mut text = encoding::to_utf8(context, input)?;
+        let mut text = encoding::to_utf8(context, metered(context, input))?;
         if context.reader.is_json || looks_like_json(text.peek(SIGNATURE_BYTES)?) {
             Content::Json(text)
         } else {
@@ -126,8 +131,17 @@ fn open_workbook<'a>(
     notes.into_iter().for_each(|note| context.note(note));
     let mut csv = csv.into_inner().map_err(io::IntoInnerError::into_error)?;
     csv.rewind()?;
-    let csv = Lookahead::new(context.limiting_expansion("the spreadsheet", csv));
+    let csv = metered(context, context.limiting_expansion("the spreadsheet", csv));
     Ok(Content::Delimited(csv, TextSource::Spreadsheet))
+}
+
+/// Announces the memory for parsing a text, once it has ended or is known to be large.
+fn metered<'a>(context: &'a ReadContext, text: impl Read + 'a) -> Lookahead<'a> {
+    let total = &context.text_bytes;
+    Lookahead::new(Counted::new(text, move |bytes| {
+        total.update(|before| before + bytes);
+        if bytes == 0 || total.get() > SMALL_TABLE_BYTES { require_buffers(total.get()) } else { Ok(()) }
+    }))
 }
 
 /// Copies the input to a temporary file, for formats whose index is at the end.

@@ -40,6 +40,7 @@ use std::{
 
 use arrow_array::{RecordBatch, new_null_array};
 use dml_core::{Column, ColumnType};
+use dml_memory_limit::meter::{Purpose, require};
 
 use self::lookahead::{Counted, Lookahead};
 pub use self::{
@@ -288,6 +289,8 @@ struct ReadContext<'a> {
     stored: Cell<u64>,
     /// The output of all decompressors so far. They share one count, so that nesting cannot multiply the limit.
     expanded: Cell<u64>,
+    /// The CSV and JSON of all files so far.
+    text_bytes: Cell<u64>,
 }
 
 impl<'a> ReadContext<'a> {
@@ -299,6 +302,7 @@ impl<'a> ReadContext<'a> {
             notes: RefCell::default(),
             stored: Cell::new(0),
             expanded: Cell::new(0),
+            text_bytes: Cell::new(0),
         }
     }
 
@@ -366,6 +370,8 @@ impl ChunkSink for BoundedChunks {
                 format!("the rows take more than {} MiB in memory: split the table", self.max_bytes >> 20);
             return Err(TableError::TooLarge { why }.into_io());
         }
+        // The chunks are concatenated in the end.
+        require(Purpose::Rows, 2 * self.bytes as u64)?;
         self.chunks.push(chunk);
         Ok(())
     }

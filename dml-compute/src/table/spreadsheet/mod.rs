@@ -26,6 +26,8 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
+use dml_memory_limit::meter::{Purpose, require};
+
 use self::{grid::SheetGrid, sheets::Workbook};
 use super::{Limits, error::TableError, expansion::ExpansionLimit, notes::Note};
 
@@ -138,7 +140,7 @@ fn check_memory(what: &str, bytes: u64) -> Result<(), TableError> {
             MAX_MEMORY_BYTES >> 20
         )));
     }
-    Ok(())
+    Ok(require(Purpose::Decoder, bytes)?)
 }
 
 fn check_sheet_count(count: usize) -> Result<(), TableError> {

@@ -50,6 +50,7 @@ impl XlsWorkbook {
                 MAX_FILE_BYTES >> 20
             )));
         }
+        check_memory("its records", budget.stored)?;
         let mut stream = read_stream(file, budget.stored)?;
         let summary = biff::prepare(&mut stream)?;
         let base_memory = stream.len() as u64 + summary.shared_string_bytes;

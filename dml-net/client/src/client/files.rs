@@ -131,6 +131,14 @@ impl Client {
         options: &UploadOptions,
     ) -> Result<DatasetDetails, ClientError> {
         let options = literal!(UploadOptions { file: Some(file.into()), ..options.clone() });
-        self.send_stream(Method::POST, &options.path(), OCTET_STREAM, Body::empty()).await
+        let mut retries = super::busy::BusyRetries::default();
+        loop {
+            let imported = self.send_stream(Method::POST, &options.path(), OCTET_STREAM, Body::empty()).await;
+            let delay = imported.as_ref().err().and_then(ClientError::retry_after);
+            // A step starts over instead.
+            if self.outages.is_some() || !retries.wait(delay).await {
+                return imported;
+            }
+        }
     }
 }

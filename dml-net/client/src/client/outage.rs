@@ -38,9 +38,10 @@ pub enum Interruption {
 }
 
 impl ClientError {
-    /// Returns `true` if the request failed because nodes are down, cut off or slow.
+    /// Returns `true` if the request failed because nodes are down, cut off, slow or busy.
     pub fn is_outage(&self) -> bool {
         match self {
+            Self::Problem(problem) if problem.retry_after().is_some() => true,
             Self::Problem(problem) => [ErrorCode::Unavailable, ErrorCode::NoQuorum, ErrorCode::SlowNode]
                 .into_iter()
                 .any(|code| problem.is(code)),
@@ -105,10 +106,13 @@ impl Outages {
             };
             let may_be_permanent =
                 matches!(&result, Err(ClientError::Problem(problem)) if problem.is(ErrorCode::Unavailable));
-            if may_be_permanent && start.elapsed() > UNAVAILABLE_TIMEOUT {
+            // A step may itself hold the memory that its request is waiting for.
+            let is_busy = result.as_ref().is_err_and(|error| error.retry_after().is_some());
+            if (may_be_permanent || is_busy) && start.elapsed() > UNAVAILABLE_TIMEOUT {
                 self.interrupt(Interruption::Unexplained);
                 return result;
             }
+            let retry_after = result.as_ref().err().and_then(ClientError::retry_after).unwrap_or_default();
             let outage = match result {
                 Err(error) if error.is_outage() => waiting.insert(Arc::new(error.to_string())),
                 result => {
@@ -120,7 +124,7 @@ impl Outages {
                 }
             };
             *self.current.lock().expect("lock poisoned") = Arc::downgrade(outage);
-            sleep((start.elapsed() / 10).clamp(RETRY_DELAY, 10 * RETRY_DELAY)).await;
+            sleep((start.elapsed() / 10).clamp(RETRY_DELAY, 10 * RETRY_DELAY).max(retry_after)).await;
         }
     }
 }

@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Like [`Self::upload_url`], with a function that opens a [`TableSource`] or an adapter of one, such as one that
-    /// reports progress. If the source stalls for longer than a worker waits, it is opened again.
+    /// reports progress. If the source stalls for longer than a worker waits, or the worker is busy, it is opened again.
     pub async fn upload_source<S, F>(
         &self,
         options: &UploadOptions,
@@ -58,15 +58,18 @@ impl Client {
         F: Future<Output = Result<S, SourceError>>,
         S: Stream<Item = Result<Bytes, SourceError>> + Send + 'static,
     {
-        for _ in 1..MAX_TRANSFERS {
-            match self.transfer(options, content_type, open().await?).await {
-                Err(UrlUploadError::Cluster(ClientError::Problem(problem))) if problem.status == 408 => {
-                    tracing::warn!("the table's source stalled, so its download starts again");
-                }
-                result => return result,
+        let mut retries = super::busy::BusyRetries::default();
+        let mut transfers = 1;
+        loop {
+            let result = self.transfer(options, content_type, open().await?).await;
+            let Err(UrlUploadError::Cluster(ClientError::Problem(problem))) = &result else { return result };
+            if problem.status == 408 && transfers < MAX_TRANSFERS {
+                tracing::warn!("the table's source stalled, so its download starts again");
+                transfers += 1;
+            } else if !retries.wait(problem.retry_after()).await {
+                return result;
             }
         }
-        self.transfer(options, content_type, open().await?).await
     }
 
     async fn transfer(

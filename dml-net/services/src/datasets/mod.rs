@@ -199,7 +199,7 @@ impl Datasets<'_> {
             format,
             options,
         };
-        Ok(TableDownload::new(cx, id, table))
+        TableDownload::new(cx, id.to_string(), table).await
     }
 }
 

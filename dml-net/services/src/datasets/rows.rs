@@ -6,6 +6,7 @@ use dml_compute::{engine::UnitRows, table};
 use dml_core::{Digest, ErrorCode, record::RecordKind};
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{problem::Problem, view::RowsView};
+use dml_net_transport::memory::{Reservation, json_table_bytes};
 use dml_net_worker::ChunkOwner;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -76,8 +77,16 @@ impl RowRange {
         self.rows().and(self.positions()).map(drop)
     }
 
-    /// Reads the selection from the blobs that it overlaps.
-    async fn read(&self, cx: &Context, owner: ChunkOwner, chunks: &Chunks) -> Result<RowsView, Problem> {
+    /// Reads the selection from the blobs that it overlaps, each of which has up to `chunk_bytes`.
+    async fn read(
+        &self,
+        cx: &Context,
+        owner: ChunkOwner,
+        chunks: &Chunks,
+        chunk_bytes: u64,
+    ) -> Result<RowsView, Problem> {
+        let memory = Reservation::of_request();
+        memory.grow_toward(chunk_bytes).await?;
         let mut wanted = self.rows()?;
         let mut rows: Vec<Map<String, Value>> = Vec::new();
         let mut chunk_start = 0;
@@ -92,6 +101,8 @@ impl RowRange {
                 wanted.end = wanted.end.min(wanted.start.saturating_add(max_rows));
                 let end = ((wanted.end - chunk_start) as usize).min(batch.num_rows());
                 let start = ((from - chunk_start) as usize).min(end);
+                let json_bytes = json_table_bytes(rows.len() + end - start, batch.num_columns());
+                memory.grow_to(chunk_bytes + json_bytes).await?;
                 rows.extend(table::to_json_rows(&batch.slice(start, end - start)));
             }
             chunk_start = chunk_end;
@@ -103,8 +114,10 @@ impl RowRange {
 pub(super) async fn of_dataset(cx: &Context, id: &str, range: RowRange) -> Result<RowsView, Problem> {
     range.validate()?;
     let id = resolve_id(cx, RecordKind::Dataset, id).await?;
-    let chunks = cx.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
-    range.read(cx, ChunkOwner::Dataset(id), &chunks).await
+    let dataset = cx.dataset(id).await?;
+    let chunk_bytes = dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0);
+    let chunks = dataset.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
+    range.read(cx, ChunkOwner::Dataset(id), &chunks, chunk_bytes).await
 }
 
 /// Returns results, out of those up to the first unfinished work unit.
@@ -134,5 +147,5 @@ pub(crate) async fn of_prediction(cx: &Context, id: &str, range: RowRange) -> Re
         };
         chunks.push((digest, count as u64));
     }
-    range.read(cx, owner, &chunks).await
+    range.read(cx, owner, &chunks, table::CHUNK_BYTES).await
 }

@@ -16,7 +16,6 @@ use crate::{
     models::{model_loader, model_resolution::resolve_native},
 };
 
-pub(super) use self::offload::LARGE_REQUEST_PERMITS;
 pub use self::{
     offload::Offload,
     target::{DeployedTarget, PredictOptions, Target},

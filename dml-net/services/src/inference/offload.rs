@@ -1,29 +1,23 @@
-//! Limits the number of large requests, and chooses the thread that processes a request.
-
-use std::sync::Arc;
+//! Chooses the thread that processes a request, and reserves the memory that its steps announce.
 
 use dml_net_protocol::problem::Problem;
-use dml_net_transport::telemetry::trace::propagate;
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-/// Limits the number of concurrent requests that need much memory or time.
-pub(crate) static LARGE_REQUEST_PERMITS: Semaphore = Semaphore::const_new(8);
+use dml_net_transport::{memory::Reservation, telemetry::trace::propagate};
+use tokio::runtime::Handle;
 
 /// The size in bytes up to which a model's output is encoded without moving to a blocking thread.
 const SMALL_OUTPUT_BYTES: usize = 16 << 10;
 
-/// Runs the CPU-bound steps of one request. It holds the permit of a large request, so keep it until the response is
-/// built.
+/// Runs the CPU-bound steps of one request.
 pub struct Offload {
     is_cheap: bool,
-    permit: Option<Arc<SemaphorePermit<'static>>>,
+    memory: Reservation,
+    body_bytes: u64,
 }
 
 impl Offload {
-    /// Waits for a permit if the request `is_large`. If it `is_cheap`, its steps may run on the calling thread.
-    pub async fn admit(is_large: bool, is_cheap: bool) -> Self {
-        let permit = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
-        Self { is_cheap, permit: permit.map(Arc::new) }
+    /// Prepares for the current request, which holds a body. If it `is_cheap`, its steps may run on the calling thread.
+    pub fn new(body_bytes: usize, is_cheap: bool) -> Self {
+        Self { is_cheap, memory: Reservation::of_request(), body_bytes: body_bytes as u64 }
     }
 
     /// Treats the next steps as expensive, however small the request, unless `is_cheap` is set.
@@ -47,14 +41,12 @@ impl Offload {
         step: impl FnOnce() -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         if self.is_cheap {
-            return step();
+            return self.memory.metered(self.body_bytes, None, step);
         }
-        // The step runs on if the client disconnects, so it needs its own reference to the permit.
-        let permit = self.permit.clone();
-        let guarded = propagate(move || {
-            let _permit = permit;
-            step()
-        });
+        // The step runs on if the client disconnects, so it needs its own reference to the memory.
+        let memory = self.memory.clone();
+        let base = self.body_bytes;
+        let guarded = propagate(move || memory.metered(base, Some(Handle::current()), step));
         tokio::task::spawn_blocking(guarded).await.map_err(|error| Problem::internal(error.to_string()))?
     }
 }

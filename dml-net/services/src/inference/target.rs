@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Instant};
 use dml_compute::model::{CategoryReport, OutputOptions};
 use dml_core::ledger::Namespace;
 use dml_net_protocol::{ledger::Consistency, problem::Problem, random::random, view::Note};
+use dml_net_transport::memory::{Purpose, require};
 use dml_net_worker::serving::{
     InferencePipeline, Invocation, Mode, ModelSignature, OnlineRoute, Predictions, Queries, ServedVersion,
 };
@@ -15,6 +16,9 @@ use crate::{
     deployments::status::{not_found, own_key, undeployed, version_name},
     ledger::UserLedger,
 };
+
+/// The memory for writing the output of an imported model as text, as a multiple of its size.
+const ENCODED_OUTPUT_FACTOR: u64 = 8;
 
 /// A model that a user may query.
 #[derive(Clone)]
@@ -68,6 +72,12 @@ impl Target {
         if self.pipeline.is_blocking() {
             let answer = move || {
                 let (queries, state) = decode(&target)?;
+                if let Queries::Rows(rows) = &queries {
+                    require(
+                        Purpose::Computation,
+                        target.signature().prediction_bytes(rows.num_rows() as u64),
+                    )?;
+                }
                 let predictions =
                     target.pipeline.predict_blocking(queries, target.invocation(options, &mut categories))?;
                 encode(&target, state, predictions, categories)
@@ -76,10 +86,12 @@ impl Target {
         }
         let ((queries, state), target) = offload.run(move || Ok((decode(&target)?, target))).await?;
         let predictions = self.pipeline.predict(queries, self.invocation(options, &mut categories)).await?;
-        offload
-            .for_output(predictions.bytes())
-            .run(move || encode(&target, state, predictions, categories))
-            .await
+        let bytes = predictions.bytes();
+        let respond = move || {
+            require(Purpose::Computation, ENCODED_OUTPUT_FACTOR * bytes as u64)?;
+            encode(&target, state, predictions, categories)
+        };
+        offload.for_output(bytes).run(respond).await
     }
 
     fn invocation<'a>(

@@ -29,6 +29,7 @@ use dml_net_protocol::{
     view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, Note, NoteList, Page, Paging},
 };
 use dml_net_sql::FeatureTransform;
+use dml_net_transport::memory::Reservation;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use self::{
@@ -197,12 +198,22 @@ impl Models<'_> {
             ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
         };
         let mut notes = Vec::new();
-        // The native file of a model can be downloaded even if this worker lacks its algorithm.
-        if !resolved.is_onnx()
-            && let Ok(predictor) = load(&cx, resolved.digest).await
-        {
-            notes = export_notes::of(predictor.model(), format == "native");
+        let mut file_bytes = match &resolved.source {
+            ModelSource::Training { .. } => 0,
+            ModelSource::Registry(version) => version.bytes,
+        };
+        if !resolved.is_onnx() {
+            match load(&cx, resolved.digest).await {
+                Ok(predictor) => {
+                    notes = export_notes::of(predictor.model(), format == "native");
+                    file_bytes = predictor.model().learner.len() as u64;
+                }
+                Err(problem) if problem.retry_after().is_some() => return Err(problem),
+                // The native file of a model can be downloaded even if this worker lacks its algorithm.
+                Err(_) => {}
+            }
         }
+        let memory = Reservation::of_request();
         let (digest, bytes) = if format == "native" || resolved.is_onnx() {
             let digest = match &resolved.source {
                 ModelSource::Training { snapshot, .. } => {
@@ -210,13 +221,18 @@ impl Models<'_> {
                 }
                 ModelSource::Registry(version) => version.digest,
             };
+            memory.grow_to(file_bytes).await?;
             (digest, cx.worker.blob(resolved.digest).await?)
         } else {
             let is_json = format == "json";
             let predictor = load(&cx, resolved.digest).await?;
             // The export must not depend on the owner, as the ID of a private model does.
             let id = if cx.worker.link.is_isolated().await? { resolved.digest } else { resolved.id };
+            /// The memory for converting a model, as a multiple of the size of its file.
+            const CONVERSION_FACTOR: u64 = 30;
+            memory.grow_to(CONVERSION_FACTOR * file_bytes).await?;
             let convert = move || {
+                let _memory = memory;
                 let model = predictor.model();
                 let registry = cx.worker.engine.registry();
                 if is_json {

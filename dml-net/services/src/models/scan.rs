@@ -10,10 +10,10 @@ use dml_compute::{
 };
 use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, ErrorCode, Summary};
 use dml_net_protocol::{literal, problem::Problem, view::NoteList};
-use dml_net_transport::telemetry::trace::propagate;
+use dml_net_transport::{memory::MemoryUse, telemetry::trace::propagate};
 use dml_net_worker::{BlockingInputs, serving::LoadedModel};
 
-use crate::{Context, datasets::model_input::ModelInput, inference::LARGE_REQUEST_PERMITS};
+use crate::{Context, datasets::model_input::ModelInput};
 
 /// Checks that the dataset has the features that the model uses, and that no numeric feature has other text in it.
 pub(crate) fn check_columns(model: &Model, input: &ModelInput) -> Result<(), Problem> {
@@ -83,6 +83,12 @@ pub(crate) async fn run<T: Send + 'static>(
     run_on_chunks(cx, id, dataset.chunks.clone(), consume).await
 }
 
+/// Estimates the memory for decoding, predicting and storing these chunks one at a time.
+pub(crate) fn working_bytes(chunks: &[Chunk]) -> u64 {
+    const COPIES: u64 = 6;
+    COPIES * chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0)
+}
+
 /// Like [`run`], for some of a dataset's chunks.
 pub(crate) async fn run_on_chunks<T: Send + 'static>(
     cx: &Context,
@@ -90,14 +96,14 @@ pub(crate) async fn run_on_chunks<T: Send + 'static>(
     chunks: Vec<Chunk>,
     consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
 ) -> Result<T, Problem> {
-    let permit = LARGE_REQUEST_PERMITS.acquire().await;
+    let memory = cx.worker.memory.reserve_toward(MemoryUse::Request, working_bytes(&chunks)).await?;
     let inputs = BlockingInputs::new(cx.worker.clone(), dataset);
     // A client disconnect drops this future but does not stop the thread. The thread checks `request_alive`
     // before each chunk and stops once it is dropped.
     let request_alive = Arc::new(());
     let alive = Arc::downgrade(&request_alive);
     let scan = move || {
-        let _permit = permit;
+        let _memory = memory;
         consume(&mut chunks.iter().map(|chunk| match alive.strong_count() {
             0 => Err(WorkError::Unavailable("the client disconnected".into()).into()),
             _ => Ok(inputs.rows(chunk, chunks.len())?),

@@ -6,13 +6,11 @@ use dml_compute::table::{InputSignature, SignatureColumn, ValueFormat};
 use dml_core::{ColumnType, Digest, Note, Task, ledger::Item};
 use dml_net_protocol::{problem::Problem, tensor::TensorSpec};
 use dml_net_sql::FeatureSetVersion;
+use dml_net_transport::memory::MemoryUse;
 use dml_net_worker::serving::{LoadedModel, onnx::OnnxModel};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    registration::{LOAD_PERMITS, load_imported},
-    versions::version_view,
-};
+use super::{registration::load_imported, versions::version_view};
 use crate::{Context, content::ContentReader, models::model_loader::load};
 
 /// The most categories of a column that are compared. A column with more, such as an ID, changes with every training.
@@ -82,14 +80,14 @@ impl Contract {
         if let Some(cached) = cache().get(&version.digest) {
             return Ok(cached.clone());
         }
-        let blob = ContentReader::open(cx, item).await?.model_blob()?;
-        let _permit = LOAD_PERMITS.acquire().await;
-        // Another request may have derived it during the wait.
-        if let Some(cached) = cache().get(&version.digest) {
-            return Ok(cached.clone());
-        }
+        let reader = ContentReader::open(cx, item).await?;
+        let blob = reader.model_blob()?;
         let contract = match version.lineage.is_onnx() {
-            true => Self::of_imported(&load_imported(cx, cx.worker.blob(blob).await?).await?),
+            true => {
+                let memory =
+                    cx.worker.memory.reserve_toward(MemoryUse::Request, reader.content.bytes).await?;
+                Self::of_imported(&load_imported(cx, cx.worker.blob(blob).await?, memory).await?)
+            }
             false => Self::of_native(cx, &*load(cx, blob).await?).await?,
         };
         let mut cache = cache();

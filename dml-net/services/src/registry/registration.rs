@@ -16,13 +16,13 @@ use dml_net_protocol::{
     tensor::TensorSpec,
     view::{Lineage, NamedVersion, NewModelVersion},
 };
+use dml_net_transport::memory::{MemoryUse, Reservation};
 use dml_net_worker::serving::{
-    VersionDetails,
+    LOADED_SIZE_FACTOR, VersionDetails,
     onnx::{self, LoadError, OnnxModel},
 };
 use serde::Serialize;
 use serde_json::Value;
-use tokio::sync::Semaphore;
 
 use super::{
     Registry, baseline,
@@ -47,9 +47,6 @@ const MAX_SIGNATURE_BYTES: usize = 16 << 10;
 
 /// The size of a version's details above which its contract is left out, and derived from the file when it is needed.
 const MAX_DETAILS_BYTES: usize = 48 << 10;
-
-/// Limits the number of uploaded models that are loaded at once, because each is held in memory whole.
-pub(super) static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
 
 #[compile_once]
 impl Registry<'_> {
@@ -222,18 +219,21 @@ async fn lineage(
     origin: Origin,
 ) -> Result<(Lineage, Option<Contract>), Problem> {
     let blob = uploaded.chunks.first().ok_or_else(|| bad_model("it is empty"))?.digest;
-    let _permit = LOAD_PERMITS.acquire().await;
+    let memory = cx.worker.memory.reservation(MemoryUse::Cache);
+    memory.grow_toward(uploaded.bytes * LOADED_SIZE_FACTOR).await?;
+    memory.grow_to(uploaded.bytes).await?;
     // A single chunk is read as it is. If it looked like a manifest, assembling it would load other blobs.
     let bytes: Bytes = match uploaded.chunks.len() {
         1 => cx.worker.link.blob(blob).await?,
         _ => cx.worker.blob(blob).await?,
     };
     if onnx::has_magic(&bytes) {
-        let model = load_imported(cx, bytes).await?;
+        let model = load_imported(cx, bytes, memory).await?;
         return Ok((imported_lineage(&model, origin.source), Some(Contract::of_imported(&model))));
     }
+    memory.grow_to(uploaded.bytes * LOADED_SIZE_FACTOR).await?;
     let cache = cx.worker.serving.model_cache();
-    let loaded = cache.insert(blob, bytes).await.map_err(|problem| bad_model(problem.detail))?;
+    let loaded = cache.insert(blob, bytes, memory).await.map_err(|problem| bad_model(problem.detail))?;
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
@@ -256,8 +256,13 @@ async fn lineage(
     Ok((lineage, Contract::of_native(cx, &loaded).await.ok()))
 }
 
-pub(super) async fn load_imported(cx: &Context, bytes: Bytes) -> Result<OnnxModel, Problem> {
-    OnnxModel::load(cx.worker.serving.onnx(), 1, bytes).await.map_err(|error| match error {
+pub(super) async fn load_imported(
+    cx: &Context,
+    bytes: Bytes,
+    memory: Reservation,
+) -> Result<OnnxModel, Problem> {
+    memory.grow_toward(bytes.len() as u64 + onnx::host_bytes(bytes.len() as u64)).await?;
+    OnnxModel::load(cx.worker.serving.onnx(), 1, bytes, memory).await.map_err(|error| match error {
         LoadError::Unsupported(why) => Problem::of(ErrorCode::NoOnnxRuntime, why),
         LoadError::Invalid(why) => Problem::of(ErrorCode::BadModel, why),
     })

@@ -174,7 +174,7 @@ impl Predictions<'_> {
         let complete = table.chunks.len() as u32 == units;
         // Results are append-only, so the number of finished units identifies the content.
         let version = format!("{id}-{}", table.chunks.len());
-        Ok((TableDownload::new(cx, version, table), complete))
+        Ok((TableDownload::new(cx, version, table).await?, complete))
     }
 
     /// Returns a range of the results so far.

@@ -106,7 +106,8 @@ impl<S: Summary> WindowAggregate<Frame<S>, Value> for Fold<S> {
         let Some(memory) = &mut frame.memory else {
             let limit = MAX_FRAME_BYTES >> 20;
             let message = format!(
-                "{OVER_LIMIT}: the window frames take more than {limit} MiB: narrow them, or use the engine duckdb"
+                "{OVER_LIMIT}: the window frames take more than {limit} MiB or than the worker has free: narrow \
+                 them, or use the engine duckdb"
             );
             return Err(failure(self.name, &message));
         };

@@ -1,5 +1,6 @@
 //! Aggregates that need all values in order: quantiles, the mode and the entropy.
 
+use dml_memory_limit::meter::Purpose;
 use rusqlite::{
     Connection,
     functions::{Aggregate, Context, WindowAggregate},
@@ -39,7 +40,7 @@ const STATISTICS: [(&str, i32, Statistic); 7] = [
 ];
 
 pub(super) fn register(connection: &Connection) -> rusqlite::Result<()> {
-    let budget = Budget::new(MAX_BYTES);
+    let budget = Budget::new(MAX_BYTES, Purpose::Rows);
     for (name, arity, statistic) in STATISTICS {
         connection.create_window_function(
             name,
@@ -169,7 +170,7 @@ impl Sample {
         if !self.memory.grow(row_bytes(call, size_of::<Value>())) {
             let limit = MAX_BYTES >> 20;
             return Err(format!(
-                "{OVER_LIMIT}: the values of a group take more than {limit} MiB: use the engine duckdb"
+                "{OVER_LIMIT}: the values of a group take more than {limit} MiB or than the worker has free: use the engine duckdb"
             ));
         }
         self.values.push(owned(call, 0)?);

@@ -11,6 +11,7 @@ use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::Offload;
+use dml_net_transport::memory::{Purpose, Reservation, require};
 use flate2::read::ZlibDecoder;
 use http_body_util::BodyExt;
 
@@ -19,8 +20,11 @@ use crate::api::extract::MAX_BODY_BYTES;
 /// The size in bytes up to which rows are predicted without moving to a blocking thread.
 pub(super) const SMALL_BODY_BYTES: usize = 4 << 10;
 
-/// Body size above which a request is large. A binary body always is, because it can expand greatly.
-pub(super) const LARGE_BODY_BYTES: usize = 1 << 20;
+/// The memory for decoding tensors or columns, as a multiple of the size of the body.
+const DECODING_FACTOR: u64 = 6;
+
+/// The highest ratio of the deflate format.
+const MAX_DEFLATE_RATIO: usize = 1032;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Encoding {
@@ -34,13 +38,13 @@ enum Encoding {
 pub(crate) async fn receive(request: Request) -> Result<(Bytes, Offload), Problem> {
     let encoding = encoding(request.headers())?;
     let body = read_limited_body(request, "send fewer queries at a time, or submit a task").await?;
-    let is_large = body.len() > LARGE_BODY_BYTES || encoding != Encoding::Identity;
-    let offload = Offload::admit(is_large, !is_large && body.len() <= SMALL_BODY_BYTES).await;
+    let offload = Offload::new(body.len(), encoding == Encoding::Identity && body.len() <= SMALL_BODY_BYTES);
     let body = match encoding {
         Encoding::Identity => body,
         Encoding::GzipOrZstd => offload.run(move || decompress(&body)).await?,
         Encoding::Deflate => offload.run(move || inflate(&body)).await?,
     };
+    Reservation::of_request().grow_to(DECODING_FACTOR * body.len() as u64).await?;
     Ok((body, offload))
 }
 
@@ -59,7 +63,13 @@ fn encoding(headers: &HeaderMap) -> Result<Encoding, Problem> {
     }
 }
 
+/// Announces the memory for decompressing a body at this ratio.
+fn require_expansion(body: &[u8], max_ratio: usize) -> Result<(), Problem> {
+    require(Purpose::Buffers, body.len().saturating_mul(max_ratio).min(MAX_BODY_BYTES) as u64)
+}
+
 fn inflate(body: &[u8]) -> Result<Bytes, Problem> {
+    require_expansion(body, MAX_DEFLATE_RATIO)?;
     let mut output = Vec::new();
     ZlibDecoder::new(body).take(MAX_BODY_BYTES as u64 + 1).read_to_end(&mut output).map_err(|error| {
         Problem::of(ErrorCode::BadCompression, format!("the body is not valid zlib data: {error}"))
@@ -78,6 +88,8 @@ pub(crate) fn too_large(excess: &str) -> Problem {
 
 /// Decompresses a gzip or zstd body to at most [`MAX_BODY_BYTES`].
 pub(crate) fn decompress(body: &[u8]) -> Result<Bytes, Problem> {
+    let is_gzip = body.starts_with(b"\x1f\x8b");
+    require_expansion(body, if is_gzip { MAX_DEFLATE_RATIO } else { usize::MAX })?;
     let reader = TableReader::new(ReadOptions::default()).with_max_expanded_bytes(MAX_BODY_BYTES as u64);
     Ok(reader.decompress(body)?.into())
 }

@@ -8,6 +8,8 @@ use axum::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
+use dml_net_transport::memory::{Reservation, parsed_json_bytes};
+use dml_net_worker::serving::LOADED_SIZE_FACTOR;
 
 use super::{
     predict::predict_rows,
@@ -15,7 +17,7 @@ use super::{
 };
 use crate::api::{call::Call, negotiation::negotiate_format, table_query::TableQuery};
 
-/// Maximum size of the form. It fits a forest of the default size, and stays within the worker's body budget.
+/// Maximum size of the form. It fits a forest of the default size.
 pub(crate) const MAX_FORM_BYTES: usize = 192 << 20;
 
 pub(crate) async fn predict(
@@ -27,6 +29,8 @@ pub(crate) async fn predict(
     let form = PredictionForm::receive(request).await?;
     let input_format = request_format(&form.rows_headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
+    let bytes = LOADED_SIZE_FACTOR * form.model.len() as u64 + parsed_json_bytes(&form.rows);
+    Reservation::of_request().grow_to(bytes).await?;
     let target = services.inference().model_file(&user, form.model).await?;
     let rows = RowsBody::receive(input_format, &query, Request::new(Body::from(form.rows))).await?;
     predict_rows(&target, &query, rows, output_format).await

@@ -84,7 +84,7 @@ pub(super) async fn predict_rows(
 ) -> Result<Response, Problem> {
     let output = target.signature().trained.map(|model| output_options(query, model));
     let output = output.transpose()?.unwrap_or_default();
-    let offload = body.admit(output.explain).await;
+    let offload = body.offload(output.explain);
     let decode = move |target: &Target| {
         let rows = tables::read(target.signature(), body)?;
         Ok((Queries::Rows(rows.batch.clone()), rows))

@@ -17,12 +17,13 @@ use dml_net_protocol::{
     view::{DownloadOptions, MaxFailed, OnlinePredictions, PredictedRows, RowsToPredict},
 };
 use dml_net_services::{download::apply_options, inference::Offload};
+use dml_net_transport::memory::{Purpose, json_table_bytes, parsed_json_bytes, require};
 use dml_net_worker::serving::ModelSignature;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::{
-    body::{LARGE_BODY_BYTES, SMALL_BODY_BYTES, decompress, read_limited_body},
+    body::{SMALL_BODY_BYTES, decompress, read_limited_body},
     json::json_problem,
 };
 use crate::api::{
@@ -33,6 +34,9 @@ use crate::api::{
 
 /// Maximum size of the rows once they are decompressed or decoded.
 const MAX_DECODED_BYTES: usize = 256 << 20;
+
+/// The memory for a cell of a response as text, in a buffer that grows by doubling.
+const ENCODED_CELL_BYTES: u64 = 48;
 
 /// The shape of a JSON body, for error messages.
 pub(crate) const ROWS_SHAPE: &str = r#"{"rows": [{COLUMN: VALUE, …}, …]}"#;
@@ -78,15 +82,12 @@ impl RowsBody {
         Ok(Self { format, body, read_options, download_options, max_failed })
     }
 
-    /// Waits until the request may be processed. One that `explains` its predictions counts as large.
-    pub(crate) async fn admit(&self, explains: bool) -> Offload {
+    /// Chooses where the request is processed. One that `explains` its predictions is never cheap.
+    pub(crate) fn offload(&self, explains: bool) -> Offload {
         let body = &self.body;
-        let is_binary = table::is_compressed(body)
-            || table::is_parquet(body)
-            || body.iter().take(64).any(|byte| *byte < b'\t');
         let is_small =
             self.format == OutputFormat::Json && body.starts_with(b"{") && body.len() <= SMALL_BODY_BYTES;
-        Offload::admit(body.len() > LARGE_BODY_BYTES || is_binary || explains, is_small && !explains).await
+        Offload::new(body.len(), is_small && !explains)
     }
 
     /// Decodes the rows for a model that DML trained.
@@ -112,6 +113,8 @@ impl RowsBody {
         let decoder = signature.decoder(self.read_options).with_bad_rows(bad_rows);
         let mut rows = if self.format == OutputFormat::Json {
             let body = if table::is_compressed(&self.body) { decompress(&self.body)? } else { self.body };
+            // The parsed rows are dropped before the response is built, which then reuses their memory.
+            require(Purpose::Json, parsed_json_bytes(&body).saturating_sub(body.len() as u64))?;
             let DecodedRows { rows, kept, notes, .. } = from_json(&decoder, &body, &options.keep)?;
             RequestRows { batch: rows, kept, notes, options, errors: None }
         } else {
@@ -224,8 +227,10 @@ impl RequestRows {
         let predicted = merged.as_ref().unwrap_or(predicted);
         let rows = apply_options(&self.options, &[self.kept], predicted)?;
         let response = if format == OutputFormat::Json {
+            require(Purpose::Json, json_table_bytes(rows.num_rows(), rows.num_columns()))?;
             Json(document(table::to_json_rows(&rows), self.notes.clone())).into_response()
         } else {
+            require(Purpose::Output, ENCODED_CELL_BYTES * (rows.num_rows() * rows.num_columns()) as u64)?;
             ([(header::CONTENT_TYPE, format.media_type())], format.encode(&rows)?).into_response()
         };
         Ok(note_headers::attach(response, &self.notes))

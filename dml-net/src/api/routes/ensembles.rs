@@ -165,7 +165,7 @@ async fn predict(
     let format = negotiate_format(request.headers(), OutputFormat::Json)?;
     let ensemble = services.ensembles().load(&user, name).await?;
     let body = RowsBody::receive(input_format, &query, request).await?;
-    let offload = body.admit(false).await;
+    let offload = body.offload(false);
     let decode = move |signature: ModelSignature<'_>| {
         let rows = body.read(signature, JsonShapes::AlsoSingleRow)?;
         Ok((rows.batch.clone(), rows))

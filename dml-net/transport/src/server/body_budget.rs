@@ -1,28 +1,27 @@
-//! A memory budget for buffered request bodies, shared by all connections.
+//! Charges requests to the memory budget, from the arrival of the body until the response is sent.
 //!
 //! Small bodies are always admitted, so a node that is busy with large ones can still be inspected and
-//! stopped. When a body is rejected, large bodies that arrive slowly are evicted, so a client that trickles
+//! stopped. When memory is short, large bodies that arrive slowly are evicted, so a client that trickles
 //! bytes cannot block others for long.
 
 use std::{
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
+    sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use axum::{
     BoxError,
-    body::{Body, Bytes, HttpBody},
+    body::{Body, Bytes, HttpBody, to_bytes},
     extract::Request,
     middleware::Next,
     response::{IntoResponse, Response},
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
+use futures_util::future::BoxFuture;
+use http_body_util::BodyExt;
 use hyper::{
     Method,
     body::{Frame, SizeHint},
@@ -31,69 +30,103 @@ use hyper::{
 use tokio::time::{Sleep, sleep};
 
 use super::body_timeout::is_too_slow;
+use crate::memory::{MemoryBudget, MemoryUse, Reservation, parsed_json_bytes};
 
 /// Size up to which a body is always admitted, in bytes.
-const ALWAYS_ADMITTED_BYTES: usize = 64 << 10;
+const ALWAYS_ADMITTED_BYTES: u64 = 64 << 10;
+
+/// The most that is reserved on the strength of `Content-Length`, which may exceed the route's limit.
+const MAX_ANNOUNCED_BYTES: u64 = 32 << 20;
 
 /// Window over which a body's transfer rate is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(2);
 
-/// The memory used by the bodies of requests that are in progress.
+/// The budget for the requests that are in progress.
 #[derive(Clone)]
 #[doc(hidden)]
 pub struct BodyBudget {
-    bytes: Arc<AtomicUsize>,
-    max_bytes: usize,
-    /// Number of bodies rejected for exceeding the budget.
-    rejections: Arc<AtomicUsize>,
-}
-
-/// One body's share of the budget, released on drop.
-struct BudgetShare {
-    budget: BodyBudget,
-    bytes: AtomicUsize,
-    is_rejected: AtomicBool,
-}
-
-impl Drop for BudgetShare {
-    fn drop(&mut self) {
-        self.budget.bytes.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
-    }
+    memory: MemoryBudget,
+    /// `true` if the budget also covers parsing and responses.
+    is_shared: bool,
 }
 
 impl BodyBudget {
-    /// Creates a budget of `max_bytes`.
+    /// Creates a budget of `max_bytes` for bodies alone.
     pub fn new(max_bytes: usize) -> Self {
-        Self { bytes: Arc::default(), max_bytes, rejections: Arc::default() }
+        Self { memory: MemoryBudget::without_queue(max_bytes as u64), is_shared: false }
     }
 
-    /// Runs a request, and counts its body against the budget until the response is ready. Uploads are
-    /// exempt because they are streamed.
-    pub async fn answer(&self, request: Request, next: Next) -> Response {
-        if is_upload(&request) || request.body().is_end_stream() {
-            return next.run(request).await;
-        }
-        let bytes = AtomicUsize::new(0);
-        let is_rejected = AtomicBool::new(false);
-        let share = Arc::new(BudgetShare { budget: self.clone(), bytes, is_rejected });
-        let counted =
-            request.map(|body| Body::new(BudgetedBody { body, share: share.clone(), window: None }));
-        let response = next.run(counted).await;
-        if share.is_rejected.load(Ordering::Relaxed) {
-            self.exhausted_problem().into_response()
-        } else {
-            response
-        }
+    /// Charges bodies, and the parsing of JSON, to a worker's budget.
+    pub fn within(memory: MemoryBudget) -> Self {
+        Self { memory, is_shared: true }
     }
 
-    fn exhausted_problem(&self) -> Problem {
-        let detail = format!(
-            "requests in progress are using the entire {} MiB budget for request bodies: try again in a \
-             moment, or use another node",
-            self.max_bytes >> 20
-        );
-        Problem::of(ErrorCode::TooMuchAtOnce, detail)
+    /// Runs a request with a [reservation](Reservation::of_request) that covers its body. Uploads are streamed, and
+    /// reserve their own memory.
+    pub async fn answer(&self, mut request: Request, next: Next) -> Response {
+        let memory = self.memory.reservation(MemoryUse::Request);
+        let rejection = Arc::<OnceLock<Problem>>::default();
+        if !is_upload(&request) && !request.body().is_end_stream() {
+            let parsed_bytes = (self.is_shared && is_json(&request)).then_some(0);
+            request = request.map(|body| {
+                Body::new(BudgetedBody {
+                    announced: body.size_hint().lower().min(MAX_ANNOUNCED_BYTES),
+                    body,
+                    received: 0,
+                    parsed_bytes,
+                    memory: memory.clone(),
+                    growth: None,
+                    rejection: rejection.clone(),
+                    window: None,
+                })
+            });
+        }
+        let response = memory.clone().scope(next.run(request)).await;
+        match rejection.get() {
+            Some(problem) => problem.clone().into_response(),
+            None if self.is_shared && memory.bytes() > 0 => hold_until_sent(response, memory).await,
+            None => response,
+        }
     }
+}
+
+/// Bytes that keep their memory reserved.
+struct ReservedBytes {
+    bytes: Bytes,
+    _memory: Reservation,
+}
+
+impl AsRef<[u8]> for ReservedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Keeps the memory of a streamed response reserved until its end. A complete response keeps only its own size.
+async fn hold_until_sent(response: Response, memory: Reservation) -> Response {
+    let (head, body) = response.into_parts();
+    let body = match body.size_hint().exact() {
+        Some(..=ALWAYS_ADMITTED_BYTES) => body,
+        // The server drops such a body as soon as it has queued the bytes.
+        Some(length) => match to_bytes(body, usize::MAX).await {
+            Ok(bytes) => {
+                memory.set(length);
+                Body::from(Bytes::from_owner(ReservedBytes { bytes, _memory: memory }))
+            }
+            Err(error) => return Problem::internal(error.to_string()).into_response(),
+        },
+        None => Body::new(body.map_err(move |error| {
+            let _held = &memory;
+            error
+        })),
+    };
+    Response::from_parts(head, body)
+}
+
+fn is_json(request: &Request) -> bool {
+    let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default().trim();
+    media_type.eq_ignore_ascii_case("application/json") || media_type.ends_with("+json")
 }
 
 /// Returns `true` if the API or the console streams this request's body.
@@ -111,51 +144,64 @@ fn is_upload(request: &Request) -> bool {
         || request.method() == Method::PUT && path.starts_with("/v1/files/")
 }
 
+/// A frame or the end of a body, which is held back until its memory is reserved.
+type Growth = BoxFuture<'static, Result<Option<Frame<Bytes>>, Problem>>;
+
 /// A body that charges the bytes it receives to the budget.
 struct BudgetedBody {
     body: Body,
-    share: Arc<BudgetShare>,
+    announced: u64,
+    received: u64,
+    /// For JSON, the memory for parsing what has been received.
+    parsed_bytes: Option<u64>,
+    memory: Reservation,
+    growth: Option<Growth>,
+    rejection: Arc<OnceLock<Problem>>,
     window: Option<RateWindow>,
 }
 
-/// A body's size and the budget's rejection count at the start of a [`RATE_WINDOW`].
+/// A body's size and the budget's count of refusals at the start of a [`RATE_WINDOW`].
 struct RateWindow {
-    bytes: usize,
-    rejections: usize,
+    bytes: u64,
+    refusals: u64,
     end: Pin<Box<Sleep>>,
 }
 
 impl BudgetedBody {
-    /// Charges `more` bytes to the budget. Returns false if they do not fit.
-    fn charge(&self, more: usize) -> bool {
-        let budget = &self.share.budget;
-        let body_bytes = self.share.bytes.fetch_add(more, Ordering::Relaxed) + more;
-        let total_bytes = budget.bytes.fetch_add(more, Ordering::Relaxed) + more;
-        let fits = body_bytes <= ALWAYS_ADMITTED_BYTES || total_bytes <= budget.max_bytes;
-        budget.rejections.fetch_add(usize::from(!fits), Ordering::Relaxed);
-        fits
+    /// Counts a frame or the end of the body, and returns the memory that the request then needs.
+    fn count(&mut self, frame: Option<&Frame<Bytes>>) -> u64 {
+        let Some(data) = frame.and_then(Frame::data_ref) else { return self.parsed_bytes.unwrap_or(0) };
+        self.received += data.len() as u64;
+        self.parsed_bytes = self.parsed_bytes.map(|bytes| bytes + parsed_json_bytes(data));
+        if self.received <= ALWAYS_ADMITTED_BYTES { 0 } else { self.received.max(self.announced) }
     }
 
     /// Polls for eviction while the body waits for data. It is ready if the body was too slow during a window
-    /// in which another body was rejected.
+    /// in which memory was short.
     fn poll_evicted(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let bytes = self.share.bytes.load(Ordering::Relaxed);
-        let rejections = self.share.budget.rejections.load(Ordering::Relaxed);
-        if bytes <= ALWAYS_ADMITTED_BYTES {
+        let bytes = self.received;
+        let budget = self.memory.budget();
+        let refusals = budget.refusals();
+        if self.memory.bytes() == 0 {
             return Poll::Pending;
         }
         loop {
             let window = self.window.get_or_insert_with(|| RateWindow {
                 bytes,
-                rejections,
+                refusals,
                 end: Box::pin(sleep(RATE_WINDOW)),
             });
             ready!(window.end.as_mut().poll(context));
-            if rejections != window.rejections && is_too_slow((bytes - window.bytes) as u64, RATE_WINDOW) {
+            let is_short = refusals != window.refusals || budget.waiting() > 0;
+            if is_short && is_too_slow(bytes - window.bytes, RATE_WINDOW) {
                 return Poll::Ready(());
             }
             self.window = None;
         }
+    }
+
+    fn reject(&self, problem: Problem) -> BoxError {
+        self.rejection.get_or_init(|| problem).clone().into()
     }
 }
 
@@ -164,27 +210,37 @@ impl HttpBody for BudgetedBody {
     type Error = BoxError;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
-            let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-            if self.charge(data.map_or(0, Bytes::len)) {
-                return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+        let this = self.get_mut();
+        loop {
+            if let Some(growth) = &mut this.growth {
+                let Poll::Ready(grown) = growth.as_mut().poll(context) else {
+                    // The wait for memory does not count against the client's rate.
+                    this.window = None;
+                    return Poll::Pending;
+                };
+                this.growth = None;
+                return Poll::Ready(grown.map_err(|problem| this.reject(problem)).transpose());
             }
-        } else {
-            ready!(self.poll_evicted(context));
+            let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) else {
+                ready!(this.poll_evicted(context));
+                let detail = "the body arrived slowly while other requests needed its memory: send it again";
+                return Poll::Ready(Some(Err(this.reject(Problem::of(ErrorCode::TooMuchAtOnce, detail)))));
+            };
+            let frame = frame.transpose()?;
+            let needed = this.count(frame.as_ref());
+            if this.memory.covers(needed) {
+                return Poll::Ready(frame.map(Ok));
+            }
+            let memory = this.memory.clone();
+            this.growth = Some(Box::pin(async move { memory.grow_to(needed).await.map(|()| frame) }));
         }
-        self.share.is_rejected.store(true, Ordering::Relaxed);
-        Poll::Ready(Some(Err(self.share.budget.exhausted_problem().into())))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        if self.growth.is_some() { SizeHint::default() } else { self.body.size_hint() }
     }
 }
 

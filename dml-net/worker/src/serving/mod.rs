@@ -27,6 +27,7 @@ mod turns;
 use std::sync::Arc;
 
 use dml_compute::Engine;
+use dml_net_transport::memory::MemoryBudget;
 use tokio::sync::Notify;
 
 pub(crate) use self::agent::run;
@@ -34,7 +35,7 @@ pub(crate) use self::agent::run;
 pub use self::{
     decoding_notes::add_decoding_notes,
     meter::Mode,
-    model_cache::{ModelCache, ModelOrigin},
+    model_cache::{LOADED_SIZE_FACTOR, ModelCache, ModelOrigin},
     pipeline::{InferencePipeline, Invocation, VersionDetails},
     routes::{OnlineRoute, ServedVersion},
     runtime::{LoadedModel, ModelSignature, Predictions, Queries},
@@ -67,8 +68,7 @@ pub struct Serving {
 /// The resources that a worker has for deployments.
 pub(crate) struct ServingResources {
     pub(crate) slots: usize,
-    /// The memory for model files and loaded models, in bytes.
-    pub(crate) memory: u64,
+    pub(crate) memory: MemoryBudget,
     pub(crate) onnx: OnnxOptions,
 }
 

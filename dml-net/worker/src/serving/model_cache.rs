@@ -1,11 +1,10 @@
 //! A worker's decoded models, which requests, ensembles, deployments and tasks share.
 //!
 //! A model is found for as long as anything holds it, which is how a deployment pins one. The cache itself holds the
-//! most recently requested models that fit into its memory. It checks no permissions: callers get a digest by
+//! most recently requested models, until others need their memory. It checks no permissions: callers get a digest by
 //! resolving a name on behalf of their user.
 
 use std::{
-    cmp::Reverse,
     collections::BTreeMap,
     panic::AssertUnwindSafe,
     sync::{Arc, Mutex, MutexGuard, Weak},
@@ -16,23 +15,24 @@ use axum::body::Bytes;
 use dml_compute::WorkError;
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
-use dml_net_transport::telemetry::trace::propagate_async;
+use dml_net_transport::{
+    memory::{MemoryBudget, MemoryUse, Reservation},
+    telemetry::trace::propagate_async,
+};
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::runtime::LoadedModel;
 
 /// The estimated memory of a loaded model with its file, as a multiple of the file's size.
-pub(super) const LOADED_SIZE_FACTOR: u64 = 3;
+#[doc(hidden)]
+pub const LOADED_SIZE_FACTOR: u64 = 3;
 
-/// The memory that the cache may use on any worker.
-const BASE_BYTES: u64 = 128 << 20;
-
-/// The time after which an unused model no longer gets memory beyond [`BASE_BYTES`], which trainings may need.
-const MAX_IDLE: Duration = Duration::from_secs(30);
+/// The time after which an unused model is released, even if there is memory for it.
+const MAX_IDLE: Duration = Duration::from_secs(600);
 
 /// The way in which a caller gets a model's file. Only callers that agree share a fetch, so that none inherits
 /// another's timeout. All share the decoding.
@@ -51,21 +51,19 @@ type LoadKey = (Digest, Option<ModelOrigin>);
 #[doc(hidden)]
 pub struct ModelCache<M = LoadedModel> {
     decode: Decoder<M>,
+    budget: MemoryBudget,
     state: Mutex<CacheState<M>>,
 }
 
 struct CacheState<M> {
     entries: BTreeMap<Digest, Entry<M>>,
     loading: BTreeMap<LoadKey, Shared<BoxFuture<'static, Outcome<M>>>>,
-    spare_bytes: u64,
-    has_expiry_task: bool,
 }
 
 struct Entry<M> {
     model: Weak<M>,
-    /// Set while the model counts against the cache's memory.
-    retained: Option<Arc<M>>,
-    bytes: u64,
+    /// Set unless a deployment accounts for the model.
+    retained: Option<(Arc<M>, Reservation)>,
     used_at: Instant,
 }
 
@@ -76,46 +74,40 @@ impl<M> CacheState<M> {
         entry.model.upgrade()
     }
 
-    /// Releases the models that do not fit beside more recently used ones. Returns the memory of the rest.
-    fn evict(&mut self) -> u64 {
-        let mut retained: Vec<_> =
-            self.entries.values_mut().filter(|entry| entry.retained.is_some()).collect();
-        retained.sort_by_key(|entry| Reverse(entry.used_at));
-        let mut used = 0;
-        for entry in retained {
-            let spare = if entry.used_at.elapsed() < MAX_IDLE { self.spare_bytes } else { 0 };
-            if used + entry.bytes <= BASE_BYTES.max(spare) {
-                used += entry.bytes;
-            } else {
-                entry.retained = None;
+    /// Releases the models that are idle, and further ones that no request is using until `bytes` are free.
+    fn evict(&mut self, mut bytes: u64) {
+        let mut unused: Vec<_> =
+            self.entries.values_mut().filter(|entry| entry.model.strong_count() == 1).collect();
+        unused.sort_by_key(|entry| entry.used_at);
+        for entry in unused {
+            if bytes > 0 || entry.used_at.elapsed() >= MAX_IDLE {
+                bytes = bytes.saturating_sub(entry.retained.take().map_or(0, |(_, memory)| memory.bytes()));
             }
         }
         self.entries.retain(|_, entry| entry.model.strong_count() > 0);
-        used
     }
 }
 
 impl<M: Send + Sync + 'static> ModelCache<M> {
-    pub(super) fn new(decode: Decoder<M>) -> Arc<Self> {
-        let state = CacheState {
-            entries: BTreeMap::new(),
-            loading: BTreeMap::new(),
-            spare_bytes: 0,
-            has_expiry_task: false,
-        };
-        Arc::new(Self { decode, state: Mutex::new(state) })
+    pub(super) fn new(decode: Decoder<M>, budget: MemoryBudget) -> Arc<Self> {
+        let state = CacheState { entries: BTreeMap::new(), loading: BTreeMap::new() };
+        let cache = Arc::new(Self { decode, budget, state: Mutex::new(state) });
+        let weak = Arc::downgrade(&cache);
+        cache.budget.on_shortage(Box::new(move |bytes| {
+            if let Some(cache) = weak.upgrade() {
+                cache.lock().evict(bytes);
+            }
+        }));
+        cache
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState<M>> {
         self.state.lock().expect("lock poisoned")
     }
 
-    /// Sets the memory that deployments leave unused, and evicts the models that no longer fit.
-    pub(super) fn set_spare_memory(&self, bytes: u64) {
-        let mut state = self.lock();
-        if bytes < std::mem::replace(&mut state.spare_bytes, bytes) {
-            state.evict();
-        }
+    /// Releases the models that have not been used for a while.
+    pub(super) fn release_idle(&self) {
+        self.lock().evict(0);
     }
 
     /// Returns a model if it is in memory, and marks it as recently used.
@@ -132,8 +124,12 @@ impl<M: Send + Sync + 'static> ModelCache<M> {
     ) -> Outcome<M> {
         let cache = self.clone();
         let load = async move {
-            let model = cache.pin(digest, file.await?).await?;
-            cache.retain(digest);
+            let file = file.await?;
+            let memory = cache.budget.reservation(MemoryUse::Cache);
+            memory.set(file.len() as u64);
+            memory.grow_to(file.len() as u64 * LOADED_SIZE_FACTOR).await?;
+            let model = cache.decode_once(digest, file).await?;
+            cache.retain(digest, Some(memory));
             Ok(model)
         };
         self.share((digest, Some(origin)), load.boxed()).await
@@ -141,28 +137,30 @@ impl<M: Send + Sync + 'static> ModelCache<M> {
 
     /// Returns the model in `file`, which stays available while the caller holds it. The caller accounts for its memory.
     pub(super) async fn pin(self: &Arc<Self>, digest: Digest, file: Bytes) -> Outcome<M> {
+        self.decode_once(digest, file).await.inspect(|_| self.retain(digest, None))
+    }
+
+    async fn decode_once(self: &Arc<Self>, digest: Digest, file: Bytes) -> Outcome<M> {
         let cache = self.clone();
         let decode = async move { cache.decode_and_index(digest, file).await };
         self.share((digest, None), decode.boxed()).await
     }
 
-    /// Decodes a user's file and keeps the model. It never returns a hit instead: the file might only list the parts of
+    /// Decodes a user's file and keeps the model in `memory`. It never returns a hit instead: the file might only list the parts of
     /// another user's model.
-    pub async fn insert(self: &Arc<Self>, digest: Digest, file: Bytes) -> Outcome<M> {
-        self.decode_and_index(digest, file).await.inspect(|_| self.retain(digest))
+    pub async fn insert(self: &Arc<Self>, digest: Digest, file: Bytes, memory: Reservation) -> Outcome<M> {
+        self.decode_and_index(digest, file).await.inspect(|_| self.retain(digest, Some(memory)))
     }
 
     async fn decode_and_index(self: &Arc<Self>, digest: Digest, file: Bytes) -> Outcome<M> {
-        let bytes = file.len() as u64 * LOADED_SIZE_FACTOR;
         let model = self.decode_uncached(file).await?;
         let mut state = self.lock();
         if let Some(existing) = state.get(digest) {
             return Ok(existing);
         }
-        state.entries.insert(
-            digest,
-            Entry { model: Arc::downgrade(&model), retained: None, bytes, used_at: Instant::now() },
-        );
+        state
+            .entries
+            .insert(digest, Entry { model: Arc::downgrade(&model), retained: None, used_at: Instant::now() });
         Ok(model)
     }
 
@@ -193,26 +191,12 @@ impl<M: Send + Sync + 'static> ModelCache<M> {
         running.await
     }
 
-    fn retain(self: &Arc<Self>, digest: Digest) {
-        let mut state = self.lock();
-        state.entries.entry(digest).and_modify(|entry| entry.retained = entry.model.upgrade());
-        if state.evict() > BASE_BYTES && !state.has_expiry_task {
-            state.has_expiry_task = true;
-            tokio::spawn(Self::expire(Arc::downgrade(self)));
-        }
-    }
-
-    /// Evicts idle models until the rest fit into [`BASE_BYTES`].
-    async fn expire(cache: Weak<Self>) {
-        loop {
-            sleep(MAX_IDLE).await;
-            let Some(cache) = cache.upgrade() else { return };
-            let mut state = cache.lock();
-            if state.evict() <= BASE_BYTES {
-                state.has_expiry_task = false;
-                return;
-            }
-        }
+    /// Keeps a model in `memory`, or leaves it to its other holders.
+    fn retain(&self, digest: Digest, memory: Option<Reservation>) {
+        self.lock()
+            .entries
+            .entry(digest)
+            .and_modify(|entry| entry.retained = entry.model.upgrade().zip(memory));
     }
 }
 
@@ -224,7 +208,7 @@ fn internal(error: impl ToString) -> Problem {
 mod tests {
     use std::future::pending;
 
-    use tokio::time::timeout;
+    use tokio::time::{sleep, timeout};
 
     use super::{ModelOrigin::Fetch, *};
 
@@ -234,10 +218,11 @@ mod tests {
     type Cache = Arc<ModelCache<usize>>;
 
     fn cache() -> Cache {
-        ModelCache::new(Box::new(|file: &[u8]| match file.len() {
+        let decode = |file: &[u8]| match file.len() {
             0 => Err(WorkError::Input("empty".into())),
             size => Ok(size),
-        }))
+        };
+        ModelCache::new(Box::new(decode), MemoryBudget::new(LOADED_SIZE_FACTOR * (45 << 20)))
     }
 
     fn id(number: u8) -> Digest {
@@ -271,8 +256,9 @@ mod tests {
     async fn a_hit_does_not_validate_an_upload() {
         let cache = cache();
         let model = load(&cache, 1, 1).await;
-        assert!(cache.insert(id(1), file(0)).await.is_err());
-        assert!(Arc::ptr_eq(&model, &cache.insert(id(1), file(1)).await.unwrap()));
+        let memory = cache.budget.reservation(MemoryUse::Cache);
+        assert!(cache.insert(id(1), file(0), memory.clone()).await.is_err());
+        assert!(Arc::ptr_eq(&model, &cache.insert(id(1), file(1), memory).await.unwrap()));
     }
 
     #[tokio::test(start_paused = true)]
@@ -290,21 +276,21 @@ mod tests {
             load(&cache, number, 20).await;
             sleep(SECOND).await;
         }
-        assert_eq!(*load(&cache, 4, 50).await, 50 << 20);
+        assert_eq!(cache.load(id(4), Fetch, async { Ok(file(50)) }.boxed()).await.unwrap_err().status, 422);
         assert_eq!(cached(&cache), [1, 3]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_models_use_spare_memory_until_it_is_needed_or_they_are_idle() {
+    async fn models_stay_until_their_memory_is_needed_or_they_are_idle() {
         let cache = cache();
-        cache.set_spare_memory(400 << 20);
-        load(&cache, 1, 50).await;
-        load(&cache, 2, 50).await;
-        cache.set_spare_memory(200 << 20);
-        load(&cache, 3, 1).await;
-        assert_eq!(cached(&cache), [2, 3]);
-        sleep(3 * MAX_IDLE).await;
-        assert_eq!(cached(&cache), [3]);
+        let in_use = load(&cache, 1, 20).await;
+        load(&cache, 2, 20).await;
+        cache.budget.reservation(MemoryUse::Work).try_grow_to(cache.budget.capacity() / 2).unwrap();
+        assert_eq!(cached(&cache), [1]);
+        drop(in_use);
+        sleep(MAX_IDLE).await;
+        cache.release_idle();
+        assert_eq!(cache.budget.used(MemoryUse::Cache), 0);
     }
 
     #[tokio::test(start_paused = true)]

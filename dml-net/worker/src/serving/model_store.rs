@@ -1,4 +1,4 @@
-//! The deployed versions that a worker has fetched or loaded, within a memory budget.
+//! The deployed versions that a worker has fetched or loaded, within half of its memory budget.
 
 use std::{
     collections::BTreeMap,
@@ -20,6 +20,7 @@ use dml_net_protocol::{
     ledger::{Consistency, ReadRequest},
     problem::Problem,
 };
+use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
 use tokio::{
     sync::{Notify, OnceCell},
     time::Instant,
@@ -28,7 +29,7 @@ use tokio::{
 use super::{
     feature_sets::FeatureSets,
     model_cache::{LOADED_SIZE_FACTOR, ModelCache},
-    onnx::{LoadError, OnnxModel, OnnxOptions},
+    onnx::{LoadError, OnnxModel, OnnxOptions, host_bytes},
     pipeline::{InferencePipeline, VersionDetails},
     runtime::{LoadedModel, ModelRuntime},
 };
@@ -48,6 +49,8 @@ pub(super) struct ModelStore {
     pub(super) cache: Arc<ModelCache>,
     onnx: OnnxOptions,
     threads: usize,
+    pub(super) memory: MemoryBudget,
+    /// The most that deployed versions may take of that.
     budget: u64,
     pub(super) feature_sets: FeatureSets,
     /// The slots by content ID. Deployments of the same version share one, and it ends with the last of them.
@@ -90,6 +93,8 @@ struct SlotState {
     failure: Option<(LoadState, Instant)>,
     /// The memory that counts against the budget, including that of a transition in progress.
     reserved: u64,
+    /// The part of that which the worker has granted.
+    memory: Reservation,
     needed_at: Instant,
 }
 
@@ -97,6 +102,7 @@ impl SlotState {
     fn unload(&mut self) {
         self.loaded = None;
         self.reserved = self.file.as_ref().map_or(0, |(_, file)| file.len() as u64);
+        self.memory.set(self.reserved);
     }
 }
 
@@ -106,15 +112,15 @@ impl ModelStore {
         engine: Arc<Engine>,
         onnx: OnnxOptions,
         threads: usize,
-        budget: u64,
+        memory: MemoryBudget,
         settled: Arc<Notify>,
     ) -> Self {
         let feature_sets = FeatureSets::new(link.clone());
         let decode =
             move |file: &[u8]| LoadedModel::new(Box::new(Model::from_bytes(file)?), engine.registry());
-        let cache = ModelCache::new(Box::new(decode));
-        cache.set_spare_memory(budget);
-        Self { link, cache, onnx, threads, budget, feature_sets, slots: Mutex::default(), settled }
+        let cache = ModelCache::new(Box::new(decode), memory.clone());
+        let budget = memory.capacity() / 2;
+        Self { link, cache, onnx, threads, memory, budget, feature_sets, slots: Mutex::default(), settled }
     }
 
     pub(super) fn onnx(&self) -> &OnnxOptions {
@@ -131,8 +137,15 @@ impl ModelStore {
         if let Some(slot) = slots.get(&file.content).and_then(Weak::upgrade) {
             return slot;
         }
-        let state =
-            SlotState { file: None, loaded: None, failure: None, reserved: 0, needed_at: Instant::now() };
+        let memory = self.memory.reservation(MemoryUse::Model);
+        let state = SlotState {
+            file: None,
+            loaded: None,
+            failure: None,
+            reserved: 0,
+            memory,
+            needed_at: Instant::now(),
+        };
         let slot = Arc::new(ModelSlot {
             store: self.clone(),
             key: file.version.key(referrer),
@@ -161,13 +174,6 @@ impl ModelStore {
         usage
     }
 
-    /// Lets the cache use the part of the budget that no version has reserved.
-    pub(super) fn lend_unused_memory(&self) {
-        let slots = self.lock();
-        let used = slots.values().filter_map(Weak::upgrade).map(|slot| slot.lock().reserved).sum();
-        self.cache.set_spare_memory(self.budget.saturating_sub(used));
-    }
-
     /// Raises a slot's reservation to `bytes`, and returns `false` if that exceeds the budget. If `evicts` is set, it
     /// first takes the memory of the models that have been unneeded for longest.
     fn reserve(&self, slot: &ModelSlot, bytes: u64, evicts: bool) -> bool {
@@ -189,19 +195,25 @@ impl ModelStore {
         let fits = used + bytes <= self.budget;
         if fits {
             slot.lock().reserved = bytes;
-            self.cache.set_spare_memory(self.budget - used - bytes);
         }
         fits
     }
 
-    /// Loads a file with the runtime for its format.
-    async fn start_runtime(&self, digest: Digest, file: Bytes) -> Result<Arc<dyn ModelRuntime>, LoadError> {
-        if !Model::has_magic(&file) {
-            return Ok(Arc::new(OnnxModel::load(&self.onnx, self.threads, file).await?));
+    /// Loads a file with the runtime for its format. The outer error is transient.
+    async fn start_runtime(
+        &self,
+        digest: Digest,
+        file: Bytes,
+    ) -> Result<Result<Arc<dyn ModelRuntime>, LoadError>, Problem> {
+        if Model::has_magic(&file) {
+            let model = self.cache.pin(digest, file).await;
+            return Ok(model
+                .map(|model| model as Arc<dyn ModelRuntime>)
+                .map_err(|problem| LoadError::Invalid(problem.detail)));
         }
-        let model =
-            self.cache.pin(digest, file).await.map_err(|problem| LoadError::Invalid(problem.detail))?;
-        Ok(model)
+        let memory = self.memory.reserve_toward(MemoryUse::Model, host_bytes(file.len() as u64)).await?;
+        let model = OnnxModel::load(&self.onnx, self.threads, file, memory).await;
+        Ok(model.map(|model| Arc::new(model) as Arc<dyn ModelRuntime>))
     }
 }
 
@@ -274,11 +286,12 @@ impl ModelSlot {
             )))),
         };
         let mut state = self.lock();
-        state.unload();
+        if !matches!(attempt, Ok(Ok(_))) {
+            state.unload();
+        }
         let result = match attempt? {
             Ok(loaded) => {
                 tracing::info!(model = %version, "loaded a deployed model");
-                state.reserved *= LOADED_SIZE_FACTOR;
                 state.needed_at = Instant::now();
                 Ok(state.loaded.insert(Arc::new(loaded)).clone())
             }
@@ -306,8 +319,14 @@ impl ModelSlot {
     ) -> Result<Result<InferencePipeline, LoadError>, Problem> {
         let store = &self.store;
         let Description { bytes, details } = description;
+        let memory = self.lock().memory.clone();
+        memory.grow_to(bytes * LOADED_SIZE_FACTOR).await?;
         let (digest, file) = self.fetch(*bytes).await?;
-        let runtime = match store.start_runtime(digest, file).await {
+        if !Model::has_magic(&file) {
+            // The processes of an imported model have reservations of their own.
+            memory.set(*bytes);
+        }
+        let runtime = match store.start_runtime(digest, file).await? {
             Ok(runtime) => runtime,
             Err(error) => return Ok(Err(error)),
         };
@@ -327,6 +346,8 @@ impl ModelSlot {
         }
         let bytes = self.describe().await?.bytes;
         if self.store.reserve(self, bytes, false) {
+            let memory = self.lock().memory.clone();
+            memory.try_grow_to(bytes).inspect_err(|_| self.lock().unload())?;
             self.fetch(bytes).await.inspect_err(|_| self.lock().unload())?;
         }
         Ok(())

@@ -73,6 +73,12 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         .get(index as usize)
         .cloned()
         .ok_or_else(|| StepError::fatal("the task has no such part"))?;
+    let input_bytes: u64 = match &part {
+        TaskPart::Rows { .. } => 0,
+        TaskPart::Images(files) => files.iter().map(|file| file.bytes.min(MAX_IMAGE_BYTES)).sum(),
+    };
+    let _memory =
+        step.reserve_memory(input_bytes + model.signature().prediction_bytes(part.queries())).await?;
     let PartInput { queries, unreadable, kept, mut notes } = fetch(step, &model, &input, &part).await?;
     record(step, &version, Duration::ZERO, unreadable.failed(), unreadable.failed());
     let count = part.queries() as usize - unreadable.failed();

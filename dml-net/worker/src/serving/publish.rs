@@ -20,6 +20,7 @@ use super::{
 
 /// Writes the output, one part at a time, and commits it with the notes of all parts.
 pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
+    let _memory = step.reserve_memory(0).await?;
     let link = &step.serving.link;
     let results = &step.grant.results;
     let TaskInput { extension, keep, max_failed, .. } = step.input().await?;

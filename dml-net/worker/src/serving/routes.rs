@@ -219,7 +219,7 @@ impl Routes {
             let is_retired = !deployed.contains(&slot.file.content);
             slot.release_if_idle(if is_retired { RETIRED_MODELS } else { LINGER }, is_retired);
         }
-        self.models.lend_unused_memory();
+        self.models.cache.release_idle();
         self.lock_versions().retain(|_, (version, referenced_at)| {
             if Arc::strong_count(version) > 1 {
                 *referenced_at = Instant::now();

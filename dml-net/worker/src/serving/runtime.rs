@@ -45,6 +45,13 @@ pub struct ModelSignature<'a> {
 }
 
 impl ModelSignature<'_> {
+    /// Estimates the memory for predicting `rows` rows: three copies of their features and scores.
+    pub fn prediction_bytes(&self, rows: u64) -> u64 {
+        let features = self.columns.map_or(0, <[_]>::len);
+        let scores = 1 + self.trained.map_or(0, |model| model.classes.len());
+        rows.saturating_mul((3 * size_of::<f64>() * (features + scores)) as u64)
+    }
+
     /// Returns the decoder for the model's raw rows.
     pub fn decoder(&self, options: ReadOptions) -> RowDecoder {
         match self.table {

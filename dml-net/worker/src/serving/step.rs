@@ -18,6 +18,7 @@ use dml_net_protocol::{
     random::random,
     storage::is_damaged,
 };
+use dml_net_transport::memory::{MemoryUse, Reservation};
 use tokio::time::{Instant, sleep};
 
 use super::{Serving, task_input::TaskInput};
@@ -77,6 +78,12 @@ impl RunningStep {
 
     pub(super) fn update_report(&self, update: impl FnOnce(&mut StepReport)) {
         update(&mut self.report.lock().expect("lock poisoned"));
+    }
+
+    /// Waits for the memory to read and write a chunk, and for `extra_bytes`.
+    pub(super) async fn reserve_memory(&self, extra_bytes: u64) -> Result<Reservation, Problem> {
+        let bytes = 2 * dml_compute::table::CHUNK_BYTES + extra_bytes;
+        self.serving.models.memory.reserve_toward(MemoryUse::Work, bytes).await
     }
 
     /// Returns the user on whose behalf the step reads and writes.

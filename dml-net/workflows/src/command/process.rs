@@ -2,7 +2,9 @@
 
 use std::{ffi::OsStr, io, path::Path, pin::pin, process::Stdio, sync::Mutex, time::Duration};
 
-use dml_net_protocol::format::abbreviate;
+use dml_net_protocol::{format::abbreviate, problem::Problem};
+use dml_net_transport::memory::child::{group_bytes, sacrifice_first};
+use futures_util::FutureExt;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
     io::{AsyncRead, AsyncReadExt},
@@ -18,6 +20,10 @@ const MAX_LINE_BYTES: usize = 2048;
 /// The time for which output is still read after the command has ended. A process that has left the group can keep the
 /// pipes open forever.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The interval at which a command's memory is measured, and the step by which its reservation grows.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(100);
+const GROWTH_BYTES: u64 = 16 << 20;
 
 /// Kills a process group on drop.
 pub(crate) struct ProcessGroup(pub(crate) Pid);
@@ -63,15 +69,21 @@ pub(super) async fn run(
     });
     let mut output = pin!(futures_util::future::try_join(stdout, stderr));
     let mut is_drained = false;
+    let mut accounting = Box::pin(account(child.id(), context));
     let status = loop {
         tokio::select! {
             status = child.wait() => break status?,
+            problem = &mut accounting => {
+                return Err(StepError::new(format!("{name} was stopped: {problem}; set requires.memory to reserve its memory first")));
+            }
             read = &mut output, if !is_drained => {
                 read?;
                 is_drained = true;
             }
         }
     };
+    drop(accounting);
+    context.release_working_memory();
     // Background processes hold the pipes open until they are killed.
     drop(group);
     drop(watchdog);
@@ -88,6 +100,38 @@ pub(super) async fn run(
     let reason = abbreviate(&last_error.lock().expect("lock poisoned"), 300);
     let reason = if reason.is_empty() { "see the step's log" } else { &reason };
     Err(StepError::new(format!("{name} {outcome}: {reason}")))
+}
+
+/// Grows the attempt's reservation with the memory of the process group of `leader`, which is paused while that is not
+/// free. Returns only if the memory is refused.
+async fn account(leader: Option<u32>, context: &StepContext) -> Problem {
+    let Some((leader, group)) = leader.and_then(|id| Some((id, Pid::from_raw(id.cast_signed())?))) else {
+        return std::future::pending().await;
+    };
+    sacrifice_first(leader);
+    let memory = context.memory();
+    loop {
+        tokio::time::sleep(MEASUREMENT_INTERVAL).await;
+        let bytes = tokio::task::spawn_blocking(move || group_bytes(leader)).await.unwrap_or(0);
+        if bytes <= memory.bytes() {
+            continue;
+        }
+        memory.set(bytes);
+        let mut growth = pin!(memory.grow_to((bytes + 1).next_multiple_of(GROWTH_BYTES)));
+        let grown = match growth.as_mut().now_or_never() {
+            Some(grown) => grown,
+            None => {
+                context.log("paused until the worker has free memory");
+                let _ = kill_process_group(group, Signal::STOP);
+                let grown = growth.await;
+                let _ = kill_process_group(group, Signal::CONT);
+                grown
+            }
+        };
+        if let Err(problem) = grown {
+            return problem;
+        }
+    }
 }
 
 /// Calls `on_line` with each line that is not empty. A carriage return also ends a line, as in a progress bar.

@@ -71,6 +71,8 @@ impl Step for SqlStep {
             SqlEngine::Sqlite => sqlite::run(arguments.clone(), tables.clone(), context.clone()).await?,
             SqlEngine::Duckdb => duckdb::run(&arguments, &tables, context).await?,
         };
+        // Storing the result is an upload, which needs memory of its own.
+        context.release_working_memory();
         let mentions_errors = arguments.query.to_ascii_lowercase().contains(ERROR_COLUMN);
         if !mentions_errors && !summary.columns.iter().any(|(name, _)| name == ERROR_COLUMN) {
             reject_failed_rows(&tables)?;

@@ -21,6 +21,9 @@ use crate::{StepContext, StepError};
 /// The number of queries that run at once in a process. They share SQLite's memory limit.
 static QUERY_PERMITS: Semaphore = Semaphore::const_new(4);
 
+/// The memory of a query for its page cache, a sort and the rows being loaded. Aggregates announce their own.
+const QUERY_BYTES: u64 = 64 << 20;
+
 pub(super) async fn run(
     arguments: Arc<SqlArguments>,
     tables: Vec<(String, DatasetDetails)>,
@@ -29,6 +32,7 @@ pub(super) async fn run(
     let limits = arguments.query_limits().map_err(StepError::permanent)?;
     context.progress("waiting for other queries");
     let permit = QUERY_PERMITS.acquire().await;
+    context.reserve_memory(QUERY_BYTES).await;
     blocking(move || {
         let _permit = permit;
         let runtime = Handle::current();
@@ -70,7 +74,9 @@ fn execute(
     }
     context.progress("running the query");
     let on_progress = |rows| context.progress(format!("running the query: {}", counted(rows, "row")));
-    database.run(&arguments.query, &bindings(arguments, context), &arguments.types, on_progress)
+    let run = || database.run(&arguments.query, &bindings(arguments, context), &arguments.types, on_progress);
+    let memory = context.memory();
+    memory.metered(QUERY_BYTES.min(memory.bytes()), Some(runtime.clone()), run)
 }
 
 /// Returns the values of the placeholders.

@@ -12,7 +12,10 @@ use dml_net_protocol::{
     problem::Problem,
     view::{DownloadOptions, EnsembleView, MaxFailed, Note},
 };
-use dml_net_transport::telemetry::trace::{propagate, propagate_async};
+use dml_net_transport::{
+    memory::Reservation,
+    telemetry::trace::{propagate, propagate_async},
+};
 use dml_net_worker::BlockingInputs;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
@@ -22,9 +25,8 @@ use crate::{
     byte_stream::ByteStream,
     datasets::{model_input::ModelInput, model_reader::ModelReader},
     download::apply_options,
-    inference::LARGE_REQUEST_PERMITS,
     lookup::internal_error,
-    models::scan::{check_columns, check_kept_columns},
+    models::scan::{check_columns, check_kept_columns, working_bytes},
 };
 
 /// Number of chunks that one request predicts concurrently.
@@ -50,6 +52,11 @@ impl ResolvedEnsemble {
             check_columns(member.model.model(), &input)?;
         }
         let available = self.evaluate_patiently(cx, members, errors).await;
+        let rows = dataset.chunks.iter().map(|chunk| chunk.rows).max().unwrap_or(0);
+        let classes = available.members.iter().map(|member| member.model.model().classes.len().max(1) as u64);
+        let bytes = working_bytes(&dataset.chunks) + rows * classes.sum::<u64>() * size_of::<f64>() as u64;
+        let memory = Reservation::of_request();
+        memory.grow_toward(CHUNK_CONCURRENCY as u64 * bytes).await?;
         let inputs = BlockingInputs::new(cx.worker.clone(), input.id);
         let view = available.view.clone();
         let notes = input.notes.clone();
@@ -66,12 +73,12 @@ impl ResolvedEnsemble {
         let predict = Arc::new(predict);
         let part = move |chunk: Chunk| {
             let predict = predict.clone();
-            // Spawn a task, so that the chunk finishes and releases its permit and thread even if the client
+            let memory = memory.clone();
+            // Spawn a task, so that the chunk finishes and releases its thread even if the client
             // stops reading.
             let part = tokio::spawn(propagate_async(async move {
-                let permit = LARGE_REQUEST_PERMITS.acquire().await;
                 let predict = move || {
-                    let _permit = permit;
+                    let _memory = memory;
                     predict(&chunk)
                 };
                 tokio::task::spawn_blocking(propagate(predict)).await.map_err(internal_error)?

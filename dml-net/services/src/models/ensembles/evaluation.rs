@@ -16,7 +16,7 @@ use dml_compute::{
 };
 use dml_core::{Digest, TrainingSpec};
 use dml_net_protocol::problem::Problem;
-use dml_net_transport::telemetry::trace::propagate;
+use dml_net_transport::{memory::MemoryUse, telemetry::trace::propagate};
 use dml_net_worker::{
     BlockingInputs, WorkerState,
     serving::{InferencePipeline, LoadedModel},
@@ -133,6 +133,15 @@ impl EnsembleEvaluator {
             if let Some(result) = self.cached_result(&subset) {
                 return result;
             }
+            let bytes = worker
+                .dataset(dataset)
+                .await
+                .map_or(0, |table| crate::models::scan::working_bytes(&table.chunks));
+            let _memory = worker
+                .memory
+                .reserve_toward(MemoryUse::Request, bytes)
+                .await
+                .map_err(|problem| problem.detail)?;
             let inputs = BlockingInputs::new(worker.clone(), dataset);
             let evaluator = self.clone();
             let compute = move || evaluator.evaluate_blocking(&spec, &members, &inputs);

@@ -24,7 +24,10 @@ use dml_net_protocol::{
     problem::Problem,
     view::{DownloadOptions, EnsembleStep, EnsembleView, MaxFailed, MemberError, MemberView, NewFit, Note},
 };
-use dml_net_transport::telemetry::trace::propagate;
+use dml_net_transport::{
+    memory::{Purpose, require},
+    telemetry::trace::propagate,
+};
 use dml_net_worker::serving::{InferencePipeline, ModelSignature};
 use tokio::time::Instant;
 
@@ -153,6 +156,9 @@ impl LoadedEnsemble {
             let pipeline = InferencePipeline::undeployed(first.clone(), reader.feature_set);
             let (rows, state) =
                 decode(ModelSignature { table: Some(&reader.signature), ..pipeline.signature() })?;
+            let bytes = pipeline.signature().prediction_bytes(rows.num_rows() as u64);
+            let scores = members.len() * rows.num_rows() * first.model().classes.len().max(1);
+            require(Purpose::Computation, bytes + (scores * size_of::<f64>()) as u64)?;
             let rows = pipeline.derive_features(rows)?;
             let mut categories = CategoryReport::default();
             first.check_categories(&rows, &mut categories)?;

@@ -93,7 +93,7 @@ async fn invoke_on(
         return target.predict(offload, options, decode, encode).await;
     }
     let body = RowsBody::receive(format, query, request).await?;
-    let offload = body.admit(false).await;
+    let offload = body.offload(false);
     let decode = move |target: &Target| {
         let rows = tables::read(target.signature(), body)?;
         Ok((tables::limited(target.signature(), rows.batch)?, (method, rows.notes)))

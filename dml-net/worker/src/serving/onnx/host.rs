@@ -7,10 +7,12 @@ use dml_net_protocol::{
     format::{size, span},
     tensor::Tensor,
 };
+use dml_net_transport::memory::{Reservation, child::resident_bytes};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, BufReader, BufWriter},
     process::{Child, ChildStdin, ChildStdout, Command},
-    time::timeout,
+    task::JoinSet,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -20,6 +22,8 @@ use super::{
 
 /// The time to wait for the exit status of a host that has closed its pipes.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+const MEASUREMENT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The reason why a model was not loaded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -52,6 +56,8 @@ pub(super) struct Host {
     stdin: BufWriter<ChildStdin>,
     stdout: BufReader<ChildStdout>,
     memory: Option<u64>,
+    /// Keeps the reservation at the size of the process, until it is dropped.
+    accounting: JoinSet<()>,
 }
 
 impl Host {
@@ -60,6 +66,7 @@ impl Host {
         options: &OnnxOptions,
         threads: usize,
         model: Bytes,
+        reservation: Reservation,
     ) -> Result<(Self, PathBuf, ModelDescription), LoadError> {
         let cannot_start = |error: &dyn std::fmt::Display| {
             LoadError::Unsupported(format!(
@@ -83,7 +90,12 @@ impl Host {
         };
         let cannot_load = |error| LoadError::Invalid(format!("loading the ONNX model failed: {error}"));
         match host.exchange(&Request::Load { threads }, &[wire::file(model)], options.load_timeout()).await {
-            Ok((Response::Loaded(description), _)) => Ok((host, library, description)),
+            Ok((Response::Loaded(description), _)) => {
+                if let Some(process) = host.child.id() {
+                    host.accounting.spawn(account(process, reservation));
+                }
+                Ok((host, library, description))
+            }
             Ok((Response::Failed(Failure::Rejected(why)), _)) => Err(LoadError::Invalid(why)),
             Ok(_) => Err(cannot_load(HostError::unexpected())),
             Err(error) => Err(cannot_load(error)),
@@ -108,7 +120,7 @@ impl Host {
         let mut child = command.spawn()?;
         let stdin = BufWriter::new(child.stdin.take().expect("the input is piped"));
         let stdout = BufReader::new(child.stdout.take().expect("the output is piped"));
-        Ok(Self { child, stdin, stdout, memory: options.memory_limit() })
+        Ok(Self { child, stdin, stdout, memory: options.memory_limit(), accounting: JoinSet::new() })
     }
 
     /// Returns `false` if the process has ended, for example because the kernel killed it to free memory.
@@ -162,6 +174,16 @@ impl Host {
         let mut bytes = vec![0; length];
         self.stdout.read_exact(&mut bytes).await?;
         Ok(bytes)
+    }
+}
+
+/// Charges a process to the budget at its measured size. Where that is unknown, the estimate stays.
+async fn account(process: u32, reservation: Reservation) {
+    loop {
+        if let bytes @ 1.. = resident_bytes(process) {
+            reservation.set(bytes.next_multiple_of(1 << 20));
+        }
+        sleep(MEASUREMENT_INTERVAL).await;
     }
 }
 

@@ -38,6 +38,7 @@ use dml_net_protocol::{
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},
 };
+use dml_net_transport::memory::Reservation;
 use futures_util::future::BoxFuture;
 
 use self::{
@@ -76,6 +77,13 @@ pub fn has_magic(bytes: &[u8]) -> bool {
     bytes.first() == Some(&0x08)
 }
 
+/// Returns the memory to reserve before a host loads a file of this size. After that, the host is measured.
+#[doc(hidden)]
+pub fn host_bytes(file_bytes: u64) -> u64 {
+    const RUNTIME_BYTES: u64 = 24 << 20;
+    RUNTIME_BYTES + 2 * file_bytes
+}
+
 /// A loaded ONNX model. Dropping it stops its hosts, once their current runs have ended.
 #[doc(hidden)]
 pub struct OnnxModel {
@@ -85,9 +93,14 @@ pub struct OnnxModel {
 
 #[compile_once]
 impl OnnxModel {
-    /// Loads a model in its first host. Under load, the hosts use up to `slots` threads together.
-    pub async fn load(options: &OnnxOptions, slots: usize, bytes: Bytes) -> Result<Self, LoadError> {
-        let (pool, description) = Pool::start(options, slots, bytes).await?;
+    /// Loads a model in its first host, for which `memory` is reserved. Under load, the hosts use up to `slots` threads together.
+    pub async fn load(
+        options: &OnnxOptions,
+        slots: usize,
+        bytes: Bytes,
+        memory: Reservation,
+    ) -> Result<Self, LoadError> {
+        let (pool, description) = Pool::start(options, slots, bytes, memory).await?;
         let signature = Signature::new(description).map_err(LoadError::Invalid)?;
         Ok(Self { signature: Arc::new(signature), pool })
     }

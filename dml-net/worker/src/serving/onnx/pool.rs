@@ -12,6 +12,7 @@ use dml_net_protocol::{
     problem::Problem,
     tensor::Tensor,
 };
+use dml_net_transport::memory::{MemoryBudget, MemoryUse, Reservation};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
@@ -19,6 +20,7 @@ use tokio::{
 
 use super::{
     host::{Host, HostError, LoadError},
+    host_bytes,
     options::OnnxOptions,
     wire::{Failure, ModelDescription, Request, Response},
 };
@@ -35,6 +37,7 @@ const GROWTH_BACKOFF: Duration = Duration::from_secs(10);
 pub(super) struct Pool {
     options: OnnxOptions,
     model: Bytes,
+    budget: MemoryBudget,
     max_hosts: usize,
     threads_per_host: usize,
     /// One permit for each idle host, and one for each host that has failed. A permit holder that finds no idle
@@ -57,6 +60,7 @@ impl Pool {
         options: &OnnxOptions,
         slots: usize,
         model: Bytes,
+        memory: Reservation,
     ) -> Result<(Arc<Self>, ModelDescription), LoadError> {
         if model.len() as u64 > options.max_model_bytes() {
             return Err(LoadError::Invalid(format!(
@@ -66,12 +70,15 @@ impl Pool {
         }
         let max_hosts = slots.clamp(1, MAX_HOSTS);
         let threads_per_host = (slots / max_hosts).max(1);
-        let (host, library, description) = Host::start(options, threads_per_host, model.clone()).await?;
+        let budget = memory.budget().clone();
+        let (host, library, description) =
+            Host::start(options, threads_per_host, model.clone(), memory).await?;
         // Later hosts skip the search for the library.
         let options = OnnxOptions { runtime: Some(library), ..options.clone() };
         let state = PoolState { idle: vec![(host, Instant::now())], capacity: 1, is_growing: false };
         let permits = Arc::new(Semaphore::new(1));
-        let pool = Self { options, model, max_hosts, threads_per_host, permits, state: Mutex::new(state) };
+        let pool =
+            Self { options, model, budget, max_hosts, threads_per_host, permits, state: Mutex::new(state) };
         Ok((Arc::new(pool), description))
     }
 
@@ -124,7 +131,12 @@ impl Pool {
     /// Starts another host in the background, so that no request waits for it while a running one becomes free.
     fn grow(self: &Arc<Self>) {
         let mut state = self.state();
-        if state.is_growing || state.capacity == self.max_hosts {
+        // Further hosts only add throughput, so they leave half of the budget to other work.
+        let has_memory = || {
+            self.budget.used(MemoryUse::Model) + host_bytes(self.model.len() as u64)
+                <= self.budget.capacity() / 2
+        };
+        if state.is_growing || state.capacity == self.max_hosts || !has_memory() {
             return;
         }
         state.is_growing = true;
@@ -149,7 +161,7 @@ impl Pool {
     async fn run_on_host(&self, request: &Request, tensors: &[Tensor]) -> Result<Vec<Tensor>, Problem> {
         let mut host = match self.take_idle() {
             Some(host) => host,
-            None => self.start_host().await.map_err(|error| model_crashed(error.to_string()))?,
+            None => self.start_host().await?,
         };
         let result = match host.exchange(request, tensors, self.options.timeout).await {
             Ok((Response::Outputs, outputs)) => Ok(outputs),
@@ -169,8 +181,11 @@ impl Pool {
         std::iter::from_fn(|| state.idle.pop()).find_map(|(mut host, _)| host.is_running().then_some(host))
     }
 
-    async fn start_host(&self) -> Result<Host, LoadError> {
-        Ok(Host::start(&self.options, self.threads_per_host, self.model.clone()).await?.0)
+    async fn start_host(&self) -> Result<Host, Problem> {
+        let memory =
+            self.budget.reserve_toward(MemoryUse::Model, host_bytes(self.model.len() as u64)).await?;
+        let started = Host::start(&self.options, self.threads_per_host, self.model.clone(), memory).await;
+        Ok(started.map_err(|error| model_crashed(error.to_string()))?.0)
     }
 
     fn state(&self) -> MutexGuard<'_, PoolState> {

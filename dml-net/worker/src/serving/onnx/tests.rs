@@ -216,7 +216,8 @@ fn padded_batches_join_to_the_original() {
 #[tokio::test]
 async fn a_missing_host_program_is_blamed_on_the_worker() {
     let options = OnnxOptions { program: "/nonexistent/dml".into(), ..OnnxOptions::default() };
-    let error = OnnxModel::load(&options, 1, Bytes::from_static(b"\x08\x08")).await.err();
+    let memory = dml_net_transport::memory::Reservation::of_request();
+    let error = OnnxModel::load(&options, 1, Bytes::from_static(b"\x08\x08"), memory).await.err();
     assert!(
         matches!(&error, Some(LoadError::Unsupported(why)) if why.contains("/nonexistent/dml")),
         "{error:?}"

@@ -4,6 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use dml_net_protocol::format::{count, size};
 use dml_net_sql::QueryLimits;
+use dml_net_transport::memory::child::resident_bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::StepError;
@@ -31,7 +32,7 @@ impl Limits {
     pub(super) async fn exceeded(&self, process: Option<u32>, directory: &Path) -> StepError {
         let started = Instant::now();
         while started.elapsed() <= self.query.time {
-            if process.and_then(resident_bytes).is_some_and(|bytes| bytes > self.memory) {
+            if process.map(resident_bytes).is_some_and(|bytes| bytes > self.memory) {
                 return self.memory_error();
             }
             if let Err(error) = self.check_disk(directory).await {
@@ -73,13 +74,6 @@ impl Limits {
             count(self.query.rows)
         ))
     }
-}
-
-/// Returns the memory of a process without its mapped files. It is known only on Linux.
-fn resident_bytes(process: u32) -> Option<u64> {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    let field = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
-    Some(field.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
 fn directory_bytes(directory: &Path) -> u64 {

@@ -20,9 +20,9 @@ use dml_net_protocol::{
     format::{counted, size},
     view::DatasetDetails,
 };
+use dml_net_transport::memory::child::sacrifice_first;
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::sync::Semaphore;
 
 pub use self::text::duckdb_tables;
 use self::{limits::Limits, outline::Outline, process::Process};
@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{StepContext, StepError};
 
-/// A query that reserves no memory gets half of the worker's, but this much if the worker has it.
+/// A query that declares no memory gets half of the worker's, but this much if the worker has it.
 const PREFERRED_MEMORY: u64 = 1 << 30;
 
 /// A worker's DuckDB program, and the resources for its queries.
@@ -41,8 +41,6 @@ pub(crate) struct DuckDb {
     program: PathBuf,
     memory: u64,
     threads: usize,
-    /// Queries that reserve no memory run one at a time, because the scheduler does not account for them.
-    unreserved: Semaphore,
 }
 
 impl DuckDb {
@@ -51,17 +49,16 @@ impl DuckDb {
 
     pub(crate) fn find(worker: &WorkerResources) -> Option<Self> {
         let threads = worker.threads as usize;
-        Some(Self {
-            program: program::find()?,
-            memory: worker.memory,
-            threads,
-            unreserved: Semaphore::new(1),
-        })
+        Some(Self { program: program::find()?, memory: worker.memory, threads })
     }
 
-    fn limits(&self, arguments: &SqlArguments, reserved: Option<u64>) -> Result<Limits, String> {
-        let wanted = arguments.memory_limit()?.or(reserved).unwrap_or(PREFERRED_MEMORY.max(self.memory / 2));
-        let memory = wanted.min(reserved.unwrap_or(self.memory)).max(THREAD_MEMORY);
+    /// Returns the memory that a query should get.
+    fn wanted_memory(&self, arguments: &SqlArguments, declared: Option<u64>) -> Result<u64, String> {
+        let wanted = arguments.memory_limit()?.or(declared).unwrap_or(PREFERRED_MEMORY.max(self.memory / 2));
+        Ok(wanted.min(declared.unwrap_or(self.memory)).max(THREAD_MEMORY))
+    }
+
+    fn limits(&self, arguments: &SqlArguments, memory: u64) -> Result<Limits, String> {
         let threads = arguments.limits.threads.map_or(self.threads, |limit| self.threads.min(limit.get()));
         let threads = (memory / THREAD_MEMORY).min(threads as u64).max(1) as usize;
         Ok(Limits { query: arguments.query_limits()?, memory, threads })
@@ -77,13 +74,13 @@ pub(super) async fn run(
     let Some(duckdb) = &context.options().duckdb else {
         return Err(StepError::new("this worker lacks DuckDB: run `pip install duckdb-cli`, and restart it"));
     };
-    let reserved = context.declared_memory();
-    let limits = duckdb.limits(arguments, reserved).map_err(StepError::permanent)?;
-    context.progress("waiting for other queries");
-    let _permit = if reserved.is_none() { duckdb.unreserved.acquire().await.ok() } else { None };
+    let wanted = duckdb.wanted_memory(arguments, context.declared_memory()).map_err(StepError::permanent)?;
+    context.reserve_memory(wanted).await;
+    let memory = context.memory().bytes().clamp(THREAD_MEMORY, wanted);
+    let limits = duckdb.limits(arguments, memory).map_err(StepError::permanent)?;
     let directory = scratch_directory()?;
     let mut process = Process::start(&duckdb.program, directory.path(), limits)?;
-    let id = process.id();
+    let id = process.id().inspect(|id| sacrifice_first(*id));
     let (summary, is_final) = tokio::select! {
         executed = execute(&mut process, arguments, tables, context) => executed?,
         error = limits.exceeded(id, directory.path()) => return Err(error),
