@@ -212,7 +212,7 @@ async fn the_trail_outlives_its_worker_and_is_restored_once() {
     client.delete(RecordKind::Dataset, &id.to_string()).await.unwrap();
     let expected = events(&original.client(), json!({})).await;
     assert_eq!(expected.len(), 2);
-    assert_eq!(expected[1].details["name"], "t");
+    assert_eq!(expected[1].resource.as_deref(), Some("t"));
 
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());

@@ -16,6 +16,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use dml_core::Digest;
 use dml_net_protocol::{
     format::plain_value,
     literal,
@@ -237,7 +238,10 @@ impl Observation {
         if let Ok(Query(query)) = Query::<Vec<(String, String)>>::try_from_uri(&self.uri) {
             event.details.extend(query.into_iter().filter(|(name, _)| QUERY_FIELDS.contains(&name.as_str())));
         }
-        if event.resource.is_none() {
+        // Clients resolve a name before they act on it, but the name is what a reader knows.
+        let is_full_id =
+            |text: &String| text.parse::<Digest>().is_ok() && event.details.get("id") == Some(text);
+        if event.resource.as_ref().is_none_or(is_full_id) {
             event.resource = RESOURCE_FIELDS.iter().find_map(|name| event.details.remove(*name));
         }
         for name in ["name", "id"] {
