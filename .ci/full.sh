@@ -44,6 +44,8 @@ full_memory() {
     docker_engine
     cargo build --release --locked
     DML_BIN=$target/release bash tests/memory/run.sh
+    python_tools
+    python3 tests/memory/soak.py "$target/release" 600
 }
 
 # The statically linked programs: they build, start quickly, idle cheaply, and train the README's first model within 5 s.

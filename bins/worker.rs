@@ -79,6 +79,8 @@ const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     program::onnx_host::run_if_requested();
+    #[cfg(target_os = "linux")]
+    program::allocator::configure();
     let options: Options = config::parse();
     let logs = log::init(options.node.log, options.node.log_format);
     // Work that is still running at exit has already been released, so there is no need to wait for it.

@@ -39,6 +39,7 @@ mod poll;
 mod predict;
 mod prediction_output;
 mod progress;
+mod prune;
 mod registry;
 mod remedies;
 mod s3;
@@ -80,6 +81,9 @@ use error::CliError;
 
 fn main() -> ExitCode {
     program::onnx_host::run_if_requested();
+    // Any command may start an embedded worker.
+    #[cfg(target_os = "linux")]
+    program::allocator::configure();
     let args: Args = config::parse();
     let level = match args.verbose {
         0 => LevelFilter::ERROR,
@@ -173,6 +177,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Audit(_)
         | Command::Lineage { .. }
         | Command::Usage(_)
+        | Command::Prune(_)
         | Command::Quota { .. }
         | Command::Registry { .. }
         | Command::Cert { .. }
@@ -251,6 +256,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Annotate(options) => annotate::run(session, options).await,
         Command::Status { id: None } => health::run(session).await,
         Command::Status { id: Some(id) } => explain::run(session, &id).await,
+        Command::Prune(options) => prune::run(session, options).await,
         Command::Usage(options) => usage::run(session, options).await,
         Command::Quota { command } => usage::quota(session, command).await,
         Command::Lineage { name } => lineage::run(session, &name).await,

@@ -2,6 +2,8 @@
 //! listening, signals, health checks and the child process for ONNX models.
 
 pub mod advertise;
+#[cfg(target_os = "linux")]
+pub mod allocator;
 pub mod config;
 pub mod drain;
 pub mod health_check;

@@ -55,6 +55,29 @@ async fn until_dead(pid: &str) {
     until("the process is dead", async || is_dead().then_some(())).await;
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn commands_and_their_requests_share_the_workers_memory() {
+    // This leaves a budget of 48 MiB, of which each of these steps takes all that steps may have.
+    let mut resources = dml::net::worker::Resources::default();
+    resources.memory = Some(100 << 20);
+    resources.workflows.programs = AllowedPrograms::new(["sh"]);
+    let cluster = Cluster::builder().resources(resources).start().unwrap();
+    let client = cluster.client();
+    upload(&client, "penguins", penguins()).await;
+    let copy =
+        json!({"shell": "cp $DML_INPUT_A $DML_OUTPUT_B", "inputs": {"a": "penguins"}, "outputs": ["b"]});
+    let steps = json!({
+        "copy": {"for_each": [1, 2, 3], "command": copy},
+        "query": {"sql": {"tables": {"t": "penguins"}, "query": "select * from t"}},
+    });
+    succeed(&client, &definition(steps)).await;
+
+    let steps = json!({"large": {"command": {"shell": "dd if=/dev/zero bs=64M count=1 | sleep 60"}}});
+    let failed = run(&client, &definition(steps)).await;
+    assert!(error(&failed, "large").contains("use a worker with more memory"));
+}
+
 #[tokio::test]
 #[ignore = "needs python3"]
 async fn datasets_and_results_pass_through_scripts() {

@@ -38,7 +38,7 @@ import pyarrow.parquet
 LIMIT = "400m"
 CLIENTS = 12
 TIMEOUT = 600
-ROW = {f"x{column}": 0.123 * column for column in range(10)}
+ROW = {f"x{column}": 0.123 * column for column in range(1, 10)}
 
 
 class Busy(Exception):
@@ -54,7 +54,7 @@ class Api:
         if body is not None and not isinstance(body, bytes):
             body = json.dumps(body).encode()
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, TIMEOUT)) as connection:
-            connection.request(method, path, body, {"Content-Type": media_type})
+            connection.request(method, path, body, {"Accept" if body is None else "Content-Type": media_type})
             response = connection.getresponse()
             start = response.read(1 << 20)
             while response.read(1 << 20):
@@ -82,7 +82,9 @@ class Api:
     def train(self, name: str, dataset: str, kind: str, **params: int) -> Any:
         models = [{"kind": kind, "params": params}]
         seed = random.getrandbits(31)
-        return self.finish("trainings", dict(name=name, dataset=dataset, target="x0", models=models, seed=seed))
+        return self.finish(
+            "trainings", dict(name=name, dataset=dataset, target="x0", models=models, seed=seed)
+        )
 
     def step(self, definition: str) -> None:
         self.finish("runs", {"source": f'name = "soak"\n[steps.only]\n{definition}'})
@@ -90,7 +92,9 @@ class Api:
 
 def table(rows: int, columns: int, write: Callable[..., None] = pyarrow.parquet.write_table) -> bytes:
     file = io.BytesIO()
-    write(pyarrow.table({f"x{at}": pyarrow.compute.random(rows, initializer=at) for at in range(columns)}), file)
+    write(
+        pyarrow.table({f"x{at}": pyarrow.compute.random(rows, initializer=at) for at in range(columns)}), file
+    )
     return file.getvalue()
 
 
@@ -99,7 +103,8 @@ def workbook(rows: int) -> bytes:
     relationships = "http://schemas.openxmlformats.org/officeDocument/2006/relationships"
 
     def link(kind: str, target: str) -> str:
-        return f'<Relationships><Relationship Id="a" Type="{relationships}/{kind}" Target="{target}"/></Relationships>'
+        attributes = f'Id="a" Type="{relationships}/{kind}" Target="{target}"'
+        return f"<Relationships><Relationship {attributes}/></Relationships>"
 
     def line(row: int) -> str:
         numbers = "".join(f"<c><v>{random.random()}</v></c>" for _ in range(5))
@@ -115,7 +120,9 @@ def workbook(rows: int) -> bytes:
         archive.writestr("xl/workbook.xml", f'<workbook xmlns:r="{relationships}">{sheets}</workbook>')
         archive.writestr("xl/_rels/workbook.xml.rels", link("worksheet", "worksheets/a.xml"))
         archive.writestr("xl/sharedStrings.xml", f"<sst>{strings}</sst>")
-        archive.writestr("xl/worksheets/a.xml", f"<worksheet><sheetData><row>{header}</row>{lines}</sheetData></worksheet>")
+        archive.writestr(
+            "xl/worksheets/a.xml", f"<worksheet><sheetData><row>{header}</row>{lines}</sheetData></worksheet>"
+        )
     return file.getvalue()
 
 
@@ -127,17 +134,20 @@ def prepare(api: Api) -> dict[str, Callable[[], object]]:
     xlsx = workbook(150_000)
     rows = json.dumps({"rows": [ROW] * 100_000}).encode()
     compressed_rows = gzip.compress(rows)
-    tensors = [{"name": name, "datatype": "FP64", "shape": [100_000], "data": [0.123456] * 100_000} for name in ROW]
-    inference = json.dumps({"inputs": tensors[1:]}).encode()
+    tensors = [
+        {"name": name, "datatype": "FP64", "shape": [100_000], "data": [0.123456] * 100_000} for name in ROW
+    ]
+    inference = json.dumps({"inputs": tensors}).encode()
 
     api.upload(feather, "large")
-    api.upload(table(20_000, 4), "small")
+    api.upload(table(20_000, 10), "small")
     api.call("PUT", "/v1/files/stored", parquet, "application/octet-stream")
-    api.train("forest", "small", "random_forest")
+    api.train("forest", "small", "extra_trees", n_estimators=60)
     api.call("POST", "/v1/registry/linear/versions", {"model": api.train("linear", "large", "ridge")["best"]})
     api.call("PUT", "/v1/deployments/linear", {"model": "linear@latest"})
     api.call("GET", "/v1/deployments/linear?wait=60s")
 
+    content = "/v1/datasets/large/content"
     predict = "/v1/deployments/linear/predict"
     query = 'tables = { t = "large" }, query = "select * from t order by x1"'
     return {
@@ -147,10 +157,10 @@ def prepare(api: Api) -> dict[str, Callable[[], object]]:
         "upload xlsx": lambda: api.upload(xlsx),
         "put file": lambda: api.call("PUT", "/v1/files/put", parquet, "application/octet-stream"),
         "get file": lambda: api.call("GET", "/v1/files/stored"),
-        "download CSV": lambda: api.call("GET", "/v1/datasets/large/content?format=csv"),
-        "download JSON": lambda: api.call("GET", "/v1/datasets/large/content?format=ndjson"),
-        "download Parquet": lambda: api.call("GET", "/v1/datasets/large/content?format=parquet"),
-        "download model": lambda: api.call("GET", "/v1/models/forest/download"),
+        "download CSV": lambda: api.call("GET", content, None, "text/csv"),
+        "download JSON": lambda: api.call("GET", content, None, "application/x-ndjson"),
+        "download Parquet": lambda: api.call("GET", content, None, "application/vnd.apache.parquet"),
+        "download model": lambda: api.call("GET", "/v1/models/forest/download", None, "*/*"),
         "read rows": lambda: api.call("GET", "/v1/datasets/large/rows?limit=10000"),
         "predict JSON": lambda: api.call("POST", predict, rows),
         "predict gzip": lambda: api.call("POST", predict, compressed_rows),
@@ -164,7 +174,8 @@ def prepare(api: Api) -> dict[str, Callable[[], object]]:
         "SQLite": lambda: api.step(f"sql = {{ {query} }}"),
         "DuckDB": lambda: api.step(f'sql = {{ {query}, engine = "duckdb" }}'),
         "command": lambda: api.step(
-            'requires = { memory = "96MiB" }\ncommand = { shell = "dd if=/dev/zero of=/dev/null bs=80M count=9" }'
+            'requires = { memory = "96MiB" }\n'
+            'command = { shell = "dd if=/dev/zero of=/dev/null bs=80M count=9" }'
         ),
     }
 
@@ -210,7 +221,8 @@ def soak(api: Api, seconds: int) -> list[str]:
     print(f"{'':18}succeeded  refused  median s  longest s")
     for name, taken in durations.items():
         ordered = sorted(taken) or [0.0]
-        print(f"{name:18}{len(taken):9}{refusals.count(name):9}{ordered[len(taken) // 2]:10.3f}{ordered[-1]:11.3f}")
+        median = ordered[len(taken) // 2]
+        print(f"{name:18}{len(taken):9}{refusals.count(name):9}{median:10.3f}{ordered[-1]:11.3f}")
     return failures
 
 
@@ -227,7 +239,9 @@ def free_port() -> int:
 def cluster(programs: Path, container: str) -> Iterator[Api]:
     """Starts a db node, and a worker in a container."""
     # In a Python environment, `duckdb` is a launcher for a program elsewhere in that environment.
-    duckdb = shutil.which("duckdb", path=f"{sys.prefix}/bin:{os.environ['PATH']}") or sys.exit("install duckdb-cli")
+    duckdb = shutil.which("duckdb", path=f"{sys.prefix}/bin:{os.environ['PATH']}") or sys.exit(
+        "install duckdb-cli"
+    )
     db_address = f"127.0.0.1:{free_port()}"
     api = Api(free_port())
     with contextlib.ExitStack() as stack:
@@ -237,11 +251,30 @@ def cluster(programs: Path, container: str) -> Iterator[Api]:
         # Two blocks of zeros are an empty tar archive.
         docker("import", "-", container, stdin=bytes(1024))
         stack.callback(docker, "rmi", container)
-        shared = {"/usr", "/bin", "/lib", "/lib64", str(programs), sys.prefix, sys.base_prefix, os.path.dirname(duckdb)}
+        shared = {
+            "/usr",
+            "/bin",
+            "/lib",
+            "/lib64",
+            str(programs),
+            sys.prefix,
+            sys.base_prefix,
+            os.path.dirname(duckdb),
+        }
         options = [f"--volume={path}:{path}:ro" for path in shared if os.path.exists(path)]
-        options += [f"--volume={work}:/tmp", f"--env=DML_DUCKDB={duckdb}", f"--user={os.getuid()}"]
+        options += [
+            f"--volume={work}:{work}",
+            f"--env=TMPDIR={work}",
+            f"--env=DML_DUCKDB={duckdb}",
+            f"--user={os.getuid()}",
+        ]
         options += [f"--memory={LIMIT}", f"--memory-swap={LIMIT}", "--network=host", f"--name={container}"]
-        worker = [f"{programs}/worker", f"--listen=127.0.0.1:{api.port}", f"--join={db_address}", "--allow-exec=sh"]
+        worker = [
+            f"{programs}/worker",
+            f"--listen=127.0.0.1:{api.port}",
+            f"--join={db_address}",
+            "--allow-exec=sh",
+        ]
         stack.callback(docker, "rm", "--force", container)
         docker("run", "--detach", *options, container, *worker)
         for _ in range(300):

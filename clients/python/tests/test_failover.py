@@ -25,7 +25,11 @@ def healthy():
         def do_GET(self):
             requests.append(f"{self.command} {self.path}")
             self.rfile.read(int(self.headers.get("content-length", 0)))
-            self.send_response(404 if self.path == "/absent" else 200)
+            if self.path == "/busy" and len(requests) == 1:
+                self.send_response(503)
+                self.send_header("Retry-After", "0")
+            else:
+                self.send_response(404 if self.path == "/absent" else 200)
             self.end_headers()
             self.wfile.write(b"7")
 
@@ -38,6 +42,12 @@ def healthy():
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield f"127.0.0.1:{server.server_port}", requests
         server.shutdown()
+
+
+def test_a_busy_worker_is_asked_again(healthy):
+    address, requests = healthy
+    assert Workers(address, None, None, 60).json("POST", "/busy", {}) == 7
+    assert requests == ["POST /busy"] * 2
 
 
 def address_of(listener):

@@ -143,15 +143,15 @@ impl StoredTable {
             ChunkOwner::Dataset(id) => worker.dataset(id).await.ok(),
             ChunkOwner::Prediction(_) => None,
         };
-        let largest = dataset.and_then(|dataset| dataset.chunks.iter().map(|chunk| chunk.bytes).max());
-        let copies = if self.format == OutputFormat::Arrow || self.format.has_footer_index() {
-            2
-        } else if matches!(self.format, OutputFormat::Json | OutputFormat::NdJson) {
-            8
-        } else {
-            5
-        };
-        copies * largest.unwrap_or(FULL_CHUNK_BYTES) * (1 + self.chunks.len().min(ENCODE_CONCURRENCY) as u64)
+        let is_binary = self.format == OutputFormat::Arrow || self.format.has_footer_index();
+        let copies = if is_binary { 2 } else { 3 };
+        // JSON repeats the names of the columns in every row.
+        let is_json = matches!(self.format, OutputFormat::Json | OutputFormat::NdJson);
+        let columns = dataset.iter().filter(|_| is_json).flat_map(|dataset| &dataset.columns);
+        let name_bytes: u64 = columns.map(|column| column.name.len() as u64 + 4).sum();
+        let chunks = dataset.iter().flat_map(|dataset| &dataset.chunks);
+        let largest = chunks.map(|chunk| copies * chunk.bytes + chunk.rows * name_bytes).max();
+        largest.unwrap_or(copies * FULL_CHUNK_BYTES) * (1 + self.chunks.len().min(ENCODE_CONCURRENCY) as u64)
     }
 
     /// Returns the part of an ETag that identifies the encoding.

@@ -198,43 +198,35 @@ async fn excess_connections_are_rejected_until_a_slot_is_free() {
     }
 }
 
-#[tokio::test]
-async fn bodies_share_a_memory_budget_that_still_admits_small_ones() {
-    let address = start_api(Server::default()).await;
-    let post = |path: &str, length: usize| {
-        let head = "HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length:";
-        format!("POST {path} {head} {length}\r\n\r\n").into_bytes()
+#[tokio::test(start_paused = true)]
+async fn requests_share_a_memory_budget_that_still_admits_small_ones() {
+    // This leaves a budget of 48 MiB.
+    let mut resources = dml_net::worker::Resources::default();
+    resources.memory = Some(100 << 20);
+    let cluster = Cluster::builder().resources(resources).start().unwrap();
+    let worker = Peer::router(cluster.workers()[0].router());
+    let post = |body: Body| {
+        let request = Request::post("/v1/trainings").header("content-type", "application/json").body(body);
+        let worker = worker.clone();
+        tokio::spawn(async move { worker.call(request.unwrap()).await.unwrap() })
     };
-    let large = vec![b' '; 30 << 20];
-    let small = vec![b' '; 1000];
-    let mut unfinished = Vec::new();
-    for _ in 0..9 {
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(&post("/v1/trainings", large.len() + 1)).await.unwrap();
-        // The last request exceeds the memory budget, and may be rejected before everything is sent.
-        let _ = stream.write_all(&large).await;
-        unfinished.push(stream);
-    }
-    let refused = read_response(unfinished.last_mut().unwrap()).await;
-    assert_eq!(status_and_code(&refused), (503, "too-much-at-once".into()), "{refused}");
-    let send_post = async |path, body: &[u8]| {
-        status_and_code(&send_raw(address, &[&post(path, body.len()), body].concat()).await)
-    };
-    assert_eq!(
-        send_post("/v1/trainings", &small).await,
-        (400, "bad-json".into()),
-        "a small body is still admitted"
-    );
-    assert_eq!(
-        send_post("/v1/datasets?name=x", &large).await.0,
-        422,
-        "a table upload is streamed, and found to be empty"
-    );
-    drop(unfinished);
-    let start = Instant::now();
-    while send_post("/v1/trainings", &large).await != (400, "bad-json".into()) {
-        assert!(start.elapsed() < TIMEOUT, "the memory budget was not released");
-    }
+    let spaces = |bytes: usize| Bytes::from(vec![b' '; bytes]);
+    // This body arrives too fast to be evicted.
+    let steady = stream::iter([25 << 20]).chain(stream::repeat(200_000)).then(move |bytes| async move {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        Ok::<_, Infallible>(spaces(bytes))
+    });
+    let unfinished = post(Body::from_stream(steady.take(25)));
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    let refused = post(spaces(16 << 20).into()).await.unwrap();
+    assert_eq!(refused.status(), 503);
+    assert_eq!(refused.headers()["retry-after"], "2");
+    let waiting = post(spaces(16 << 20).into());
+    assert_eq!(post(spaces(1 << 20).into()).await.unwrap().status(), 400, "a small body is still parsed");
+    assert!(!waiting.is_finished());
+    assert_eq!(unfinished.await.unwrap().status(), 422, "parsing it could never fit");
+    assert_eq!(waiting.await.unwrap().status(), 400);
 }
 
 #[tokio::test]

@@ -29,7 +29,8 @@ use dml_net_protocol::{
     view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, Note, NoteList, Page, Paging},
 };
 use dml_net_sql::FeatureTransform;
-use dml_net_transport::memory::Reservation;
+use dml_net_transport::memory::{MemoryUse, Reservation};
+use dml_net_worker::serving::LOADED_SIZE_FACTOR;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use self::{
@@ -228,9 +229,11 @@ impl Models<'_> {
             let predictor = load(&cx, resolved.digest).await?;
             // The export must not depend on the owner, as the ID of a private model does.
             let id = if cx.worker.link.is_isolated().await? { resolved.digest } else { resolved.id };
-            /// The memory for converting a model, as a multiple of the size of its file.
-            const CONVERSION_FACTOR: u64 = 30;
-            memory.grow_to(CONVERSION_FACTOR * file_bytes).await?;
+            // A compact forest expands most. The model itself cannot be evicted meanwhile, so both must fit.
+            let conversion = file_bytes * if is_json { 30 } else { 12 };
+            let both = conversion + file_bytes * LOADED_SIZE_FACTOR;
+            let can_fit = both <= cx.worker.memory.ceiling(MemoryUse::Request);
+            memory.grow_to(if can_fit { conversion } else { both }).await?;
             let convert = move || {
                 let _memory = memory;
                 let model = predictor.model();

@@ -21,7 +21,7 @@ use crate::api::extract::MAX_BODY_BYTES;
 pub(super) const SMALL_BODY_BYTES: usize = 4 << 10;
 
 /// The memory for decoding tensors or columns, as a multiple of the size of the body.
-const DECODING_FACTOR: u64 = 6;
+const DECODING_FACTOR: u64 = 7;
 
 /// The highest ratio of the deflate format.
 const MAX_DEFLATE_RATIO: usize = 1032;

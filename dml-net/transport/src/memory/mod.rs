@@ -134,5 +134,5 @@ pub fn parsed_json_bytes(text: &[u8]) -> u64 {
     let count = |byte| memchr::memchr_iter(byte, text).count() as u64;
     let members = count(b':');
     let objects = (NODE_BYTES * count(b'{').min(members)).max(MEMBER_BYTES * members);
-    2 * text.len() as u64 + VALUE_BYTES * count(b',') + objects
+    2 * text.len() as u64 + VALUE_BYTES * count(b',').saturating_sub(members) + objects
 }

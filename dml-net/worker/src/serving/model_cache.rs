@@ -29,7 +29,7 @@ use super::runtime::LoadedModel;
 
 /// The estimated memory of a loaded model with its file, as a multiple of the file's size.
 #[doc(hidden)]
-pub const LOADED_SIZE_FACTOR: u64 = 3;
+pub const LOADED_SIZE_FACTOR: u64 = 5;
 
 /// The time after which an unused model is released, even if there is memory for it.
 const MAX_IDLE: Duration = Duration::from_secs(600);
