@@ -63,7 +63,7 @@ pub struct LocalRow {
 }
 
 /// The maximum number of removals kept in the log for lagging readers.
-const MAX_REMOVALS: usize = 65_536;
+const MAX_REMOVALS: usize = 4096;
 
 impl LocalRow {
     /// Creates an empty row for the given incarnation of the node.
@@ -145,6 +145,9 @@ impl LocalRow {
                 && v.change <= self.last
         });
         let from = known.map_or(0, |version| version.change);
+        // A page must end beyond the floor, or the next one would start over too.
+        let limit =
+            if known.is_some() { limit } else { limit.max(self.changes.range(..=self.floor).count() + 1) };
         let page = self.changes.range(from + 1..).take(limit.max(1));
         let mut last = self.last;
         let mut changes = Vec::new();
@@ -371,6 +374,20 @@ mod tests {
             ApplyOutcome::Old,
             "pages from an earlier incarnation are stale"
         );
+    }
+
+    #[test]
+    fn paging_makes_progress_among_entries_that_are_older_than_the_trimmed_removals() {
+        let mut row = LocalRow::new(1);
+        (0..5).for_each(|n| assert!(row.set(id(n), ReplicaState::Alive)));
+        for n in 0..=MAX_REMOVALS as u32 {
+            let datum = Digest::of(&n.to_le_bytes());
+            row.set(datum, ReplicaState::Alive);
+            row.set(datum, ReplicaState::Gone);
+        }
+        let (_, first, version) = row.changes_since(None, 2);
+        assert_eq!(first.iter().filter(|change| change.held == ReplicaState::Alive).count(), 5);
+        assert_eq!(row.changes_since(Some(version), 2).0, Some(version));
     }
 
     #[test]
