@@ -84,6 +84,11 @@ impl Node {
         self.anti_entropy.next = Some(self.now + self.settings.sweep);
     }
 
+    /// Moves the next pass forward to `latest`, if it is later.
+    pub(super) fn run_anti_entropy_by(&mut self, latest: Duration) {
+        self.anti_entropy.next = self.anti_entropy.next.min(Some(latest));
+    }
+
     pub(super) fn anti_entropy_deadline(&self) -> Option<Duration> {
         let is_needed = !self.is_alone() || self.catalog.tombstones().next().is_some();
         is_needed.then(|| self.anti_entropy.next.unwrap_or_default())
@@ -97,7 +102,8 @@ impl Node {
         self.collect_deleted_segments();
         self.propose_tombstone_gc();
         if self.is_alone() {
-            self.anti_entropy.next = Some(self.now + self.settings.sweep.max(self.settings.bury_after / 8));
+            let delay = self.tombstone_scan_delay(self.settings.bury_after / 8);
+            self.anti_entropy.next = Some(self.now + self.settings.sweep.max(delay));
             return;
         }
         self.anti_entropy.next = Some(self.now + self.settings.sweep);

@@ -17,12 +17,14 @@ use crate::{
 /// State of tombstone collection on this node.
 #[derive(Default)]
 pub(super) struct TombstoneGc {
-    /// The time at which each tombstone was first seen, by resource ID and generation.
-    first_seen: BTreeMap<(Digest, u64), Duration>,
+    /// The time from which each tombstone may be collected, by resource ID and generation.
+    due: BTreeMap<(Digest, u64), Duration>,
     /// The proposal that is being voted on.
     proposal: Option<GcProposal>,
     /// The earliest time of the next scan for old tombstones.
     next_scan: Duration,
+    /// The time until which there may be short-lived tombstones to collect.
+    short_lived_until: Duration,
     pub(super) segments: DeletedSegments,
 }
 
@@ -38,7 +40,28 @@ struct GcProposal {
 /// The maximum number of tombstones in one proposal.
 const MAX_PROPOSAL_SIZE: usize = 1000;
 
+/// The lifetime of the tombstones that recurring work leaves, and the interval between scans while there are any.
+const SHORT_LIFETIME: Duration = Duration::from_secs(30);
+const SHORT_SCAN_DELAY: Duration = Duration::from_secs(5);
+
 impl Node {
+    /// Shortens the lifetime of a new tombstone, so that a day of busy workflows does not fill the memory with them. The
+    /// vote makes that safe. After a restart or a change of owner, the usual lifetime applies.
+    pub(super) fn collect_tombstone_soon(&mut self, root: Digest) {
+        let Some(tombstone) = self.catalog.get(&root) else { return };
+        let due = self.now + SHORT_LIFETIME.min(self.settings.bury_after);
+        let gc = &mut self.tombstone_gc;
+        gc.due.insert((root, tombstone.life), due);
+        gc.next_scan = gc.next_scan.min(due);
+        gc.short_lived_until = due + SHORT_LIFETIME;
+        self.run_anti_entropy_by(due);
+    }
+
+    /// Returns `usual`, or less while there are short-lived tombstones.
+    pub(super) fn tombstone_scan_delay(&self, usual: Duration) -> Duration {
+        if self.now < self.tombstone_gc.short_lived_until { usual.min(SHORT_SCAN_DELAY) } else { usual }
+    }
+
     /// Proposes to collect the old tombstones that this node owns, if all known members are present to vote.
     pub(super) fn propose_tombstone_gc(&mut self) {
         // Age alone does not make collection safe. An absent node may hold a live replica for any length of
@@ -54,11 +77,12 @@ impl Node {
         }
         let dead: Vec<(Digest, u64)> = self.catalog.tombstones().collect();
         let all: BTreeSet<(Digest, u64)> = dead.iter().copied().collect();
-        self.tombstone_gc.first_seen.retain(|dead, _| all.contains(dead));
+        self.tombstone_gc.due.retain(|dead, _| all.contains(dead));
         let mut old = BTreeSet::new();
         for (root, life) in dead {
-            let since = *self.tombstone_gc.first_seen.entry((root, life)).or_insert(self.now);
-            let is_old = since + self.settings.bury_after <= self.now;
+            let due =
+                self.tombstone_gc.due.entry((root, life)).or_insert(self.now + self.settings.bury_after);
+            let is_old = *due <= self.now;
             let is_candidate =
                 is_old && old.len() < MAX_PROPOSAL_SIZE && self.owner(&root) == Some(self.me.id);
             if is_candidate && self.find_dependent(root, &[root], None).is_none() {
@@ -67,7 +91,8 @@ impl Node {
         }
         // Tombstones can be numerous and long-lived, so scan them rarely unless there is a backlog.
         if old.len() < MAX_PROPOSAL_SIZE {
-            self.tombstone_gc.next_scan = self.now + self.settings.bury_after / 1000;
+            self.tombstone_gc.next_scan =
+                self.now + self.tombstone_scan_delay(self.settings.bury_after / 1000);
         }
         if old.is_empty() {
             return;
@@ -149,7 +174,7 @@ impl Node {
         self.peers.values_mut().for_each(|peer| peer.missed_tombstone_gc |= !peer.active);
         for (root, life) in dead {
             let is_dead = |record: &crate::record::Record| record.body.is_none() && record.life == life;
-            self.tombstone_gc.first_seen.remove(&(root, life));
+            self.tombstone_gc.due.remove(&(root, life));
             // Keep a resource that was re-created, or deleted again, since the vote.
             if self.catalog.get(&root).is_some_and(is_dead) {
                 self.catalog.remove(root);

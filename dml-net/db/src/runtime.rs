@@ -48,9 +48,10 @@ const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const MAX_BATCHING_YIELDS: usize = 4;
 
 /// A blob that was uploaded again this recently is not removed, because a record is about to reference it.
-/// This exceeds the minute that the state machine waits after a blob loses its last reference
-/// ([`dml_core::node::Settings::blob_grace`]), so any blob uploaded since then is kept.
-const BLOB_GRACE: Duration = Duration::from_secs(90);
+/// This is the minute that the state machine waits after a blob loses its last reference
+/// ([`dml_core::node::Settings::blob_grace`]), so any blob uploaded since then is kept. With more, the
+/// short-lived results of work units would all be left for the periodic collection.
+const BLOB_GRACE: Duration = Duration::from_secs(60);
 
 /// An input to the event loop.
 enum InboxMessage {

@@ -11,6 +11,9 @@ use dml_core::{Dataset, Digest};
 /// Maximum number of cached dataset descriptions.
 const MAX_DATASETS: usize = 64;
 
+/// Maximum number of cached blobs. Small results would otherwise pile up for months, and cost more than their bytes.
+const MAX_BLOBS: usize = 4096;
+
 /// An LRU cache of blobs and dataset descriptions.
 #[doc(hidden)]
 pub struct InputCache {
@@ -65,7 +68,7 @@ impl InputCache {
         let clock = state.clock;
         state.bytes += bytes.len();
         state.blobs.insert(digest, (clock, bytes.clone()));
-        while state.bytes > self.max_bytes {
+        while state.bytes > self.max_bytes || state.blobs.len() > MAX_BLOBS {
             let Some(oldest) =
                 state.blobs.iter().min_by_key(|(_, (last_used, _))| *last_used).map(|(d, _)| *d)
             else {
