@@ -24,6 +24,7 @@ impl Ledger {
             self.check_space(command, batch)?;
         }
         let number = self.next_number(key);
+        let is_temporary = key.namespace() == Namespace::File && self.is_temporary(actor);
         let version = |content, details: &str, annotations: &Annotations| Version {
             number,
             content,
@@ -31,6 +32,7 @@ impl Ledger {
             created_ms: batch.time_ms,
             details: details.into(),
             annotations: annotations.clone(),
+            is_temporary,
         };
         let step = |version, is_rollback| AliasMove {
             version,
@@ -55,6 +57,7 @@ impl Ledger {
                 Ok(self.insert(key, version(None, "", &Annotations::default())))
             }
             Operation::Purge { version } => self.purge(key, *version),
+            Operation::Expire(expiry) => self.expire(actor, key, *expiry, batch),
             Operation::SetAlias { alias, version, expect } => {
                 let before = self.entry(key)?.header.aliases.get(alias).and_then(|alias| alias.version);
                 let target = self.set_alias(key, alias, *expect, step(*version, false))?;
@@ -129,7 +132,7 @@ impl Ledger {
         match &command.operation {
             // Each version is followed by at most one deletion.
             Operation::Delete { .. } => !self.has_shares(),
-            Operation::SetQuota(_) => false,
+            Operation::SetQuota(_) | Operation::Expire(_) => false,
             Operation::Import(_) if command.key.namespace() == Namespace::Quota => false,
             Operation::Append { .. } | Operation::Restore { .. } | Operation::Import(_) => true,
             Operation::Purge { .. } | Operation::RollBack { .. } | Operation::Run(_) => false,
@@ -194,7 +197,7 @@ impl Ledger {
         outcome
     }
 
-    fn purge(&mut self, key: &Key, number: Option<u64>) -> Outcome {
+    pub(super) fn purge(&mut self, key: &Key, number: Option<u64>) -> Outcome {
         let entry = self.entry(key)?;
         let range = match number {
             Some(number) => entry.position(number).map(|at| at..at + 1).map_err(|_| Rejection::NoVersion)?,

@@ -185,6 +185,9 @@ impl Ledger {
             generation: _,
             submitted_tasks: _,
             created_runs: _,
+            begun: _,
+            // The next expiry in the restored ledger resumes the cleanup of all earlier runs.
+            expiries: _,
         } = &self.data;
         let mut tasks = Vec::from_iter(tasks);
         tasks.sort_by_key(|(_, task)| task.number);
@@ -218,6 +221,8 @@ impl Ledger {
             return Err(Rejection::NoName);
         }
         state.contents().iter().try_for_each(|content| self.check_content(content))?;
+        // Files and tasks return before the runs that keep them.
+        self.data.expiries.retain(|workflow, _| workflow.owner() != key.owner());
         match state {
             SavedState::Versions(header, versions) => return self.restore(key, &versions[0], header),
             SavedState::Workflow(workflow) => self.import_workflow(key, workflow, batch)?,

@@ -12,6 +12,7 @@ use super::{
     name::{InvalidInput, Key, Namespace, check_alias},
     notes::{notes_bytes, within_limit},
     quota::Quota,
+    retention::Expiry,
     run::RunChange,
     task::{TaskChange, reserved_bytes},
     workflow::WorkflowChange,
@@ -20,6 +21,7 @@ use crate::{
     id::Digest,
     level::{Feature, FeatureLevel},
     note::Note,
+    retention::RunStamp,
 };
 
 /// The authenticated user behind a command or a query.
@@ -32,12 +34,16 @@ pub struct Actor {
     pub name: String,
     /// Set if the user may read and change the names of all owners.
     pub is_admin: bool,
+    /// The run for which a step acts.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<Box<RunStamp>>,
 }
 
 impl Actor {
     /// Creates an actor.
     pub fn new(owner: impl Into<String>, name: impl Into<String>, is_admin: bool) -> Self {
-        Self { owner: owner.into(), name: name.into(), is_admin }
+        Self { owner: owner.into(), name: name.into(), is_admin, run: None }
     }
 
     /// Returns `true` if the actor may create and change this name.
@@ -106,6 +112,9 @@ impl Command {
                 matches!(&operation, Operation::Import(state) if state.fits(&key))
             }
             _ if matches!(operation, Operation::SetQuota(_)) => Quota::key(key.owner()).as_ref() == Ok(&key),
+            namespace if matches!(operation, Operation::Expire(_)) => {
+                matches!(namespace, Namespace::File | Namespace::Task)
+            }
             Namespace::Quota => false,
             Namespace::Deployment => annotates_name || matches!(operation, Operation::Deployment(_)),
             Namespace::Task => annotates_name || matches!(operation, Operation::Task(_)),
@@ -141,6 +150,7 @@ impl Command {
             | Operation::Task(_)
             | Operation::Delete { .. }
             | Operation::Purge { .. }
+            | Operation::Expire(_)
             | Operation::SetAlias { .. }
             | Operation::RollBack { .. }
             | Operation::SetQuota(_)
@@ -231,6 +241,8 @@ pub enum Operation {
     Import(Box<SavedState>),
     /// Replace an owner's quota, under [`Quota::key`]. Only administrators may.
     SetQuota(Quota),
+    /// Remove a task or a version of a file, unless it has become protected.
+    Expire(Expiry),
 }
 
 impl Operation {
@@ -254,6 +266,9 @@ impl Operation {
         if let Self::SetQuota(_) = self {
             return Feature::Quotas.level();
         }
+        if let Self::Expire(_) = self {
+            return Feature::Retention.level();
+        }
         if let Self::Workflow(change) = self {
             return change.level();
         }
@@ -261,6 +276,17 @@ impl Operation {
             return Feature::ManyAliases.level();
         }
         if let Self::Import(_) = self { Feature::Restore.level() } else { FeatureLevel::UNSTATED }
+    }
+
+    /// Returns `true` if applying the operation again changes nothing, and no user waits for its outcome.
+    pub(super) fn is_idempotent(&self) -> bool {
+        matches!(
+            self,
+            Self::Expire(_)
+                | Self::Run(RunChange::End { .. })
+                | Self::Task(TaskChange::Publish { .. })
+                | Self::Workflow(WorkflowChange::Fire { .. })
+        )
     }
 
     /// Returns the content that the operation would name.
@@ -275,6 +301,7 @@ impl Operation {
             | Self::Workflow(_)
             | Self::Delete { .. }
             | Self::Purge { .. }
+            | Self::Expire(_)
             | Self::SetAlias { .. }
             | Self::RollBack { .. }
             | Self::Annotate { .. }
@@ -290,7 +317,7 @@ impl Operation {
                 Version::check_details(details)?;
                 annotations.check()
             }
-            Self::Delete { .. } | Self::Purge { .. } | Self::SetQuota(_) => Ok(()),
+            Self::Delete { .. } | Self::Purge { .. } | Self::Expire(_) | Self::SetQuota(_) => Ok(()),
             Self::SetAlias { alias, .. } | Self::RollBack { alias } => check_alias(alias),
             Self::Annotate { description, tags, .. } => added_annotations(description, tags).check(),
             Self::Share { reader, .. } => check_reader(reader),

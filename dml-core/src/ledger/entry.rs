@@ -116,6 +116,9 @@ pub struct Version {
     /// The description and tags.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
+    /// Set if a run of a workflow with `cleanup` created it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_temporary: bool,
 }
 
 impl Version {

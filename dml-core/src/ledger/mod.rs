@@ -20,6 +20,7 @@ mod name;
 mod notes;
 mod query;
 mod quota;
+mod retention;
 mod run;
 #[cfg(test)]
 mod serving_tests;
@@ -46,13 +47,18 @@ pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector,
 pub(crate) use notes::notes_bytes;
 pub use query::{Item, ListFilter, Listing, Position, Query};
 pub use quota::{Footprint, MAX_QUOTAS, Quota};
+pub use retention::Expiry;
 pub use run::{MAX_QUEUED_RUNS, RunChange};
 pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};
 pub use voters::{MAX_VOTERS, Presence, best_tolerance, next_voters, tolerated_failures};
 pub use workflow::{Workflow, WorkflowChange, WorkflowVersion};
 
 use self::{entry::Entry, quota::Accounts, run::RunIndex, task::TaskIndex};
-use crate::{id::Digest, level::FeatureLevel, workflow::Run};
+use crate::{
+    id::Digest,
+    level::{Feature, FeatureLevel},
+    workflow::Run,
+};
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
 const MAX_OUTCOMES: usize = 1 << 16;
@@ -115,6 +121,12 @@ struct LedgerData {
     runs: BTreeMap<u64, Run>,
     #[serde(default, skip_serializing_if = "is_zero")]
     created_runs: u64,
+    /// See [`Ledger::expiries`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    expiries: BTreeMap<Key, u64>,
+    /// The commands that began the attempts of each running run. They are not among the `outcomes`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    begun: BTreeMap<Key, BTreeSet<Digest>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     quotas: BTreeMap<Key, Quota>,
 }
@@ -160,6 +172,8 @@ impl Ledger {
             workflows: BTreeMap::new(),
             runs: BTreeMap::new(),
             created_runs: 0,
+            expiries: BTreeMap::new(),
+            begun: BTreeMap::new(),
             quotas: BTreeMap::new(),
         })
     }
@@ -182,6 +196,7 @@ impl Ledger {
     fn apply_once(&mut self, command: &Command, batch: &Batch) -> Outcome {
         let outcome = match self.outcome_of.get(&command.id) {
             Some(outcome) => *outcome,
+            None if self.data.begun.get(&command.key).is_some_and(|ids| ids.contains(&command.id)) => Ok(1),
             None => {
                 // Rejections are remembered too. Otherwise a delayed duplicate could succeed after the client was
                 // told that the command had failed.
@@ -189,7 +204,7 @@ impl Ledger {
                 self.settle_runs(batch);
                 self.accounts.settle(command.key.owner(), self.bytes);
                 self.trim_history(command.key.owner(), batch);
-                self.remember(command.id, outcome);
+                self.remember(command, outcome);
                 outcome
             }
         };
@@ -197,7 +212,18 @@ impl Ledger {
         outcome
     }
 
-    fn remember(&mut self, id: Digest, outcome: Outcome) {
+    fn remember(&mut self, command: &Command, outcome: Outcome) {
+        let id = command.id;
+        // A busy workflow's own commands would take most of the space, and push out those of users.
+        if self.level() >= Feature::Retention.level() {
+            if matches!((&command.operation, outcome), (Operation::Run(RunChange::Begin { .. }), Ok(1))) {
+                self.data.begun.entry(command.key.clone()).or_default().insert(id);
+                return;
+            }
+            if outcome.is_ok() && command.operation.is_idempotent() {
+                return;
+            }
+        }
         self.outcome_of.insert(id, outcome);
         self.data.outcomes.push_back((id, outcome, self.data.stamp.epoch));
         if self.data.outcomes.len() > MAX_OUTCOMES {

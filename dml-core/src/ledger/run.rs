@@ -292,7 +292,7 @@ impl Ledger {
         let generation =
             replaced.iter().flat_map(|run| &run.steps).map(|step| step.generation + 1).fold(lowest, Ord::max);
         let numbers: BTreeSet<u64> = replaced.iter().map(|run| run.number).collect();
-        numbers.into_iter().for_each(|number| self.remove_run(number));
+        numbers.into_iter().for_each(|number| self.remove_run(number, batch));
         runs.into_iter().for_each(|run| self.create_run(key, run, generation, batch));
         Ok(())
     }
@@ -361,17 +361,20 @@ impl Ledger {
         (run, contents)
     }
 
-    fn remove_run(&mut self, number: u64) {
-        self.take_run(number).1.into_iter().for_each(|content| self.release(content));
+    fn remove_run(&mut self, number: u64, batch: &Batch) {
+        let (run, contents) = self.take_run(number);
+        self.record_expiry(&workflow_key(&run), batch);
+        contents.into_iter().for_each(|content| self.release(content));
     }
 
     /// Removes all runs of a workflow, unless one has not ended.
-    pub(super) fn remove_runs(&mut self, workflow: &Key) -> Result<(), Rejection> {
+    pub(super) fn remove_runs(&mut self, workflow: &Key, batch: &Batch) -> Result<(), Rejection> {
         if self.active_runs(workflow) != (0, 0) {
             return Err(Rejection::Unfinished);
         }
         let numbers = Vec::from_iter(self.runs_of(workflow, u64::MAX).map(|run| run.number));
-        numbers.into_iter().for_each(|number| self.remove_run(number));
+        numbers.into_iter().for_each(|number| self.remove_run(number, batch));
+        self.record_expiry(workflow, batch);
         Ok(())
     }
 
@@ -396,6 +399,7 @@ impl Ledger {
         }
         if state != before && state.is_final() {
             self.count_outcome(&run);
+            self.data.begun.remove(&key);
         }
         self.insert_run(run);
         contents.into_iter().for_each(|content| self.release(content));
@@ -432,7 +436,7 @@ impl Ledger {
                 (Some((_, next)), _) => {
                     self.update_run(next, batch, |run, definition| run.start(definition, batch.time_ms))
                 }
-                (None, Some((_, expired))) => self.remove_run(expired),
+                (None, Some((_, expired))) => self.remove_run(expired, batch),
                 (None, None) => continue,
             }
             self.unsettled.insert(key);
@@ -443,7 +447,7 @@ impl Ledger {
     pub(super) fn trim_history(&mut self, owner: &str, batch: &Batch) {
         while let Some(oldest) = self.surplus_run(owner, batch) {
             let key = self.data.runs[&oldest].key.clone();
-            self.remove_run(oldest);
+            self.remove_run(oldest, batch);
             self.accounts.settle(key.owner(), self.bytes);
         }
     }

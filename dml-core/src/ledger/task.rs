@@ -60,6 +60,9 @@ pub struct BatchTask {
     /// The notes on reading the queries and, once the task has ended, on their values.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
+    /// Set if a run of a workflow with `cleanup` created it.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_temporary: bool,
 }
 
 impl BatchTask {
@@ -264,6 +267,7 @@ impl Ledger {
                     author: task.author.clone(),
                     created_ms: batch.time_ms,
                     details: String::new(),
+                    is_temporary: task.is_temporary,
                     annotations: Annotations::default(),
                 };
                 let author = output.author.clone();
@@ -306,6 +310,7 @@ impl Ledger {
             parts: vec![None; *parts as usize],
             end: None,
             notes: notes.into(),
+            is_temporary: self.is_temporary(actor),
             annotations: Annotations::default(),
         };
         self.insert_task(key, task);

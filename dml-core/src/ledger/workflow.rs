@@ -252,7 +252,7 @@ impl Ledger {
             }
             WorkflowChange::Remove => {
                 let bytes = self.workflow_mut(key)?.bytes();
-                self.remove_runs(key)?;
+                self.remove_runs(key, batch)?;
                 self.data.workflows.remove(key);
                 self.bytes -= key.bytes() + bytes;
             }

@@ -23,7 +23,6 @@ use crate::{
     merge::Merge,
     parent::{self, Parent},
     record::{Body, Metadata, Record, RecordKind},
-    retention::Mark,
     routing::ReplicaState,
     schedule::SchedulingParams,
     stream,
@@ -423,7 +422,7 @@ impl Node {
         self.adopt_prefix(ticket, &mut merged.names, time_ms);
         let named_ms = self.mark_creation(ticket, id, &mut merged.names, name.as_deref(), time_ms);
         if let Some(name) = name.filter(|name| !name.is_empty()) {
-            let time_ms = time_ms.max(merged.names.earliest_assignment());
+            let named_ms = named_ms.max(merged.names.earliest_assignment());
             let at = self.assignment_time(id, kind, merged.owner(), &name, named_ms);
             merged.names.assign(name, at);
         }
@@ -458,6 +457,7 @@ impl Node {
         names.assign(edit.into(), time_ms);
         self.compact_names(&root, &mut names);
         self.catalog.update(id, |record| record.names = names);
+        self.mark_edit(root, time_ms);
         self.on_record_changed(id);
         self.respond_when_replicated(ticket, Response::Done, id);
     }
@@ -558,8 +558,12 @@ impl Node {
         if self.catalog.body(&id).is_some() {
             self.drop_children(id);
             self.close_job(id);
+            let is_content = self.catalog.is_content(&id);
             self.catalog.update(id, Record::delete);
             self.record_change(id, None);
+            if is_content {
+                self.collect_tombstone_soon(id);
+            }
         }
         self.respond_when_replicated(ticket, Response::Done, id);
     }

@@ -19,6 +19,7 @@ use crate::{
     member::NodeId,
     record::Record,
     resources::{OwnerLoad, Requirements, WorkerResources},
+    retention::RecordChange,
 };
 
 /// A value with its [`Extension`].
@@ -121,6 +122,10 @@ pub struct Extension {
     /// With a creation: the resource's records from a snapshot, root first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub restored: Vec<Record>,
+    /// With a creation: its marks. With a request for leases: the change to make instead.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<RecordChange>,
     /// With a creation: the owner of the resource, if that is private.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,

@@ -153,6 +153,7 @@ impl Node {
         if !is_within_limits {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
+        self.mark_edit(id, time_ms);
         self.on_record_changed(id);
         self.respond_when_replicated(ticket, Response::Done, id);
     }

@@ -245,11 +245,14 @@ impl Node {
         }
         if life > local {
             // A later generation replaces the local one, which requires its root record.
-            if !records.iter().any(|(id, record)| *id == root && record.life == life) {
+            let later = records.iter().find(|(id, record)| *id == root && record.life == life);
+            let Some((_, later)) = later else {
                 self.send(from, Message::Want { roots: alloc::vec![root] });
                 return false;
+            };
+            if !self.outlive_removal(from, root, later) {
+                self.drop_children(root);
             }
-            self.drop_children(root);
         }
         let mut merged = Vec::new();
         for (id, record) in records {

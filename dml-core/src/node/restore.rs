@@ -6,6 +6,7 @@ use super::{Node, Refusal, Response, Ticket};
 use crate::{
     merge::Merge,
     record::{self, Body, Record},
+    retention::Marks,
 };
 
 impl Node {
@@ -54,6 +55,7 @@ impl Node {
         if merged.names.horizon().is_some() {
             merged.names.compact();
         }
+        Marks::add_restoration(&mut merged.names, time_ms);
         let life = merged.life;
         let is_new_generation = old.is_some_and(|old| old.life < life);
         self.catalog.put(root, merged);

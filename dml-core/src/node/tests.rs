@@ -11,6 +11,7 @@ mod isolation;
 mod net;
 mod records;
 mod replication;
+mod retention;
 mod revisions;
 mod streams;
 mod wire;

@@ -123,7 +123,7 @@ impl<'a> Metadata<'a> {
     }
 
     /// Returns the rest of each name that starts with `prefix`, with its time.
-    pub(super) fn with_prefix(self, prefix: &'static str) -> impl Iterator<Item = (&'a str, u64)> {
+    pub(crate) fn with_prefix(self, prefix: &'static str) -> impl Iterator<Item = (&'a str, u64)> {
         let names = self.0.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         names.map_while(move |(name, at)| Some((name.strip_prefix(prefix)?, *at)))
     }

@@ -43,6 +43,9 @@ pub struct Definition {
     pub max_active_runs: u32,
     /// The number of ended runs that are kept.
     pub keep_runs: u32,
+    /// Set if what a run created is removed once the run has expired.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub cleanup: bool,
     /// The steps. Each comes after those that it needs, and the actions at the end of a run come last.
     pub steps: Vec<StepDefinition>,
 }

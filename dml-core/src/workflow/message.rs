@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::definition::{DriftTrigger, StepDefinition};
-use crate::{ledger::Key, resources::WorkerResources};
+use crate::{ledger::Key, resources::WorkerResources, retention::RunStamp};
 
 /// One attempt at one item of a step.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -107,6 +107,10 @@ pub struct Grant {
     pub scope: BTreeMap<String, Value>,
     /// A value that all attempts at the item share.
     pub idempotency_key: String,
+    /// The run, as the step's requests state it.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<RunStamp>,
 }
 
 /// A workflow's trigger on drift, which one worker evaluates.

@@ -21,8 +21,9 @@ use super::{
 };
 use crate::{
     id::Digest,
-    ledger::{Key, Ledger, MAX_QUEUED_RUNS, Operation, RunChange, WorkflowChange},
+    ledger::{Key, Ledger, MAX_QUEUED_RUNS, Namespace, Operation, RunChange, WorkflowChange},
     resources::{Requirements, UnitCounts, WorkerResources},
+    retention::RunStamp,
 };
 
 /// The time without a claim after which a worker counts as lost, and its attempts are repeated.
@@ -471,6 +472,11 @@ fn grant(run: &Run, definition: &Definition, index: usize, item: usize) -> Grant
         step: step.clone(),
         scope,
         idempotency_key: key.to_string()[..32].into(),
+        run: run.started_ms.map(|started_ms| RunStamp {
+            workflow: run.key.sibling(Namespace::Workflow, &run.workflow),
+            started_ms,
+            is_temporary: definition.cleanup,
+        }),
     }
 }
 

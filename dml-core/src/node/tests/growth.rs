@@ -44,7 +44,10 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
     let first_recipe = training(&[SINGLE_UNIT; 2], 0);
     let mut best = first_recipe.clone();
     best.spec.validation = Validation::Folds(3);
-    best.spec.models.iter_mut().for_each(|model| model.params = Recipe::new(Effort::Best).apply(&model.params));
+    best.spec
+        .models
+        .iter_mut()
+        .for_each(|model| model.params = Recipe::new(Effort::Best).apply(&model.params));
     let spec = StudySpec {
         training: training(&[], 0).spec,
         spaces: Vec::new(),
@@ -77,7 +80,10 @@ fn archived_jobs_equal_those_on_disk_also_after_a_restart() {
         for node in [node, restarted] {
             assert_eq!(node.catalog.uncompressed_records(), 2, "only the roots remain");
             // This is how a node without archives computes it.
-            assert_eq!(node.catalog.digest(id), resource_digest(disk.iter().map(|(id, record)| (*id, record))));
+            assert_eq!(
+                node.catalog.digest(id),
+                resource_digest(disk.iter().map(|(id, record)| (*id, record)))
+            );
             assert!(disk.iter().all(|(id, record)| node.record(id) == Some(record)));
             assert!(disk.values().flat_map(Record::blobs).all(|blob| node.refers_to(&blob)));
             check_invariants(&node);
@@ -104,8 +110,13 @@ fn scans_and_lookups_decode_no_archive() {
     let model = ids[0].child("fit/0/0");
     assert_eq!(find(&mut net, RecordKind::Model, "x/tree"), Some(model));
     assert_eq!(find(&mut net, RecordKind::Model, &model.short()), Some(model));
-    net.request(1, Request::List { kind: RecordKind::Model, after: None, limit: 9, search: Some("y".into()) });
-    assert!(matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 4));
+    net.request(
+        1,
+        Request::List { kind: RecordKind::Model, after: None, limit: 9, search: Some("y".into()) },
+    );
+    assert!(
+        matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 4)
+    );
     assert_eq!(uncompressed(&net), [21; 3]);
     net.assert_converged(3);
 }
@@ -128,7 +139,8 @@ fn edits_and_metadata_are_compacted_once_all_nodes_can() {
     for day in 0..=40_usize {
         net.now += Duration::from_millis(1);
         let edit = format!(r#"{{"sequence":{day},"change":{{"tags":{{"day":"{day}"}}}}}}"#);
-        assert_eq!(names(&net, 2).0.len(), 2 + 2 * day);
+        let marks = if day == 0 { 0 } else { 2 };
+        assert_eq!(names(&net, 2).0.len(), 2 + marks + 2 * day);
         for name in [Metadata::edit_name(&edit), Metadata::notes_name(&[day])] {
             let peer = net.nodes.get_mut(&1).unwrap().peers.get_mut(&NodeId::new(2)).unwrap();
             peer.level = Some(if day < 40 { FeatureLevel::UNSTATED } else { FeatureLevel::CURRENT });
@@ -136,7 +148,11 @@ fn edits_and_metadata_are_compacted_once_all_nodes_can() {
         }
     }
     let names = names(&net, 2);
-    assert_eq!(names.0.len(), 5, "the creation time, the name, an edit, the notes and the marker");
+    assert_eq!(
+        names.0.len(),
+        7,
+        "the creation time, the name, an edit with its two marks, the notes and the marker"
+    );
     assert_eq!(names.metadata().notes::<Vec<u32>>(), [40]);
     net.assert_converged(2);
 }

@@ -6,6 +6,7 @@ mod health;
 mod model;
 mod owners;
 mod reruns;
+mod retention;
 mod simulation;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,199 @@
+//! A node's part in [retention](crate::retention): it marks resources, summarizes them and removes them conditionally.
+
+use alloc::{string::ToString, vec::Vec};
+
+use serde::Deserialize;
+
+use super::{Extended, Extension, Node, Refusal, Request, Response, Ticket};
+use crate::{
+    id::Digest,
+    member::NodeId,
+    parent::Parent,
+    record::{Metadata, Names, Record},
+    retention::{Mark, Marks, RecordChange, Summary},
+    routing::ReplicaState,
+};
+
+/// The part of a prediction's [inputs](Metadata::inputs) that leads to a training.
+#[derive(Default, Deserialize)]
+struct PredictionInputs {
+    model_id: Option<Digest>,
+}
+
+impl RecordChange {
+    /// Returns the request that applies the change to the resource of the record `id`. Its response is
+    /// [`Response::Done`], or [`Refusal::InUse`] if the condition does not hold.
+    ///
+    /// The change accompanies a read, so that a node which drops extensions changes nothing.
+    pub fn request(self, id: Digest) -> Extended<Request> {
+        Extended::new(Request::Leases { id }, Extension { retention: Some(self), ..Extension::default() })
+    }
+}
+
+impl Node {
+    /// Returns the number of resources and tombstones that this node holds.
+    #[doc(hidden)]
+    pub fn replica_count(&self) -> u64 {
+        self.routing.load(self.me.id)
+    }
+
+    /// Returns the other nodes whose summaries a plan needs. Fails with the inactive ones if they could hide a resource.
+    #[doc(hidden)]
+    pub fn peers_to_summarize(&self) -> Result<Vec<NodeId>, Vec<NodeId>> {
+        let absent = self.peers.values().filter(|peer| !peer.active && !self.is_replaced(peer));
+        let absent: Vec<NodeId> = absent.map(|peer| peer.member.id).collect();
+        if absent.len() < self.settings.replication.max(1) as usize {
+            Ok(self.active_peers())
+        } else {
+            Err(absent)
+        }
+    }
+
+    /// Summarizes one of `pages` disjoint parts of the local resources.
+    #[doc(hidden)]
+    pub fn summaries(&self, page: u8, pages: u8) -> Vec<Summary> {
+        let roots = self.catalog.roots().filter(|id| id.as_bytes()[0].checked_rem(pages) == Some(page));
+        roots.filter_map(|id| self.summarize(id)).collect()
+    }
+
+    /// Returns the root record of a dataset, training, study or prediction.
+    fn removable(&self, id: &Digest) -> Option<&Record> {
+        let is_removable = self.catalog.body(id)?.kind().can_be_private() && !self.catalog.is_content(id);
+        self.catalog.get(id).filter(|_| is_removable)
+    }
+
+    fn summarize(&self, id: Digest) -> Option<Summary> {
+        let record = self.removable(&id)?;
+        let body = record.body.as_ref()?;
+        let metadata = record.names.metadata();
+        let mut names = record.names.owner_only();
+        let plain = record.names.0.iter().filter(|(name, _)| !Metadata::is_annotation(name));
+        names.0.extend(plain.map(|(name, at)| (name.clone(), *at)));
+        let dataset =
+            Parent::of(body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()));
+        let has_tombstone =
+            |(holder, held): &(NodeId, ReplicaState)| *held == ReplicaState::Dead && self.is_active(*holder);
+        Some(Summary {
+            id,
+            kind: body.kind(),
+            names,
+            marks: Marks::of(&record.names),
+            bytes: body.as_dataset().map(|dataset| dataset.bytes()),
+            inputs: dataset.into_iter().chain(metadata.inputs::<PredictionInputs>().model_id).collect(),
+            models: self.catalog.finished_models(id).into_iter().collect(),
+            is_shared: metadata.readers().next().is_some(),
+            is_unsettled: self.is_unfinished(id) || self.routing.holders(&id).iter().any(has_tombstone),
+        })
+    }
+
+    /// Marks the `names` with which a request creates the resource `id`, before `name` is added to them. Returns the
+    /// earliest time at which that may be assigned.
+    pub(super) fn mark_creation(
+        &self,
+        ticket: Ticket,
+        id: Digest,
+        names: &mut Names,
+        name: Option<&str>,
+        time_ms: u64,
+    ) -> u64 {
+        let is_new = self.catalog.body(&id).is_none();
+        // A replica may learn of this generation without having seen the tombstone.
+        if is_new && let Some(removed) = self.catalog.get(&id).and_then(|old| Marks::removed(&old.names)) {
+            removed.store_as_removed(names);
+        }
+        let marks = if let Some(RecordChange::Mark(marks)) = self.request_extension(ticket).retention {
+            marks
+        } else if is_marked(names) && !name.is_some_and(Metadata::is_annotation) {
+            Mark::Creator(None).into()
+        } else {
+            return time_ms;
+        };
+        marks.add_creation(names, name.filter(|name| !name.starts_with('!')), is_new, time_ms)
+    }
+
+    /// Records that a user cares about a resource.
+    pub(super) fn mark_edit(&mut self, root: Digest, time_ms: u64) {
+        self.add_marks(root, &Mark::Edited.into(), time_ms);
+    }
+
+    fn add_marks(&mut self, root: Digest, marks: &Marks, time_ms: u64) {
+        if self.removable(&root).is_some() {
+            self.catalog.update(root, |record| marks.add_to(&mut record.names, time_ms));
+            self.record_change(root, None);
+        }
+    }
+
+    /// Handles a [request](RecordChange::request).
+    pub(super) fn apply_retention(&mut self, ticket: Ticket, id: Digest, change: RecordChange, time_ms: u64) {
+        let root = self.catalog.root(id);
+        let Some(own) = self.removable(&root).map(|record| Marks::of(&record.names)) else {
+            let refusal = Refusal::NotFound { what: "resource".into(), text: id.to_string() };
+            return self.respond(ticket, Response::Refused(refusal));
+        };
+        let is_applied = match change {
+            RecordChange::Mark(marks) => {
+                // A run marks a resource once, however often it reads it.
+                if marks.time(&Mark::Used).is_some() || !own.includes(&marks) {
+                    self.add_marks(root, &marks, time_ms);
+                }
+                // The mark takes effect here, and against any other node's tombstone. Reads need not wait for a disk.
+                return self.respond(ticket, Response::Done);
+            }
+            RecordChange::Remove(observed) => observed.includes(&own) && self.remove_unused(root, &observed),
+            RecordChange::RemoveName(name, at) => {
+                let names = self.catalog.get(&root).map(|record| &record.names);
+                names.and_then(|names| names.assigned_at(&name)) == Some(at)
+                    && own.time(&Mark::PermanentName(name.clone())).is_none()
+                    && self.remove_name(root, &name)
+            }
+        };
+        if is_applied {
+            self.respond_when_replicated(ticket, Response::Done, root);
+        } else {
+            self.respond(ticket, Response::Refused(Refusal::InUse { by: "a later request".into() }));
+        }
+    }
+
+    fn remove_unused(&mut self, root: Digest, observed: &Marks) -> bool {
+        if self.is_unfinished(root) || self.find_dependent(root, &[root], None).is_some() {
+            return false;
+        }
+        self.drop_children(root);
+        self.close_job(root);
+        self.catalog.update(root, |record| {
+            record.delete();
+            observed.store_as_removed(&mut record.names);
+        });
+        self.record_change(root, None);
+        self.collect_tombstone_soon(root);
+        true
+    }
+
+    /// Moves the local replica past a removal that did not observe all its marks, and returns `true` if it did so.
+    /// `later` is the tombstone, or the generation after it.
+    ///
+    /// Two nodes can both act as a resource's owner, as in a partition. This is what keeps an upload that one of them has
+    /// acknowledged from being lost to a cleanup on the other.
+    pub(super) fn outlive_removal(&mut self, from: NodeId, root: Digest, later: &Record) -> bool {
+        let Some(observed) = Marks::removed(&later.names) else { return false };
+        if self.removable(&root).is_none_or(|local| observed.includes(&Marks::of(&local.names))) {
+            return false;
+        }
+        self.catalog.update(root, |record| {
+            record.life = later.life | 1;
+            observed.store_as_removed(&mut record.names);
+        });
+        // The other holders have dropped the jobs.
+        for id in self.catalog.resource_records(root) {
+            self.record_change(id, None);
+        }
+        self.on_record_changed(root);
+        self.queue_full_replicas(from, [root]);
+        self.queue_deltas(None);
+        true
+    }
+}
+
+fn is_marked(names: &Names) -> bool {
+    Marks::of(names).time(&Mark::Changed).is_some()
+}

@@ -1,0 +1,182 @@
+//! Marks, plans, and removals that race with other requests.
+
+use alloc::collections::BTreeMap;
+
+use super::{net::TestCluster, *};
+use crate::{
+    ledger::{Actor, Key, Namespace},
+    record::Metadata,
+    retention::{self, LedgerState, Marks, Policy, RecordChange, RunHistory, RunStamp, Target},
+};
+
+fn user(owner: &str) -> Actor {
+    Actor::new(owner, "a user", false)
+}
+
+fn workflow(name: &str) -> Key {
+    Key::parse(Namespace::Workflow, name, "hr").unwrap()
+}
+
+fn run(name: &str, started_ms: u64) -> Actor {
+    let stamp = RunStamp { workflow: workflow(name), started_ms, is_temporary: true };
+    Actor { run: Some(stamp.into()), ..user("hr") }
+}
+
+fn table(n: u8) -> Body {
+    Body::Dataset(sample_dataset(n))
+}
+
+/// Creates a resource through a node, as an earlier version does if there is no actor.
+fn create(net: &mut TestCluster, at: u8, body: Body, name: &str, actor: Option<&Actor>) -> Digest {
+    let id = body.id();
+    let retention = actor.map(|actor| RecordChange::Mark(Marks::created_by(actor)));
+    let request = Request::Create { body, name: Some(name.into()) };
+    let ticket = net.send_extended(at, request, Extension { retention, ..Extension::default() });
+    assert!(matches!(net.replies[&ticket], Response::Created { .. }));
+    id
+}
+
+fn apply(net: &mut TestCluster, (id, change): (Digest, RecordChange)) -> bool {
+    let request = change.request(id);
+    let ticket = net.send_extended(1, request.value, request.extension);
+    net.replies[&ticket] == Response::Done
+}
+
+/// Plans on the first node. The runs of `w` that started before 5,000 have expired.
+fn plan(net: &TestCluster, policy: &Policy) -> Vec<(Digest, RecordChange)> {
+    let pages = (0..3).flat_map(|page| net.nodes[&1].summaries(page, 3));
+    let summaries = BTreeMap::from_iter(pages.map(|summary| (summary.id, summary)));
+    let history = RunHistory { exists: true, kept_from_ms: Some(5000), expired_ms: Some(900) };
+    let ledger = LedgerState { histories: [(workflow("w"), history)].into(), ..LedgerState::default() };
+    let removals = retention::Plan::new(policy, &summaries, &ledger, 9000).removals.into_iter();
+    let change = |target| if let Target::Record(_, id, change) = target { Some((id, change)) } else { None };
+    removals.filter_map(|removal| change(removal.target)).collect()
+}
+
+fn planned_ids(net: &TestCluster, policy: &Policy) -> Vec<Digest> {
+    plan(net, policy).into_iter().map(|(id, _)| id).collect()
+}
+
+#[test]
+fn any_other_creator_keeps_a_resource_whether_before_after_or_during_the_cleanup() {
+    let expired = run("w", 1);
+    for other in [None, Some(user("hr")), Some(run("another", 1)), Some(run("w", 5000))] {
+        let mut net = TestCluster::new(3);
+        create(&mut net, 2, table(0), "a", other.as_ref());
+        create(&mut net, 1, table(0), "a", Some(&expired));
+        let id = create(&mut net, 1, table(1), "b", Some(&expired));
+        assert_eq!(planned_ids(&net, &Policy::Cleanup), [id]);
+        let outdated = plan(&net, &Policy::Cleanup).remove(0);
+        create(&mut net, 3, table(1), "b", other.as_ref());
+        assert!(!apply(&mut net, outdated), "{other:?}");
+        assert!(plan(&net, &Policy::Cleanup).is_empty(), "{other:?}");
+    }
+}
+
+#[test]
+fn a_use_an_edit_or_a_restore_stops_a_planned_removal() {
+    let mut net = TestCluster::new(3);
+    let ids = [0, 1, 2].map(|n| create(&mut net, 1, table(n), &n.to_string(), Some(&run("w", 1))));
+    let outdated = plan(&net, &Policy::Cleanup);
+    assert_eq!(outdated.len(), 3);
+    assert!(apply(&mut net, (ids[0], RecordChange::Mark(Marks::used_by(&user("hr"))))));
+    net.request(2, Request::Create { body: table(1), name: Some(Metadata::edit_name("tag")) });
+    let restored = vec![net.nodes[&1].record(&ids[2]).unwrap().clone()];
+    net.send_extended(
+        1,
+        Request::Create { body: table(2), name: None },
+        Extension { restored, ..Extension::default() },
+    );
+    assert!(!outdated.into_iter().any(|removal| apply(&mut net, removal)));
+    assert!(plan(&net, &Policy::Cleanup).is_empty());
+}
+
+#[test]
+fn a_creation_on_the_other_side_of_a_partition_outlives_the_removal() {
+    for (has_replica, is_created_again) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut net = TestCluster::new(3);
+        if !has_replica {
+            net.partition(&[3]);
+        }
+        let (dataset, training) = dataset_and_training();
+        let bodies = [dataset, training];
+        let ids = bodies.clone().map(|body| create(&mut net, 1, body, "w.step", Some(&run("w", 1))));
+        let unwanted = create(&mut net, 1, table(1), "other", Some(&run("w", 1)));
+        assert_eq!(planned_ids(&net, &Policy::Cleanup), [unwanted], "a running training keeps its dataset");
+        net.advance(3);
+        net.run_workers(&[1]);
+        net.partition(&[3]);
+        for body in bodies {
+            create(&mut net, 3, body, "mine", Some(&user("hr")));
+        }
+        net.advance(3);
+        net.run_workers(&[3]);
+        let removals = plan(&net, &Policy::Cleanup);
+        assert_eq!((removals.len(), removals[0].0), (3, ids[1]));
+        assert!(removals.into_iter().all(|removal| apply(&mut net, removal)));
+        if is_created_again {
+            create(&mut net, 1, table(0), "w.step", Some(&run("w", 2)));
+        }
+        net.partition(&[]);
+        net.advance(20);
+        for node in net.nodes.values() {
+            assert!(ids.iter().all(|id| node.record(id).unwrap().names.assigned_at("mine").is_some()));
+            assert_eq!(node.catalog.finished_models(ids[1]).len(), 1);
+            assert!(node.catalog.body(&unwanted).is_none());
+        }
+    }
+}
+
+#[test]
+fn only_the_names_of_expired_runs_leave_a_resource_that_stays() {
+    let mut net = TestCluster::new(1);
+    let id = create(&mut net, 1, table(0), "earlier", None);
+    for name in ["earlier", "day-1", "day-2", "adopted"] {
+        create(&mut net, 1, table(0), name, Some(&run("w", 1)));
+    }
+    let outdated = plan(&net, &Policy::Cleanup);
+    create(&mut net, 1, table(0), "adopted", Some(&user("hr")));
+    // The node's clock is behind the start of this run.
+    create(&mut net, 1, table(0), "day-2", Some(&run("w", 5000)));
+    let applied: Vec<bool> = outdated.into_iter().map(|removal| apply(&mut net, removal)).collect();
+    assert_eq!(applied, [false, true, false]);
+    assert!(net.nodes[&1].record(&id).unwrap().names.all().eq(["adopted", "day-2", "earlier"]));
+    assert!(plan(&net, &Policy::Cleanup).is_empty());
+}
+
+#[test]
+fn a_prune_spares_other_owners_recent_uses_and_the_meaning_of_names() {
+    let mut net = TestCluster::new(1);
+    create(&mut net, 1, table(0), "unknown", None);
+    create(&mut net, 1, table(1), "reused", Some(&user("sales")));
+    let [_, _, recent, own] = [(1, "both"), (2, "reused"), (3, "recent"), (4, "own")]
+        .map(|(n, name)| create(&mut net, 1, table(n), name, Some(&user("hr"))));
+    net.advance(2);
+    assert!(apply(&mut net, (recent, RecordChange::Mark(Marks::used_by(&user("hr"))))));
+    assert_eq!(planned_ids(&net, &Policy::Prune { until_ms: 2000, owner: Some("hr".into()) }), [own]);
+    assert_eq!(plan(&net, &Policy::Prune { until_ms: 2000, owner: None }).len(), 4);
+    assert!(plan(&net, &Policy::Prune { until_ms: 999, owner: None }).is_empty());
+}
+
+#[test]
+fn marks_are_golden_and_their_tombstones_last_only_a_minute() {
+    for nodes in [1, 3] {
+        let mut net = TestCluster::with(Settings::default(), nodes);
+        let deleted = create(&mut net, 1, table(1), "b", None);
+        net.request(1, Request::Delete { id: deleted, name: None });
+        let id = create(&mut net, 1, table(0), "a", Some(&run("w", 7)));
+        let removal = plan(&net, &Policy::Cleanup).remove(0);
+        // A node that drops the extension removes nothing.
+        net.request(1, removal.1.clone().request(id).value);
+        let live = net.nodes[&1].record(&id).unwrap().names.clone();
+        assert!(apply(&mut net, removal));
+        let dead = &net.nodes[&1].record(&id).unwrap().names;
+        for (mark, at) in
+            [(r#"{"temporary":"workflow:hr:w"}"#, 7), (r#"{"origin":1000}"#, 1000), (r#""changed""#, 1000)]
+        {
+            assert_eq!([live.0[&format!("!@mark={mark}")], dead.0[&format!("!@seen={mark}")]], [at, at]);
+        }
+        net.advance(45);
+        assert_eq!((net.holders(id).len(), net.holders(deleted).len()), (0, usize::from(nodes)));
+    }
+}

@@ -1,0 +1,275 @@
+//! The record of who has created and used a resource, as a CRDT that is stored among its names.
+
+use alloc::{collections::BTreeMap, format, string::String};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    id::Digest,
+    ledger::{Actor, Key},
+    record::Names,
+};
+
+/// The start of the names that hold a resource's marks.
+const MARKS: &str = "!@mark=";
+
+/// The start of the names that hold the marks with which retention removed the previous generation.
+const REMOVED_MARKS: &str = "!@seen=";
+
+/// The number of workflows in a resource's marks. Further ones count as users.
+const MAX_WORKFLOWS: usize = 256;
+
+/// The number of marks up to which names are marked before any is temporary. That matters only if the two sides of a
+/// partition create the resource independently.
+const MAX_EARLY_MARKS: usize = 16;
+
+/// The run on whose behalf a step acts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunStamp {
+    /// The workflow.
+    pub workflow: Key,
+    /// The run's start. Unlike its number, this is the same after any restore.
+    pub started_ms: u64,
+    /// Set if the run's definition has `cleanup`.
+    pub is_temporary: bool,
+}
+
+/// A fact about a resource. Each has a time, which is that of the latest request unless stated otherwise.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Mark {
+    /// A replica has this creation time. It is derived, and has no time of its own.
+    Created(u64),
+    /// The creation at this time is among the marks. Without that, someone unknown was first.
+    Origin(u64),
+    /// The other marks have changed. Its time rises even if the clock does not.
+    Changed,
+    /// This owner, or someone unknown, created it to last.
+    Creator(Option<String>),
+    /// Runs of this workflow with `cleanup` created it. The time is the latest of their starts.
+    Temporary(Key),
+    /// Runs of this workflow used it. The time is the latest of their starts.
+    Run(Key),
+    /// A run of this workflow without `cleanup` was the first to create it. Only reports read this.
+    Source(Key),
+    /// This study created it.
+    Study(Digest),
+    /// A user is about to make something depend on it.
+    Used,
+    /// Its description, tags or readers were edited.
+    Edited,
+    /// It was restored from a snapshot.
+    Restored,
+    /// This name does not expire with a run.
+    PermanentName(String),
+}
+
+impl Mark {
+    fn key(&self) -> String {
+        serde_json::to_string(self).expect("a mark is plain data")
+    }
+
+    pub(crate) fn workflow(&self) -> Option<&Key> {
+        if let Self::Temporary(key) | Self::Run(key) = self { Some(key) } else { None }
+    }
+}
+
+/// A grow-only set of marks, each with its latest time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Marks(BTreeMap<String, u64>);
+
+impl Marks {
+    /// Returns the marks for a resource that `actor` creates.
+    pub fn created_by(actor: &Actor) -> Self {
+        let creator = Mark::Creator(Some(actor.owner.clone()));
+        match &actor.run {
+            Some(run) if run.is_temporary => {
+                Self::default().with(&Mark::Temporary(run.workflow.clone()), run.started_ms)
+            }
+            Some(_) => Self::used_by(actor).with(&creator, 0),
+            None => creator.into(),
+        }
+    }
+
+    /// Returns the marks for a resource that `actor` is about to depend on.
+    pub fn used_by(actor: &Actor) -> Self {
+        match &actor.run {
+            Some(run) => Self::default().with(&Mark::Run(run.workflow.clone()), run.started_ms),
+            None => Mark::Used.into(),
+        }
+    }
+
+    /// Returns the marks for a resource that the study with this ID and these names creates.
+    pub fn created_by_study(id: Digest, names: &Names) -> Self {
+        let study = Self::of(names);
+        let mut marks = Self::from(Mark::Study(id));
+        for (mark, at) in study.iter() {
+            if matches!(mark, Mark::Creator(_) | Mark::Temporary(_) | Mark::Source(_)) {
+                marks = marks.with(&mark, at);
+            }
+        }
+        if study.has_origin() { marks } else { marks.with(&Mark::Creator(None), 0) }
+    }
+
+    /// Returns the marks of a resource.
+    pub fn of(names: &Names) -> Self {
+        Self::load(names, MARKS).with(&Mark::Created(names.created_ms()), 0)
+    }
+
+    /// Returns the marks with which retention removed the previous generation, if it did.
+    pub(crate) fn removed(names: &Names) -> Option<Self> {
+        Some(Self::load(names, REMOVED_MARKS)).filter(|marks| !marks.0.is_empty())
+    }
+
+    /// Stores these as the [removed](Self::removed) marks.
+    pub(crate) fn store_as_removed(&self, names: &mut Names) {
+        for (key, at) in &self.0 {
+            names.assign(format!("{REMOVED_MARKS}{key}"), *at);
+        }
+    }
+
+    fn load(names: &Names, prefix: &'static str) -> Self {
+        Self(names.metadata().with_prefix(prefix).map(|(key, at)| (key.into(), at)).collect())
+    }
+
+    fn with(mut self, mark: &Mark, at: u64) -> Self {
+        self.0.insert(mark.key(), at);
+        self
+    }
+
+    /// Returns the marks with their times. One from a later version reads as an unknown creator.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Mark, u64)> {
+        self.0.iter().map(|(key, at)| (serde_json::from_str(key).unwrap_or(Mark::Creator(None)), *at))
+    }
+
+    pub(crate) fn time(&self, mark: &Mark) -> Option<u64> {
+        self.0.get(&mark.key()).copied()
+    }
+
+    pub(super) fn extend(&mut self, other: Self) {
+        for (key, at) in other.0 {
+            let own = self.0.entry(key).or_default();
+            *own = at.max(*own);
+        }
+    }
+
+    /// Returns `true` if `other` has nothing new.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        other.0.iter().all(|(key, at)| self.0.get(key) >= Some(at))
+    }
+
+    /// Returns `true` if the marks go back to the creation of the resource.
+    pub(super) fn has_origin(&self) -> bool {
+        let is_unknown = |mark| matches!(mark, Mark::Created(at) if self.time(&Mark::Origin(at)).is_none());
+        !self.iter().any(|(mark, _)| is_unknown(mark))
+    }
+
+    /// Returns the owners that created the resource, with `None` for someone unknown.
+    pub fn creators(&self) -> impl Iterator<Item = Option<String>> {
+        let permanent =
+            |(mark, _): (Mark, u64)| if let Mark::Creator(owner) = mark { Some(owner) } else { None };
+        let temporary = self.temporary_creators().map(|(workflow, _)| Some(String::from(workflow.owner())));
+        self.iter().filter_map(permanent).chain(temporary).chain((!self.has_origin()).then_some(None))
+    }
+
+    /// Returns a workflow that created the resource, if any did.
+    pub fn source(&self) -> Option<Key> {
+        self.iter().find_map(|(mark, _)| {
+            if let Mark::Source(key) | Mark::Temporary(key) = mark { Some(key) } else { None }
+        })
+    }
+
+    /// Returns each workflow with `cleanup` that created the resource, with the latest start of those runs.
+    pub(crate) fn temporary_creators(&self) -> impl Iterator<Item = (Key, u64)> {
+        self.iter()
+            .filter_map(|(mark, at)| if let Mark::Temporary(key) = mark { Some((key, at)) } else { None })
+    }
+
+    /// Holds off the cleanup of a resource whose runs may not have been restored yet.
+    pub(crate) fn add_restoration(names: &mut Names, time_ms: u64) {
+        if Self::of(names).temporary_creators().next().is_some() {
+            store(names, &Mark::Restored, time_ms);
+        }
+    }
+
+    /// Adds these marks to a resource at `time_ms`.
+    pub(crate) fn add_to(&self, names: &mut Names, time_ms: u64) {
+        let own = Self::of(names);
+        let is_full = own.iter().filter(|(mark, _)| mark.workflow().is_some()).count() >= MAX_WORKFLOWS;
+        // Without its own entry, the creation time would be derived from those of the marks.
+        names.0.insert(String::new(), names.created_ms());
+        for (mark, at) in self.iter() {
+            match mark.workflow() {
+                Some(key) if is_full && own.time(&mark).is_none() => {
+                    store(names, &Mark::Creator(Some(key.owner().into())), time_ms);
+                }
+                Some(_) => store(names, &mark, at),
+                None => store(names, &mark, time_ms),
+            }
+        }
+        let next = own.time(&Mark::Changed).map_or(0, |at| at.saturating_add(1));
+        store(names, &Mark::Changed, time_ms.max(next));
+    }
+
+    /// Adds the marks of a creation, before that assigns `name`. Returns the earliest time for the assignment: a name
+    /// must not appear older than the run that gave it, or it would expire before the run.
+    pub(crate) fn add_creation(
+        &self,
+        names: &mut Names,
+        name: Option<&str>,
+        is_new: bool,
+        time_ms: u64,
+    ) -> u64 {
+        let before = Self::of(names);
+        self.add_to(names, time_ms);
+        if is_new {
+            let origin = Mark::Origin(names.created_ms());
+            store(names, &origin, time_ms);
+            for (mark, _) in self.iter() {
+                if let Mark::Run(workflow) = mark {
+                    store(names, &Mark::Source(workflow), time_ms);
+                }
+            }
+        }
+        let after = Self::of(names);
+        let has_temporary = after.temporary_creators().next().is_some();
+        if has_temporary && before.temporary_creators().next().is_none() {
+            for earlier in names.clone().all() {
+                store(names, &Mark::PermanentName(earlier.into()), time_ms);
+            }
+        }
+        let is_permanent =
+            self.iter().any(|(mark, _)| matches!(mark, Mark::Creator(_)) || after.time(&mark).is_none());
+        if let Some(name) =
+            name.filter(|_| is_permanent && (has_temporary || after.0.len() < MAX_EARLY_MARKS))
+        {
+            store(names, &Mark::PermanentName(name.into()), time_ms);
+        }
+        self.temporary_creators().map(|(_, started_ms)| started_ms).fold(time_ms, Ord::max)
+    }
+}
+
+impl From<Mark> for Marks {
+    fn from(mark: Mark) -> Self {
+        Self::default().with(&mark, 0)
+    }
+}
+
+fn store(names: &mut Names, mark: &Mark, at: u64) {
+    names.assign(format!("{MARKS}{}", mark.key()), at);
+}
+
+/// A change that retention makes to a resource.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RecordChange {
+    /// Add these marks.
+    Mark(Marks),
+    /// Delete the resource, unless it has other marks than these.
+    Remove(Marks),
+    /// Remove a temporary name, unless it has been assigned again since this time.
+    RemoveName(String, u64),
+}

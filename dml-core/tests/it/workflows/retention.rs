@@ -1,0 +1,108 @@
+//! The ledger's part in cleanups, and its size after many runs.
+
+use std::collections::BTreeMap;
+
+use dml_core::{
+    Digest,
+    ledger::{
+        Actor, Annotations, Batch, Command, ContentRef, Expiry, Key, Namespace, Operation, Rejection,
+        WorkflowChange,
+    },
+    retention::{Plan, Policy, Target},
+};
+use serde_json::json;
+
+use super::{
+    HOUR, hourly,
+    model::{Model, claim, key, success},
+    reruns::{restore, upgraded},
+};
+
+fn file() -> Key {
+    key("w").sibling(Namespace::File, "out.csv")
+}
+
+/// Performs the next hour's run, which adds a version of the file. Returns its time.
+fn export(model: &mut Model) -> u64 {
+    model.pass(HOUR);
+    let grant = model.begin(&claim("w", 1)).remove(0);
+    let mut actor = Actor::new("team", "workflow w", false);
+    actor.run = grant.run.clone().map(Box::new);
+    let time_ms = model.wall_ms();
+    let id = Digest::of_value(&time_ms);
+    let content = ContentRef::new(id, model.ledger.stamp(), 1, id);
+    let append = Operation::Append {
+        content,
+        details: String::new(),
+        annotations: Annotations::default(),
+        expect: None,
+    };
+    let command = Command::new(id, actor, file(), append).unwrap();
+    model.ledger.apply(&Batch::new(time_ms, u64::MAX, vec![command]))[0].unwrap();
+    model.end(&grant, success());
+    time_ms
+}
+
+fn removable(model: &Model) -> Vec<u64> {
+    let plan = Plan::new(&Policy::Cleanup, &BTreeMap::new(), &model.ledger.retention_state(), 0);
+    let number = |target| if let Target::Ledger(_, number) = target { Some(number) } else { None };
+    plan.removals.into_iter().filter_map(|removal| number(removal.target)).collect()
+}
+
+fn set_cleanup(model: &mut Model, cleanup: bool) {
+    let mut definition = model.ledger.workflow(&key("w")).unwrap().current().definition.clone();
+    definition.cleanup = cleanup;
+    model.apply("w", definition);
+}
+
+#[test]
+fn versions_go_only_if_their_run_and_the_current_definition_ask_for_it() {
+    let mut model = upgraded(hourly(|definition| definition.keep_runs = 1));
+    export(&mut model);
+    set_cleanup(&mut model, true);
+    let times = [(); 3].map(|()| export(&mut model));
+    model.restart();
+    assert_eq!(removable(&model), [2, 3]);
+    set_cleanup(&mut model, false);
+    assert!(removable(&model).is_empty());
+    set_cleanup(&mut model, true);
+    model.change("w", WorkflowChange::Remove).unwrap();
+    assert_eq!(removable(&model), [2, 3], "the file must not go back to its first version");
+    let stored = json!(model.ledger);
+    assert_eq!(stored["expiries"], json!({"workflow:team:w": times[2]}));
+    assert_eq!(stored["entries"]["file:team:out.csv"]["versions"][1]["is_temporary"], true);
+
+    let describe =
+        Operation::Annotate { version: Some(3), description: Some("keep".into()), tags: BTreeMap::new() };
+    model.commit(&file(), describe).unwrap();
+    let expire = |number, time_ms| Operation::Expire(Expiry::new(number, time_ms, true));
+    assert_eq!(json!(expire(2, 5)), json!({"expire": {"number": 2, "time_ms": 5, "is_cleanup": true}}));
+    assert_eq!(model.commit(&file(), expire(2, 5)), Err(Rejection::NoVersion));
+    assert_eq!(model.commit(&file(), expire(2, times[0])), Ok(2));
+    assert_eq!(model.commit(&file(), expire(3, times[1])), Err(Rejection::Unexpected(3)));
+    assert_eq!(model.commit(&file(), expire(4, times[2])), Err(Rejection::Unexpected(4)));
+}
+
+#[test]
+fn scheduled_runs_leave_no_outcomes_and_cleanup_resumes_after_a_restore() {
+    let mut model = upgraded(hourly(|definition| {
+        definition.keep_runs = 1;
+        definition.cleanup = true;
+    }));
+    for _ in 0..3 {
+        model.pass(HOUR);
+        let grant = model.begin(&claim("w", 1)).remove(0);
+        let begin: Batch = serde_json::from_str(model.log.last().unwrap()).unwrap();
+        model.restart();
+        assert_eq!(model.ledger.apply(&begin), [Ok(1)], "a repeated command has its first outcome");
+        model.end(&grant, success());
+    }
+    let stored = json!(model.ledger);
+    assert_eq!((stored["outcomes"].as_array().unwrap().len(), stored.get("begun")), (1, None));
+
+    let mut restored = restore(&model);
+    assert!(restored.ledger.expiries().is_empty());
+    restored.now = model.now;
+    export(&mut restored);
+    assert_eq!(restored.ledger.expiries().len(), 1);
+}
