@@ -13,6 +13,7 @@ mod groups;
 mod logs;
 mod models;
 mod names;
+mod prune;
 mod quotas;
 mod requirements;
 mod sql;
@@ -45,6 +46,7 @@ pub(crate) use self::{
     logs::LogsArgs,
     models::{ModelCommand, ModelFormat},
     names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs, VersionCommand},
+    prune::PruneArgs,
     quotas::{QuotaCommand, UsageArgs},
     requirements::RequirementArgs,
     sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
@@ -289,6 +291,15 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml usage
   dml usage --owner sales --limit 50")]
     Usage(UsageArgs),
+    /// Remove what is old and unused
+    ///
+    /// Removes datasets, trainings, studies, batch predictions, tasks with their outputs, and replaced versions of
+    /// files. Nothing that is registered, deployed, in use or also created by another owner is removed. This cannot
+    /// be undone, so start with --dry-run.
+    #[command(after_help = "Examples:
+  dml prune --older-than 90d --dry-run
+  dml prune --older-than 90d")]
+    Prune(PruneArgs),
     /// Limit the space that an owner can use
     #[command(after_help = "Examples:
   dml quota set sales --storage 50GiB
@@ -428,6 +439,7 @@ impl Command {
             | Self::Annotate(_)
             | Self::Lineage { .. }
             | Self::Usage(_)
+            | Self::Prune(_)
             | Self::Quota { .. }
             | Self::Snapshot { .. }
             | Self::Autoscale(_)

@@ -8,6 +8,7 @@ mod explanations;
 mod lineage;
 mod names;
 mod parity;
+mod prune;
 mod sql;
 mod tables;
 mod training;

@@ -45,6 +45,7 @@ mod reference;
 mod registry;
 mod replicas;
 mod rest;
+mod retention;
 mod rollouts;
 mod same_bytes;
 mod scaling_policy;

@@ -8,7 +8,7 @@ type Groups = &'static [(&'static str, &'static [&'static str])];
 /// The commands of `dml`. A test fails if one is missing.
 pub(super) const TOP_LEVEL: Groups = &[
     ("Main commands", &["train", "tune", "predict", "deploy", "up"]),
-    ("Data commands", &["dataset", "features", "file"]),
+    ("Data commands", &["dataset", "features", "file", "prune"]),
     ("Experiment commands", &["training", "study", "model"]),
     ("Serving commands", &["registry", "deployment", "task", "prediction"]),
     ("Workflow commands", &["workflow", "run", "lineage"]),

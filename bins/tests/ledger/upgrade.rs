@@ -112,6 +112,16 @@ fn from_0_2_0() {
         assert_eq!(backfill["runs"][0]["existed"], upgraded > 0);
         let rerun = br#"{"from": "2024-01-01", "rerun": true}"#;
         assert_eq!(http::send(*new_api, "POST", path, "application/json", rerun, TIMEOUT).unwrap().0, 503);
+        let post = |path: &str, body: Value| {
+            http::send(*new_api, "POST", path, "application/json", body.to_string().as_bytes(), TIMEOUT)
+                .unwrap()
+                .0
+        };
+        assert_eq!(post("/v1/prune", json!({"older_than": "0s"})), 503);
+        if upgraded < 3 {
+            let source = "name = 'tidy'\ncleanup = true\nsteps.one.set.value = 1";
+            assert_eq!(post("/v1/workflows", json!({"source": source})), 503);
+        }
         let no_rows = read_rows(&b"x\n1\n"[..], &Limits::default()).unwrap().slice(0, 0);
         let no_rows = OutputFormat::Arrow.encode(&no_rows).unwrap();
         let refused =

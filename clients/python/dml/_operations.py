@@ -11,7 +11,6 @@ from ._api import Routes, View, given, pages, write
 from ._display import Listing
 from ._http import segment, with_query
 from ._notes import warned
-from ._notes import warned
 from ._progress import Progress
 
 POLL_INTERVAL = 0.5
@@ -69,7 +68,8 @@ class Admin(Routes):
     """The state of a cluster, its db nodes and its credentials."""
 
     def health(self) -> View:
-        """Returns the ``alerts`` that need attention, the use of the ledger and the disks, and the time of the last snapshot."""
+        """Returns the ``alerts`` that need attention, the use of the ledger and the disks, and the time
+        of the last snapshot."""
         return self._workers.json("GET", "/v1/health")
 
     def backlog(self) -> View:
@@ -81,10 +81,24 @@ class Admin(Routes):
         return Listing(self._workers.json("GET", with_query("/v1/usage", [("node", node)]))["items"])
 
     def space(self, owner: str | None = None, *, limit: int | None = None) -> View:
-        """Returns what takes the space, as ``dml usage`` does: by ``owners``, ``types`` and ``workflows``, and the ``largest``
-        items, of which there are up to ``limit``. Only administrators see other owners."""
+        """Returns what takes the space, as ``dml usage`` does: by ``owners``, ``types`` and ``workflows``,
+        and up to ``limit`` of the ``largest`` items. Only administrators see other owners."""
         path = with_query("/v1/space", [("owner", owner), ("limit", limit)])
         return warned(self._workers.json("GET", path))
+
+    def prune(self, older_than: str, *, dry_run: bool = False, all_owners: bool = False) -> View:
+        """Removes what is unprotected and was last used at least this long ago, such as ``90d``.
+
+        Returns the ``items``, their ``count`` and ``bytes``, and the reasons why others were ``kept``.
+        """
+        request = {"older_than": older_than, "dry_run": dry_run, "all_owners": all_owners}
+        with Progress("pruning") as progress:
+            total = self._workers.json("POST", "/v1/prune", request)
+            while total["remaining"]:
+                progress.update(total["count"] / (total["count"] + total["remaining"]))
+                view = self._workers.json("POST", "/v1/prune", request)
+                total = view | {key: total[key] + view[key] for key in ("items", "count", "bytes")}
+        return total
 
     def set_quota(self, owner: str, *, storage: int | None = None, ledger: int | None = None) -> View:
         """Replaces both limits of an owner, in bytes, and returns its space. None removes a limit."""

@@ -249,6 +249,7 @@ class Workflow:
 
     ``trigger`` has keys such as ``cron``, ``zone``, ``every`` and ``file``. ``public_env`` names the
     environment variables that are not secret, whose values may enter the definition without a warning.
+    ``cleanup`` removes what a run created once it is no longer among the ``keep_runs``.
     """
 
     def __init__(
@@ -259,6 +260,7 @@ class Workflow:
         trigger: Mapping[str, Json] | None = None,
         max_active_runs: int | None = None,
         keep_runs: int | None = None,
+        cleanup: bool | None = None,
         public_env: Iterable[str] = (),
     ) -> None:
         self.name = name
@@ -271,6 +273,7 @@ class Workflow:
             trigger=trigger and dict(trigger),
             max_active_runs=max_active_runs,
             keep_runs=keep_runs,
+            cleanup=cleanup,
             params=self._params,
             steps=self._steps,
         )

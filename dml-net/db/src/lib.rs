@@ -26,6 +26,7 @@ mod metrics_endpoint;
 mod node_auth;
 mod nodes;
 mod probe;
+mod retention;
 mod routes;
 mod runtime;
 mod scrub;

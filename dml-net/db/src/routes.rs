@@ -107,6 +107,7 @@ fn base_router(db: Db) -> Router {
         .merge(crate::changes::router())
         .merge(crate::health::router())
         .merge(log_search::router())
+        .merge(crate::retention::router())
         .merge(crate::space::router())
         .merge(crate::storage::router())
         .route(LEVEL, get(async || Json(dml_core::FeatureLevel::CURRENT)))

@@ -41,6 +41,8 @@ pub mod random;
 #[doc(hidden)]
 pub mod remedies;
 #[doc(hidden)]
+pub mod retention;
+#[doc(hidden)]
 pub mod routes;
 #[doc(hidden)]
 pub mod secret;

@@ -23,6 +23,7 @@ mod ledger;
 pub mod lookup;
 mod models;
 mod pagination;
+mod prune;
 mod quotas;
 mod record_annotations;
 mod registry;

@@ -9,6 +9,7 @@ use dml_core::{
     Digest, ErrorCode, Record,
     node::{Denial, Extended, Extension, RecordEntry, Request, Response},
     record::RecordKind,
+    retention::{Marks, RecordChange},
 };
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{
@@ -139,10 +140,19 @@ pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {
     Problem::internal(error.to_string())
 }
 
-/// Resolves a name, ID or ID prefix to an ID.
+/// Keeps a concurrent cleanup or prune from removing a record's resource. Call it before anything comes to depend on that.
+pub(super) async fn mark_used(cx: &Context, id: Digest) -> Result<(), Problem> {
+    let request = RecordChange::Mark(Marks::used_by(&cx.user.actor)).request(id);
+    accepted(cx.worker.link.ask_extended(&request).await?).map(drop)
+}
+
+/// Resolves a name, ID or ID prefix to an ID. A run keeps whatever its steps resolve.
 pub(super) async fn resolve_id(cx: &Context, kind: RecordKind, id_or_name: &str) -> Result<Digest, Problem> {
     let find = Request::Find { kind, text: id_or_name.into() };
     match db_request(cx, find).await {
+        Ok(Response::Found(id)) if cx.user.actor.run.is_some() && kind.can_be_private() => {
+            mark_used(cx, id).await.map(|()| id)
+        }
         Ok(Response::Found(id)) => Ok(id),
         Ok(_) => Err(unexpected_response()),
         Err(mut problem) => {

@@ -2,7 +2,7 @@
 
 use dml_core::{
     Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
-    record::Metadata, resources::NEGLIGIBLE_MEMORY,
+    record::Metadata, resources::NEGLIGIBLE_MEMORY, retention::Marks,
 };
 use dml_net_client::link::LinkError;
 use dml_net_protocol::compile_once;
@@ -72,6 +72,7 @@ impl WorkerState {
         &self,
         body: Body,
         owner: Option<&str>,
+        marks: Marks,
         name: Option<String>,
         requirements: &JobRequirements,
     ) -> Result<Response, LinkError> {
@@ -84,7 +85,7 @@ impl WorkerState {
         // The only job without a parent is a prediction, whose results may need a prefix in the bucket.
         let upload =
             if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
-        let upload = upload.owned_by(owner);
+        let upload = upload.owned_by(owner).marked(marks);
         let annotate = || upload.create(body.clone(), Some(Metadata::requirements_name(requirements)));
         let is_default = *requirements == JobRequirements::default();
         // The requirements go first, because the jobs start as soon as the resource exists.
@@ -120,7 +121,8 @@ impl WorkerState {
                 self.estimate(&child, declared.clone(), self.slots.resources().threads).await?;
             let name = record.names.latest().map(String::from);
             let id = child.id_for(record.owner());
-            accepted(self.create(child, record.owner(), name, &requirements).await?)?;
+            let marks = Marks::created_by_study(parent_id, &record.names);
+            accepted(self.create(child, record.owner(), marks, name, &requirements).await?)?;
             for reader in record.names.metadata().readers().map(String::from).collect::<Vec<_>>() {
                 accepted(self.link.annotate(id, Metadata::share_name(&reader, true), None).await?.value)?;
             }

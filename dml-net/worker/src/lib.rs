@@ -15,6 +15,7 @@ mod interrupt;
 pub mod metrics;
 mod report;
 mod resources;
+mod retention;
 mod rounds;
 pub mod serving;
 mod slots;
@@ -174,7 +175,7 @@ impl WorkerState {
                     () = self.stopping() => {}
                 }
             };
-            tokio::join!(executor::run(self.clone()), serving, steps, streams);
+            tokio::join!(executor::run(self.clone()), serving, steps, streams, retention::run(&self));
         })
     }
 

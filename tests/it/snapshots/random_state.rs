@@ -79,7 +79,7 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
             11 => {
                 let action = [format!("set.n = {number}"), "import.file = 'absent.csv'".into()];
                 let source = format!(
-                    "name = '{name}'\nkeep_runs = 2\ntrigger.cron = '0 0 29 2 *'\nsteps.a.{}",
+                    "name = '{name}'\nkeep_runs = 2\ncleanup = true\ntrigger.cron = '0 0 29 2 *'\nsteps.a.{}",
                     action[number as usize % 2]
                 );
                 api.ok(

@@ -20,6 +20,7 @@ mod login;
 #[doc(hidden)]
 pub mod outage;
 mod predictions;
+mod prune;
 mod registry;
 mod request;
 mod scheduling;

@@ -107,7 +107,7 @@ impl Link {
 
     /// Tries the db nodes until one serves the request. Unlike [`Link::call`], it gives up within a few seconds if the
     /// nodes that respond have no majority.
-    async fn ask_ledger<T: DeserializeOwned>(&self, rpc: &RpcRequest) -> Result<T, Problem> {
+    pub(super) async fn ask_ledger<T: DeserializeOwned>(&self, rpc: &RpcRequest) -> Result<T, Problem> {
         let start = Instant::now();
         let mut reported: Option<Problem> = None;
         let mut quorum_start = start;
@@ -157,6 +157,6 @@ impl Link {
     }
 }
 
-fn post(path: &str, body: &impl Serialize) -> RpcRequest {
+pub(super) fn post(path: &str, body: &impl Serialize) -> RpcRequest {
     RpcRequest::post(path, JSON, Bytes::from(serde_json::to_vec(body).expect("requests have string keys")))
 }

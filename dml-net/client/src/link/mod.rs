@@ -21,6 +21,7 @@ mod log_search;
 mod multipart;
 mod refresh;
 mod restore;
+mod retention;
 mod space;
 mod spool;
 mod storage;

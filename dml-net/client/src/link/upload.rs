@@ -10,6 +10,7 @@ use axum::body::Bytes;
 use dml_core::{
     Body, Chunk, Digest,
     node::{Extended, Extension, PrefixRef, Request, Response},
+    retention::{Marks, RecordChange},
 };
 use dml_net_protocol::{clock::now, compile_once, format::span, problem::Problem, random::random};
 use dml_net_transport::storage::{SEALED, Storage};
@@ -27,6 +28,8 @@ pub struct Upload {
     prefix: Option<Arc<NewPrefix>>,
     /// The owner of the record, if it is private.
     owner: Option<String>,
+    /// The marks that the record gets.
+    marks: Option<Marks>,
 }
 
 /// A prefix that no record lists yet. Dropping it removes its objects, unless they have been submitted.
@@ -59,18 +62,24 @@ impl Link {
             link: self.clone(),
             prefix: Some(NewPrefix::new(storage.clone(), target, Handle::current())),
             owner: None,
+            marks: None,
         })
     }
 
     /// Starts an upload to the db nodes.
     #[doc(hidden)]
     pub fn local_upload(&self) -> Upload {
-        Upload { link: self.clone(), prefix: None, owner: None }
+        Upload { link: self.clone(), prefix: None, owner: None, marks: None }
     }
 }
 
 #[compile_once]
 impl Upload {
+    /// Records who creates the record.
+    pub fn marked(self, marks: Marks) -> Self {
+        Self { marks: Some(marks), ..self }
+    }
+
     /// Returns the bucket, or `None` if the chunks go to the db nodes.
     pub(super) fn storage(&self) -> Option<&Storage> {
         self.prefix.as_ref().map(|prefix| &prefix.storage)
@@ -117,6 +126,7 @@ impl Upload {
             let mut extension = Extension::default();
             extension.prefix = prefix;
             extension.owner.clone_from(&self.owner);
+            extension.retention = self.marks.clone().map(RecordChange::Mark);
             self.link.ask_extended(&Extended::new(request, extension)).await.map(|response| response.value)
         };
         self.submit(chunks, is_dataset, create).await

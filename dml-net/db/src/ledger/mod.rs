@@ -20,6 +20,7 @@ mod recovery;
 mod replica;
 mod report;
 mod requests;
+mod retention;
 mod routes;
 mod serving;
 mod space;

@@ -25,6 +25,7 @@ mod owner;
 mod page;
 #[cfg(feature = "compute")]
 mod prediction;
+mod prune;
 #[cfg(feature = "compute")]
 mod reading;
 #[cfg(feature = "compute")]
@@ -98,6 +99,7 @@ pub use prediction::{
     NewEvaluation, NewPrediction, OnlinePredictions, PredictOptions, PredictedRows, PredictionDetails,
     PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
 };
+pub use prune::{KeptItems, Protection, PruneRequest, PruneView, PrunedItem};
 #[cfg(feature = "compute")]
 #[doc(hidden)]
 pub use reading::read_options;

@@ -13,6 +13,7 @@ use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
     ledger::{Namespace, Stamp},
     node::Response,
+    retention::Marks,
 };
 use dml_net_client::link::{LinkError, Upload};
 use dml_net_protocol::{
@@ -225,7 +226,7 @@ pub(crate) async fn create(
     if dataset.rows == 0 {
         cx.worker.link.require(Feature::EmptyTables).await?;
     }
-    let destination = destination.owned_by(cx.new_owner().await?);
+    let destination = destination.owned_by(cx.new_owner().await?).marked(Marks::created_by(&cx.user.actor));
     let body = Body::Dataset(dataset.clone());
     let _reservation = admit_record(cx, &body).await?;
     after_write(cx, destination.create(body, name).await)

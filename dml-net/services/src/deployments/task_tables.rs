@@ -15,7 +15,7 @@ use crate::{
     Context,
     content::ContentReader,
     datasets::{import, model_input::upload_warnings, upload},
-    lookup::internal_error,
+    lookup::{internal_error, mark_used},
     models::scan,
 };
 
@@ -52,6 +52,7 @@ impl<'a> TaskTables<'a> {
     pub(super) async fn add_dataset(&mut self, name: &str, input: &mut TaskInput) -> Result<(), Problem> {
         let details = import::resolve_dataset(self.cx, name, None).await?;
         let table = self.cx.dataset(details.id).await?;
+        mark_used(self.cx, details.id).await?;
         input.dataset = Some(details.id);
         input.missing.clone_from(&details.formats.missing);
         let notes = match self.model.signature().table {

@@ -34,7 +34,7 @@ use crate::{
     content::{ContentReader, ContentUpload, ContentWriter, UploadedChunks, bad_model},
     idempotency::IdempotencyKey,
     ledger::{UserLedger, bad_field},
-    lookup::{fetch_record, resolve_id},
+    lookup::{fetch_record, mark_used, resolve_id},
     models::{ensembles, model_loader::load, model_resolution, resolved_model::ModelSource},
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
@@ -140,6 +140,9 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Ori
             "the latest training '{text}' has not succeeded: wait for it, or register one of its models by name"
         );
         return Err(Problem::of(ErrorCode::NoModelYet, detail));
+    }
+    if let ModelSource::Training { snapshot, .. } = &resolved.source {
+        mark_used(cx, snapshot.id).await?;
     }
     let origin = match &resolved.source {
         ModelSource::Registry(version) => {

@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dml_core::{
-    Body, Digest, Job, JobRequirements,
+    Body, Digest, Job, JobRequirements, Parent,
     node::{RecordEntry, Request, Response},
     record::{Names, RecordKind},
+    retention::Marks,
     training::State,
 };
 use dml_net_protocol::{
@@ -22,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::{
     Context,
-    lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
+    lookup::{FETCH_CONCURRENCY, db_request, mark_used, resolve_id, unexpected_response},
     pagination::fetch_page,
     quotas::admission::admit_record,
     record_annotations::PageAnnotations,
@@ -142,7 +143,12 @@ pub(super) async fn create(
     requirements: &JobRequirements,
 ) -> Result<(Digest, u32), Problem> {
     admit_record(cx, &body).await?;
-    let response = cx.worker.create(body, cx.new_owner().await?, Some(name), requirements).await;
+    let dataset = Parent::of(&body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()));
+    if let Some(dataset) = dataset {
+        mark_used(cx, dataset).await?;
+    }
+    let marks = Marks::created_by(&cx.user.actor);
+    let response = cx.worker.create(body, cx.new_owner().await?, marks, Some(name), requirements).await;
     // Invalidate even on failure, because the write may still have taken effect.
     cx.cache.invalidate();
     let response = response?;

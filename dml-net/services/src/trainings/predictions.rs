@@ -34,7 +34,7 @@ use crate::{
     },
     download::{StoredChunk, StoredTable, TableDownload},
     idempotency::IdempotencyKey,
-    lookup::{annotate, check_name, resolve_id},
+    lookup::{annotate, check_name, mark_used, resolve_id},
     models::{
         model_loader, model_resolution,
         scan::{self, check_columns},
@@ -93,6 +93,9 @@ impl Predictions<'_> {
             dataset_name: dataset.name,
             notes: input.notes,
         });
+        if let Some(model) = inputs.model_id {
+            mark_used(&cx, model).await?;
+        }
         let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
         // The prediction is running already, and is useful without the names of its inputs.
         if let Err(error) = annotate(&cx, id, Metadata::inputs_name(&inputs)).await {

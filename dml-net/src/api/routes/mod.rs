@@ -16,6 +16,7 @@ mod login;
 mod long_running;
 mod models;
 mod predictions;
+mod prune;
 mod quotas;
 mod registry;
 mod studies;
@@ -42,6 +43,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Annotations", annotations::declare);
     api.group("Owners", isolation::declare);
     api.group("Quotas", quotas::declare);
+    api.group("Retention", prune::declare);
     api.group("Ledger", ledger::declare);
     api.group("Backup", backup::declare);
     api.group("Tokens", tokens::declare);

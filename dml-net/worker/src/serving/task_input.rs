@@ -106,7 +106,7 @@ impl TaskInput {
         serde_json::to_vec(&self).expect("a task's input has string keys")
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         match serde_json::from_slice::<Self>(bytes) {
             Ok(input) if (1..=FORMAT).contains(&input.format) => Ok(input),
             Ok(_) | Err(_) => Err("the task's input has a format that this worker does not know".into()),

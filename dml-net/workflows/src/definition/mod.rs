@@ -10,6 +10,7 @@ mod types;
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
 use dml_core::{
+    Feature,
     ledger::{Annotations, DEFAULT_OWNER, Key, Namespace},
     workflow::{Definition, MAX_INPUT_BYTES, MAX_SOURCE_BYTES, MAX_STEPS, Parameter, RunState},
 };
@@ -97,6 +98,7 @@ fn workflow(document: &mut Document, syntax: WorkflowSyntax, custom: &StepKinds)
     definition.max_active_runs =
         bounded(document, &at("max_active_runs"), syntax.max_active_runs.unwrap_or(1), 1..=1000);
     definition.keep_runs = bounded(document, &at("keep_runs"), syntax.keep_runs.unwrap_or(100), 1..=100_000);
+    definition.cleanup = syntax.cleanup;
     definition.triggers = trigger::compile(document, &syntax.name, syntax.trigger);
     definition.params = syntax.params;
     check_params(document, &definition.params, trigger::uses_defaults(&definition.triggers));
@@ -127,6 +129,12 @@ fn workflow(document: &mut Document, syntax: WorkflowSyntax, custom: &StepKinds)
     if let Some(mut steps) = graph::connect(document, steps) {
         types::check(document, &definition.params, &mut steps);
         definition.steps = steps.into_iter().map(|step| step.definition).collect();
+    }
+    if definition.cleanup {
+        // An earlier worker would not mark what it creates.
+        for step in &mut definition.steps {
+            step.requires.level = step.requires.level.max(Some(Feature::Retention.level()));
+        }
     }
     definition
 }

@@ -29,6 +29,9 @@ pub(super) struct WorkflowSyntax {
     pub(super) max_active_runs: Option<u32>,
     /// The number of ended runs to keep, from 1 to 100,000. Defaults to 100.
     pub(super) keep_runs: Option<u32>,
+    /// Set to remove what a run created once the run is no longer kept, unless something else needs it.
+    #[serde(default)]
+    pub(super) cleanup: bool,
     /// The parameters.
     #[serde(default)]
     pub(super) params: BTreeMap<String, Parameter>,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dml_core::ErrorCode;
+use dml_core::{ErrorCode, ledger::Workflow};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
     literal,
@@ -53,8 +53,10 @@ pub(super) async fn write(
     context: &StepContext,
 ) -> Result<(u64, bool), StepError> {
     let run = context.client().run(context.run_id(), Duration::ZERO).await?;
+    // With `cleanup`, an earlier run's version would go with that run.
+    let since_ms = temporary_since(context).unwrap_or(run.summary.created_ms);
     for _ in 0..MAX_CONFLICTS {
-        let newest = match search(name, table, run.summary.created_ms, context).await? {
+        let newest = match search(name, table, since_ms, context).await? {
             Search::Found(version) => return Ok((version, false)),
             Search::Missing { newest } => newest,
         };
@@ -66,6 +68,11 @@ pub(super) async fn write(
     Err(StepError::new(format!(
         "other writers changed the file '{name}' {MAX_CONFLICTS} times in a row: retry later"
     )))
+}
+
+/// Returns the run's start if its workflow has `cleanup`.
+fn temporary_since(context: &StepContext) -> Option<u64> {
+    context.grant().run.as_ref().filter(|run| run.is_temporary).map(|run| run.started_ms)
 }
 
 enum Search {
@@ -93,13 +100,17 @@ async fn search(
         query.cursor = page.next_cursor;
         for version in page.items {
             // A retry also accepts an older version if it is the newest, in case the nodes' clocks differ.
-            let is_candidate = version.created_ms >= since_ms || newest.is_none() && context.attempt() > 1;
+            let is_candidate = version.created_ms >= since_ms
+                || newest.is_none() && context.attempt() > 1 && temporary_since(context).is_none();
             newest.get_or_insert(version.version);
             if !is_candidate {
                 query.cursor = None;
                 break;
             }
-            if version.digest == Some(table.digest) {
+            // Another workflow's cleanup could remove its version.
+            let workflow = version.author.strip_prefix(Workflow::author("").as_str());
+            if version.digest == Some(table.digest) && workflow.is_none_or(|name| name == context.workflow())
+            {
                 return Ok(Search::Found(version.version));
             }
         }
