@@ -74,7 +74,12 @@ impl NameDigests {
         };
         let mut names: Vec<_> = record.names.history().map(entry).collect();
         names.sort_unstable();
-        (!names.is_empty()).then_some(Self { root, life: record.life, names, horizon: record.names.horizon() })
+        (!names.is_empty()).then_some(Self {
+            root,
+            life: record.life,
+            names,
+            horizon: record.names.horizon(),
+        })
     }
 
     fn has_forgotten(&self, &(key, at, _): &(NameKey, u64, bool)) -> bool {
@@ -103,7 +108,8 @@ impl NameIndex {
             Some(old) if old.life > new.life => return,
             Some(old) if *old == new => return self.changed.extend(new.assigned().map(|(key, _)| key)),
             Some(old) if old.life == new.life => {
-                let kept: Vec<_> = old.names.iter().copied().filter(|name| !new.has_forgotten(name)).collect();
+                let kept: Vec<_> =
+                    old.names.iter().copied().filter(|name| !new.has_forgotten(name)).collect();
                 new.names.retain(|name| !old.has_forgotten(name));
                 new.names.extend(kept);
                 new.horizon = new.horizon.max(old.horizon);

@@ -66,7 +66,9 @@ impl Names {
         merged.union(other.clone());
         for replica in [&*self, other] {
             let horizon = replica.horizon().unwrap_or(0);
-            merged.0.retain(|name, at| *at >= horizon || !is_visible(name) || replica.0.get(name) == Some(&*at));
+            merged
+                .0
+                .retain(|name, at| *at >= horizon || !is_visible(name) || replica.0.get(name) == Some(&*at));
         }
         merged.drop_superseded();
         let changed = merged != *self;

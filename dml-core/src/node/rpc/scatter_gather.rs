@@ -301,7 +301,8 @@ fn latest_bearers(parts: &[Response]) -> Vec<Digest> {
     let mut bearers = Vec::new();
     for (rank, id) in ranked.into_iter().rev() {
         // Beyond that number, some node may have left one out.
-        if bearers.len() < MAX_BEARERS && ScopedName::is_private(rank) == is_private && !bearers.contains(&id) {
+        if bearers.len() < MAX_BEARERS && ScopedName::is_private(rank) == is_private && !bearers.contains(&id)
+        {
             bearers.push(id);
         }
     }
