@@ -5,7 +5,7 @@
 //! assigned to a worker costs nothing, and happens continuously. Assigning another worker loads a model, so it happens
 //! only when that worker is idle, or a deployment lags or is about to.
 //!
-//! Owners get equal time, and rates are equalized only among the deployments of one owner.
+//! Isolated owners get equal time, and rates are equalized only among the deployments of one owner.
 
 use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 

@@ -40,6 +40,7 @@ pub struct Coordinator {
     /// The deployments with a backlog and the workers, and the time since which they have stayed the same.
     pub(super) contest: (BTreeSet<Key>, BTreeSet<String>),
     pub(super) contest_since: Duration,
+    is_isolated: bool,
 }
 
 #[derive(Debug, Default)]
@@ -87,7 +88,18 @@ impl Coordinator {
             revised: None,
             contest: Default::default(),
             contest_since: Duration::ZERO,
+            is_isolated: false,
         }
+    }
+
+    /// Sets whether owners get equal worker time. Otherwise the deployments of all owners get equal query rates.
+    pub fn set_isolated(&mut self, is_isolated: bool) {
+        self.is_isolated = is_isolated;
+    }
+
+    /// Returns the owner whose share a deployment uses, which is empty if all have one share together.
+    pub(super) fn share_owner<'a>(&self, deployment: &'a Key) -> &'a str {
+        if self.is_isolated { deployment.owner() } else { "" }
     }
 
     /// Returns the ID of the ledger.

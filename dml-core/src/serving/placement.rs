@@ -145,7 +145,7 @@ impl Coordinator {
         // because a newcomer's cost is unknown then.
         let period = (now - self.contest_since).saturating_sub(Duration::from_secs(2)).min(WINDOW);
         Demand {
-            owner: key.owner().into(),
+            owner: self.share_owner(key).into(),
             cost: state.cost,
             rate: (period >= MIN_RATE_PERIOD).then(|| state.statistics.rates(now, period).task_queries),
             max_slots: state.unfinished_parts as f64,

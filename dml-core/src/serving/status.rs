@@ -158,7 +158,8 @@ impl Coordinator {
             return unloadable.or(Some(Lag::NoWorkers));
         }
         let rate = |state: &DeploymentState| state.statistics.rates(now, WINDOW).task_queries;
-        let own = self.deployments.iter().filter(|(other, _)| other.owner() == key.owner());
+        let own =
+            self.deployments.iter().filter(|(other, _)| self.share_owner(other) == self.share_owner(key));
         let competitors = own.map(|(_, other)| other).filter(|other| other.unfinished_parts > 0);
         if state.unfinished_parts == 0 || !lags(rate(state), competitors.map(rate).fold(0.0, f64::max)) {
             return None;

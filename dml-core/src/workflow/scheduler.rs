@@ -52,6 +52,7 @@ pub struct Scheduler {
     next_times: BTreeMap<Key, ((u64, u64), Option<u64>)>,
     tickets: u64,
     shares: Shares,
+    is_isolated: bool,
 }
 
 /// The right to answer a claim. A later claim of the same worker revokes it.
@@ -127,7 +128,18 @@ impl Scheduler {
             next_times: BTreeMap::new(),
             tickets: 0,
             shares: Shares::default(),
+            is_isolated: false,
         }
+    }
+
+    /// Sets whether owners get equal shares of the workers. Otherwise priorities order the steps of all owners.
+    pub fn set_isolated(&mut self, is_isolated: bool) {
+        self.is_isolated = is_isolated;
+    }
+
+    /// Returns the owner whose share a run uses, which is empty if all have one share together.
+    fn share_owner<'a>(&self, run: &'a Key) -> &'a str {
+        if self.is_isolated { run.owner() } else { "" }
     }
 
     /// Registers a claim and renews its leases. Answer it with [`Self::assign`].
@@ -192,7 +204,8 @@ impl Scheduler {
     fn occupied_slots<'a>(&'a self, ledger: &'a Ledger) -> impl Iterator<Item = (&'a str, u32)> {
         self.leases.iter().filter(|(_, lease)| !lease.report.is_waiting).filter_map(move |(id, _)| {
             let run = ledger.run(&id.run).filter(|run| run.awaits(id) || runner(ledger, id).is_some())?;
-            Some((id.run.owner(), ledger.definition_of(run).steps.get(id.step as usize)?.requires.slots))
+            let step = ledger.definition_of(run).steps.get(id.step as usize)?;
+            Some((self.share_owner(&id.run), step.requires.slots))
         })
     }
 
@@ -216,7 +229,8 @@ impl Scheduler {
         for (run, definition) in ledger.running_runs() {
             let eligible =
                 run.running_steps().filter(|step| worker.can_run(run.key.owner(), &definition.steps[*step]));
-            by_owner.entry(run.key.owner()).or_default().extend(eligible.map(|step| (run, definition, step)));
+            let steps = by_owner.entry(self.share_owner(&run.key)).or_default();
+            steps.extend(eligible.map(|step| (run, definition, step)));
         }
         let mut queues = BTreeMap::new();
         for (owner, mut steps) in by_owner {
@@ -234,7 +248,7 @@ impl Scheduler {
         while let Some((&owner, queue)) = queues.iter_mut().min_by_key(|(owner, _)| shares.load(owner)) {
             let held = claim.attempts.iter().map(|(id, _)| id).chain(grants.iter().map(|grant| &grant.id));
             let is_full = claim.attempts.len() + grants.len() >= MAX_ATTEMPTS_PER_WORKER
-                && held.filter(|id| id.run.owner() == owner).count() >= MIN_ATTEMPTS_PER_OWNER;
+                && held.filter(|id| self.share_owner(&id.run) == owner).count() >= MIN_ATTEMPTS_PER_OWNER;
             let Some((run, definition, index, item)) = queue.next().filter(|_| !is_full) else {
                 queues.remove(owner);
                 continue;

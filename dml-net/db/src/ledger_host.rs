@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use dml_core::{Digest, ledger::Stamp, node::Request};
+use dml_core::{
+    Digest,
+    ledger::Stamp,
+    node::{Node, Request},
+};
 use dml_store::{Store, StoreError};
 
 use crate::{
@@ -37,6 +41,10 @@ impl RecordStore for MonitoredStore {
 impl ContentHost for Inbox {
     async fn is_writable(&self) -> bool {
         self.inspect(|node| !node.is_excused()).await.unwrap_or(false)
+    }
+
+    async fn is_isolated(&self) -> bool {
+        self.inspect(Node::is_isolated).await.unwrap_or(false)
     }
 
     async fn owned_contents(&self) -> Vec<(Digest, Stamp)> {

@@ -56,8 +56,18 @@ fn exercise(seed: u64, workers: usize, max_slots: u32, deployments: usize) {
 }
 
 #[test]
+fn without_isolation_rates_converge_across_owners() {
+    let mut world = World::new(1);
+    world.add_worker(4);
+    world.add_deployment_of("a", 0.01);
+    world.add_deployment_of("b", 0.001);
+    assert_converges(&mut world, "a second owner");
+}
+
+#[test]
 fn more_or_slower_deployments_give_an_owner_no_more_time() {
     let mut world = World::new(1);
+    world.coordinator.set_isolated(true);
     world.add_worker(4);
     let slow = [(); 3].map(|()| world.add_deployment_of("a", 0.01));
     world.add_deployment_of("b", 0.001);

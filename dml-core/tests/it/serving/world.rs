@@ -30,7 +30,7 @@ const PARTS_PER_TASK: u32 = 64;
 pub(crate) struct World {
     pub(crate) now: Duration,
     pub(crate) ledger: Ledger,
-    coordinator: Coordinator,
+    pub(crate) coordinator: Coordinator,
     /// The time until which there is no leader.
     outage_until: Duration,
     pub(crate) workers: BTreeMap<String, Worker>,

@@ -13,6 +13,7 @@ use super::{
 /// Returns a model in which `a` has five runs of a high priority, and `b` a later one of a low priority.
 fn contested() -> Model {
     let mut model = Model::new();
+    model.scheduler.set_isolated(true);
     for (name, runs, priority) in [("a:w", 5, 9), ("b:w", 1, 0)] {
         let mut wide = step("wide", &[]);
         wide.for_each = Some(FanOut::List(vec![0.into(); 60]));
@@ -25,6 +26,14 @@ fn contested() -> Model {
         }
     }
     model
+}
+
+#[test]
+fn without_isolation_priorities_apply_across_owners() {
+    let mut model = contested();
+    model.scheduler.set_isolated(false);
+    let grants = model.begin(&claim("w", 4));
+    assert_eq!(Vec::from_iter(grants.iter().map(|grant| grant.id.run.owner())), ["a"; 4]);
 }
 
 #[test]

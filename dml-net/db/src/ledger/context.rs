@@ -67,6 +67,9 @@ pub(crate) trait ContentHost: Send + Sync + 'static {
     /// Returns `false` while the disk is full, hung or slow.
     async fn is_writable(&self) -> bool;
 
+    /// Returns `true` if this node knows that its cluster isolates owners.
+    async fn is_isolated(&self) -> bool;
+
     /// Returns the content records that this node owns.
     async fn owned_contents(&self) -> Vec<(Digest, Stamp)>;
 
@@ -105,6 +108,8 @@ pub(super) struct Findings {
     pub(super) is_leaving: bool,
     /// Set if this node is excused because its disk is slow.
     pub(super) is_slow: bool,
+    /// Set once the cluster is known to isolate owners.
+    pub(super) is_isolated: bool,
     /// The number of writes that each node has held up since it last caught up.
     misses: BTreeMap<NodeId, u32>,
 }

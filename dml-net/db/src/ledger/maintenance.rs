@@ -45,6 +45,15 @@ async fn misses_a_working_leader(replica: &Replica) -> bool {
     matches!(timeout(TICK, ask_leader::<u64>(replica, leader, ReplicaRequest::ReadIndex)).await, Ok(Ok(_)))
 }
 
+/// Waits for the cluster to be isolated, which is permanent, and records that for the schedulers of steps and tasks.
+pub(super) async fn await_isolation(context: &Context) {
+    drop(context.local.running().await);
+    while !context.host.is_isolated().await {
+        sleep(4 * TICK).await;
+    }
+    context.findings().is_isolated = true;
+}
+
 /// Takes a snapshot when the log has outgrown the state, so that the cost per command stays constant. Also stores how
 /// far the log is applied, and restarts a replica that has failed.
 pub(super) async fn compact(context: &Context) {

@@ -88,6 +88,7 @@ impl LedgerService {
                 maintenance::compact(&own),
                 maintenance::collect(&own),
                 reconfiguration::run(&own),
+                maintenance::await_isolation(&own),
                 own.schedule_workflows(),
             );
         });

@@ -70,9 +70,11 @@ impl Context {
         replica: &Replica,
         run: impl FnOnce(&mut Coordinator, Duration, &Ledger) -> T,
     ) -> T {
+        let is_isolated = self.findings().is_isolated;
         let mut slot = self.coordinator.lock().expect("lock poisoned");
         slot.take_if(|coordinator| coordinator.ledger() != replica.lineage.id);
         let coordinator = slot.get_or_insert_with(|| Coordinator::new(replica.lineage.id));
+        coordinator.set_isolated(is_isolated);
         run(coordinator, CLOCK_OFFSET + self.started.elapsed(), &replica.machine.read().ledger)
     }
 

@@ -86,11 +86,13 @@ impl Context {
             return Err(no_leader());
         }
         let now = self.started.elapsed();
+        let is_isolated = self.findings().is_isolated;
         let mut slot = self.scheduler.lock().expect("lock poisoned");
         let state = replica.machine.read();
         let term: (LedgerId, u64) = (replica.lineage.id, state.position.term);
         slot.take_if(|(own, _)| *own != term);
         let (_, scheduler) = slot.get_or_insert_with(|| (term, Scheduler::new(now)));
+        scheduler.set_isolated(is_isolated);
         Ok(run(scheduler, now, &state.ledger))
     }
 
