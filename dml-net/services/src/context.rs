@@ -8,9 +8,16 @@ use dml_net_transport::oidc::IdentityProvider;
 use dml_net_worker::WorkerState;
 
 use crate::{
-    Requester, access::credential_cache::CredentialCache, cache::ApiCache, download::EncodedLengthCache,
-    idempotency::IdempotencyCache, lookup::check_readable, models::ensembles::members::EnsembleCache,
-    quotas::admission::PendingBytes, trainings::stored_report::ReportCache, upload_permits::UploadPermits,
+    Requester,
+    access::credential_cache::CredentialCache,
+    cache::ApiCache,
+    download::EncodedLengthCache,
+    idempotency::IdempotencyCache,
+    lookup::check_readable,
+    models::ensembles::members::EnsembleCache,
+    quotas::{admission::PendingBytes, allowance::Allowances},
+    trainings::stored_report::ReportCache,
+    upload_permits::UploadPermits,
 };
 
 /// The services of a worker. Cloning it is cheap.
@@ -31,6 +38,7 @@ impl Services {
             ensembles: EnsembleCache::default(),
             reports: ReportCache::default(),
             pending_bytes: PendingBytes::default(),
+            allowances: Allowances::default(),
         }))
     }
 
@@ -103,4 +111,5 @@ pub(crate) struct SharedState {
     pub ensembles: EnsembleCache,
     pub reports: ReportCache,
     pub(crate) pending_bytes: PendingBytes,
+    pub(crate) allowances: Allowances,
 }

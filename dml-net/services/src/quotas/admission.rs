@@ -8,7 +8,7 @@ use dml_core::{
     node::Request,
 };
 use dml_net_protocol::{format::size, problem::Problem, view::SpaceQuery};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::Context;
 
@@ -74,7 +74,11 @@ impl StorageQuota {
                 *own += bytes;
             });
             let reservation = Reservation { pending: cx.pending_bytes.clone(), owner: owner.clone(), bytes };
+            if cx.allowances.spend(owner, *limit, bytes, Instant::now()) {
+                return Ok(reservation);
+            }
             let used = cx.worker.link.space(&SpaceQuery::of_owner(owner)).await?.total.bytes;
+            cx.allowances.renew(owner, *limit, used + others + bytes, Instant::now());
             if used + bytes.max(1) > *limit {
                 let needs =
                     if bytes > 0 { format!(", and this needs {}", size(bytes)) } else { String::new() };

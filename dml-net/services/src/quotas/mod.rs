@@ -1,6 +1,7 @@
 //! The space that owners use, and their quotas.
 
 pub(crate) mod admission;
+pub(crate) mod allowance;
 
 use dml_core::{
     ErrorCode, Feature, Note, Scope,
