@@ -185,7 +185,10 @@ fn name_from_model(model: &str) -> String {
     let name = match model.strip_prefix(FILE_PREFIX) {
         Some(file) => stem(without_owner(file)),
         None if has_model_extension(model) => stem(model),
-        None => model.split_once('/').map_or_else(|| without_owner(model), |(training, _)| training).into(),
+        None => match model.split_once('/') {
+            Some((training, _)) => training.rsplit(':').next().unwrap_or_default().into(),
+            None => without_owner(model).into(),
+        },
     };
     name.trim().replace(|c| c == '@' || !is_name_char(c), "-")
 }
@@ -200,6 +203,7 @@ mod tests {
             ("churn@3", "churn"),
             ("ann@example.org:churn@champion", "churn"),
             ("penguins-species", "penguins-species"),
+            ("hr:pay/ridge", "pay"),
             ("sales@2026/ridge", "sales-2026"),
             ("../models/resnet [50].onnx", "resnet -50-"),
             ("file:pricing:models/price.dml@2", "price"),

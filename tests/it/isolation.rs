@@ -51,10 +51,14 @@ impl<'a> Team<'a> {
         self.expect(200, "GET", path).await
     }
 
+    async fn ok(&self, method: &str, path: &str, body: Value) -> Value {
+        let (status, response) = self.call(method, path, body).await;
+        assert!(status < 300, "{method} {path}: {response}");
+        response
+    }
+
     async fn create(&self, path: &str, body: Value) -> String {
-        let (status, created) = self.call("POST", path, body).await;
-        assert!(status < 300, "{path}: {created}");
-        text(&created["id"])
+        text(&self.ok("POST", path, body).await["id"])
     }
 
     async fn upload(&self, name: &str, rows: u64) -> String {
@@ -215,6 +219,76 @@ async fn owners_are_isolated_until_they_share_and_after_a_restore() {
     sales.get("trainings/hr:tuned").await;
     hr.expect(204, "DELETE", "readers/studies/tuned/sales").await;
     sales.expect(404, "GET", "trainings/hr:tuned").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_reveals_nothing_and_users_cannot_list_segments() {
+    let api = Api::start(1, None).await;
+    api.client.isolate().await.unwrap();
+    let (hr, _) = Team::new(&api, "hr").await;
+    let (sales, _) = Team::new(&api, "sales").await;
+    hr.upload("pay", 60).await;
+    let training = text(&hr.train("pay", "pay").await["id"]);
+    hr.finish("predictions", json!({"name": "scores", "model": "pay", "dataset": "pay"})).await;
+    hr.expect(204, "PUT", "readers/predictions/scores/sales").await;
+    // The worker still has the rows in its cache.
+    hr.expect(204, "DELETE", "datasets/pay").await;
+    hr.expect(204, "DELETE", "trainings/pay").await;
+    sales.expect(404, "GET", "predictions/hr:scores/results?keep=x").await;
+    sales.expect(404, "GET", &format!("timelines/{training}")).await;
+    assert!(!sales.get("timelines").await.to_string().contains(&training));
+
+    sales.expect(404, "GET", "backup/lists/job?search=dml-content/0000000000000000/0/").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shared_model_is_the_right_one_and_brings_nothing_else() {
+    let api = Api::start(1, None).await;
+    api.client.isolate().await.unwrap();
+    let (ann, _) = Team::new(&api, "ann@example.org").await;
+    let (sales, _) = Team::new(&api, "sales").await;
+    let source = "name = 'w'\ntrigger = { file = 'inbox', alias = 'pay@champion' }\nsteps.a.set = { a = 1 }";
+    sales.ok("POST", "workflows", json!({"source": source})).await;
+    let dataset = ann.upload("salaries", 60).await;
+    let fit = json!({"dataset": dataset, "target": "y", "members": 2});
+    ann.ok("POST", "ml-distributed/fit", fit.clone()).await;
+    ann.ok("POST", "registry/pay/versions", json!({"model": "ml-distributed"})).await;
+    ann.ok("PUT", "registry/pay/aliases/champion", json!({"version": 1})).await;
+    ann.ok("PUT", "files/inbox", json!("x")).await;
+
+    assert_eq!(sales.get("runs").await["items"], json!([]));
+    sales.ok("PUT", "files/inbox", json!("x")).await;
+    assert_ne!(sales.get("runs").await["items"], json!([]));
+    assert_eq!(sales.call("POST", "ml-distributed/fit", fit).await.0, 404);
+    ann.expect(200, "POST", "ml-distributed/evaluate").await;
+    assert_eq!(sales.call("POST", "ml-distributed/evaluate", Value::Null).await.1["code"], "not-fitted");
+    let shared = "ann@example.org:pay";
+    sales.expect(404, "GET", &format!("lineage?model={shared}@1")).await;
+    ann.ok("PUT", "registry/pay/readers/sales", Value::Null).await;
+    sales.get(&format!("lineage?model={shared}@1")).await;
+
+    // The owner's `@` does not make this a registered version.
+    let training = ann.train("pay", "salaries").await;
+    ann.expect(204, "PUT", "readers/trainings/pay/sales").await;
+    assert_eq!(sales.get(&format!("models/{shared}")).await["id"], training["best"]);
+    sales.ok("PUT", "deployments/live", json!({"model": shared})).await;
+    sales.get("deployments/live?wait=120s").await;
+    let task = json!({"dataset": dataset});
+    assert_eq!(sales.call("POST", "deployments/live/tasks", task.clone()).await.0, 404);
+    ann.expect(204, "PUT", "readers/datasets/salaries/sales").await;
+    let id = sales.create("deployments/live/tasks", task).await;
+    assert_eq!(sales.get(&format!("tasks/{id}?wait=120s")).await["state"], "succeeded");
+    ann.expect(404, "GET", &format!("tasks/sales:{id}")).await;
+
+    sales.upload("copy", 60).await;
+    for (champion, expected) in [(shared, "was trained on"), ("ann@example.org:typo", "there is no model")] {
+        let compare =
+            json!({"champion": champion, "challenger": shared, "dataset": "copy", "metric": "rmse"});
+        let source = json!({"name": "contest", "steps": {"a": {"compare": compare}}}).to_string();
+        let id = sales.create("runs", json!({"source": source})).await;
+        let run = sales.get(&format!("runs/{id}?wait=120s")).await;
+        assert!(run.to_string().contains(expected), "{run}");
+    }
 }
 
 #[tokio::test]

@@ -115,19 +115,24 @@ impl Node {
         let root = self.catalog.get(&self.catalog.root(id));
         let is_for_another =
             self.request_owner(ticket).is_some_and(|owner| !user.is_admin && owner != user.owner);
+        let is_deleted = root.is_none_or(|root| root.body.is_none());
         let denial = if root.is_some_and(|root| !root.is_readable_by(user)) {
-            Denial::Hidden
+            Some(Denial::Hidden)
         } else if is_for_another || request.is_write() && root.is_some_and(|root| !root.is_writable_by(user))
         {
-            Denial::ReadOnly
+            Some(Denial::ReadOnly)
+        } else if is_deleted
+            && matches!(request, Request::Leases { .. })
+            && !user.is_admin
+            && self.is_isolated()
+        {
+            // Workers take a response as permission to show cached rows and timelines, and a tombstone has no owner.
+            None
         } else {
             return None;
         };
         let refusal = Refusal::NotFound { what: resource_type(request).into(), text: id.to_string() };
-        Some(Extended::new(
-            Response::Refused(refusal),
-            Extension { denial: Some(denial), ..Extension::default() },
-        ))
+        Some(Extended::new(Response::Refused(refusal), Extension { denial, ..Extension::default() }))
     }
 
     /// Adds or removes a reader of an existing resource.

@@ -38,8 +38,11 @@ impl Backup<'_> {
         paging: &Paging,
     ) -> Result<Page<ListedResource>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let kind = serde_json::from_value(kind.into())
-            .map_err(|_| Problem::not_found("there is no such type of resource"))?;
+        // A list of jobs leads to the segments of streams, if it passes an earlier db node, which drops its user.
+        let kind = serde_json::from_value::<RecordKind>(kind.into())
+            .ok()
+            .filter(|kind| *kind != RecordKind::Job)
+            .ok_or_else(|| Problem::not_found("there is no such type of resource"))?;
         authorize_kind(user, kind)?;
         let (mut entries, next) = fetch_page(&cx, kind, paging).await?;
         entries.retain(|entry| entry.record.is_writable_by(&user.actor));

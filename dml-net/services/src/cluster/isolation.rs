@@ -66,7 +66,7 @@ async fn status(cx: &Context) -> Result<IsolationView, Problem> {
     let mut view = cx.worker.link.isolation().await?;
     if view.is_isolated && !cx.worker.options.guarded {
         let message = "this cluster runs without authentication, so every user is an administrator and can read \
-                       everything; see `dml cluster init`";
+                       everything; see `dml cert init`";
         view.notes.push(Note::warning("no-authentication", message));
     }
     Ok(view)

@@ -13,7 +13,7 @@ use dml_net_protocol::{ledger::Consistency, problem::Problem};
 use super::resolved_model::{ModelSource, ResolvedModel};
 use crate::{
     Context,
-    lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
+    lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint, without_owner},
     registry::versions,
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
@@ -55,11 +55,13 @@ pub(crate) async fn resolve_uncached(
     text: &str,
     consistency: Consistency,
 ) -> Result<ResolvedModel, Problem> {
-    if !may_be_registered(text) {
-        return match resolve_trained(cx, text).await {
-            Err(problem) if problem.status == 404 => Err(suggest_version(cx, text, problem).await),
-            resolved => resolved,
-        };
+    if !may_be_registered(without_owner(text)) {
+        match resolve_trained(cx, text).await {
+            // Without isolation, `OWNER:NAME` is the latest registered version if the owner is an email address.
+            Err(_) if may_be_registered(text) && !cx.worker.link.is_isolated().await? => {}
+            Err(problem) if problem.status == 404 => return Err(suggest_version(cx, text, problem).await),
+            resolved => return resolved,
+        }
     }
     // The registry comes first, so that naming a training `NAME@ALIAS` cannot take over an alias.
     match versions::find(cx, text, consistency).await {

@@ -108,7 +108,8 @@ impl CompareArguments {
         match (&self.champion, &self.deployment) {
             (Some(model), None) => {
                 // Any other unknown name is a mistake, which must not let every challenger win.
-                let is_absent = model.contains('@') && if_found(client.model(model).await)?.is_none();
+                let is_version = model.rsplit(':').next().is_some_and(|name| name.contains('@'));
+                let is_absent = is_version && if_found(client.model(model).await)?.is_none();
                 Ok((!is_absent).then(|| model.clone()))
             }
             (None, Some(name)) => {
@@ -202,6 +203,9 @@ async fn is_trained_on(
     let client = context.client();
     let trained_id = model.dataset.to_string();
     let Some(trained) = if_found(client.dataset(&trained_id).await)? else { return Ok(false) };
+    if is_copy(client, &trained, dataset).await? {
+        return Ok(true);
+    }
     let version = FeatureSetVersion::find(trained.columns.iter().map(|column| column.name.as_str()));
     // A feature set keeps the number of rows.
     let Some(version) = version.filter(|_| trained.rows == dataset.rows) else { return Ok(false) };
@@ -210,7 +214,20 @@ async fn is_trained_on(
     if stored.is_none_or(|(stored, _)| stored.marker() != version.marker()) {
         return Ok(false);
     }
-    Ok(apply_feature_set(context, &reference, &dataset.id.to_string()).await? == trained_id)
+    let derived = apply_feature_set(context, &reference, &dataset.id.to_string()).await?;
+    Ok(derived == trained_id || is_copy(client, &trained, &client.dataset(&derived).await?).await?)
+}
+
+/// Returns `true` if two datasets agree in their statistics and their first rows. Equal tables have different IDs if
+/// their owners differ, or if one predates the isolation.
+async fn is_copy(client: &Client, a: &DatasetView, b: &DatasetView) -> Result<bool, StepError> {
+    const COMPARED_ROWS: u64 = 100;
+    if (a.rows, a.bytes, &a.columns) != (b.rows, b.bytes, &b.columns) {
+        return Ok(false);
+    }
+    let first = client.rows(&a.id.to_string(), 0, COMPARED_ROWS).await?;
+    let second = client.rows(&b.id.to_string(), 0, COMPARED_ROWS).await?;
+    Ok(first.rows == second.rows)
 }
 
 fn verdict(challenger_wins: bool) -> &'static str {
