@@ -76,8 +76,10 @@ async fn what_expired_runs_created_goes_unless_someone_else_wants_it() {
     let mut first = &everything(&client).await - &lasting;
     assert_eq!(first.len(), 11, "4 datasets, 2 trainings, a study, a prediction, a task and 2 files");
     let mine = upload(&client, "mine", first_houses(60)).await.id.to_string();
-    assert!(first.remove(&mine));
-    lasting.insert(mine);
+    for kept in [mine, "out-60.csv".into()] {
+        assert!(first.remove(&kept));
+        lasting.insert(kept);
+    }
 
     let fit = outputs(&run(70).await, "fit");
     until("the first run is cleaned up", async || {
@@ -88,6 +90,7 @@ async fn what_expired_runs_created_goes_unless_someone_else_wants_it() {
 
     client.register("kept", &NewModelVersion::new(fit["model"].as_str().unwrap())).await.unwrap();
     lasting.extend(["training", "dataset"].map(|key| fit[key].as_str().unwrap().to_owned()));
+    lasting.insert("out-70.csv".into());
     client.remove_workflow("hourly").await.unwrap();
     until("the workflow is cleaned up", async || (everything(&client).await == lasting).then_some(())).await;
     until("the cleanup is audited", async || {
@@ -108,6 +111,7 @@ async fn a_prune_removes_what_its_dry_run_lists_and_nothing_in_use() {
     for file in ["notes.csv", "pinned.csv", "features/f"].repeat(2) {
         client.put_file(file, "x\n1\n", None).await.unwrap();
     }
+    client.put_file("tasks/todo.csv", "x\n2\n", None).await.unwrap();
     let idle = "name = 'idle'\nsteps.a.import.dataset = 'named'\nsteps.b.import.file = 'pinned.csv@1'";
     client.apply_workflow(&NewWorkflow::new(idle)).await.unwrap();
     succeed(client, "name = 'done'\nsteps.a.sql = { query = 'select price from t', tables.t = 'read-${1}' }")
@@ -140,6 +144,13 @@ async fn a_prune_removes_what_its_dry_run_lists_and_nothing_in_use() {
 
     let pruned = client.prune(&PruneRequest::new("0s")).await.unwrap();
     assert_eq!((pruned.items, pruned.bytes, pruned.remaining), (listed.items, listed.bytes, 0));
+    let events = client.audit(&Default::default()).await.unwrap().items;
+    let events = Vec::from_iter(events.iter().filter(|event| event.via == "prune"));
+    assert_eq!(
+        Vec::from_iter(events.iter().map(|event| (event.resource.as_deref(), event.outcome.name()))),
+        [(Some("unused"), "succeeded"), (Some("notes.csv@1"), "succeeded")]
+    );
+    assert_eq!(events[0].details["id"], unused[..12]);
     expected.remove(&unused);
     assert_eq!(everything(client).await, expected);
     assert_eq!(client.file_versions("notes.csv", &Default::default()).await.unwrap().items.len(), 1);

@@ -19,8 +19,11 @@ use crate::{
 /// on the resource.
 const USE_GRACE_MS: u64 = 10 * 60 * 1000;
 
-/// The start of the names of the files that hold the outputs of tasks.
-const TASK_OUTPUTS: &str = "tasks/";
+/// The folder with the copies of local files that tasks read.
+const TASK_INPUTS: &str = "tasks/inputs/";
+
+/// The least number of hexadecimal digits in the name of a task's output or of a lineage.
+const MIN_ID_DIGITS: usize = 12;
 
 /// The selection of what to remove, unless it is protected.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -159,21 +162,31 @@ impl Policy {
         match self {
             Self::Cleanup => {
                 item.is_temporary
+                    && !is_current_file(item)
                     && item.workflow.as_ref().is_some_and(|key| ledger.history(key).expired_ms.is_some())
             }
             Self::Prune { until_ms, owner } => {
-                // Reading a file leaves no mark, so the age of its current version says nothing about its use.
-                let is_stored =
-                    |key: &Key| key.namespace() == Namespace::File && !key.name().starts_with(TASK_OUTPUTS);
-                let is_current = item.is_newest
-                    && item.content.is_some()
-                    && item.removal.target.key().is_some_and(is_stored);
-                !is_current
+                !is_current_file(item)
                     && item.replaced_ms.unwrap_or(item.removal.used_ms) <= *until_ms
                     && owner.as_ref().is_none_or(|own| *own == item.removal.owner)
             }
         }
     }
+}
+
+/// Returns `true` for the current version of a file that a user has named. Reading a file leaves no mark, so such a version
+/// may be in use at any age.
+fn is_current_file(item: &LedgerItem) -> bool {
+    let is_named = |key: &Key| key.namespace() == Namespace::File && !is_generated(key.name());
+    item.is_newest && item.content.is_some() && item.removal.target.key().is_some_and(is_named)
+}
+
+/// Returns `true` for the name of a task's input or output, or of a lineage. Users may have other files in those folders.
+fn is_generated(name: &str) -> bool {
+    let file = name.strip_prefix("tasks/").or(name.strip_prefix("lineage/"));
+    let stem = file.and_then(|file| file.split('.').next()).unwrap_or_default();
+    let is_id = stem.len() >= MIN_ID_DIGITS && stem.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_id || name.starts_with(TASK_INPUTS)
 }
 
 /// Returns `true` if runs with `cleanup` created a resource, and all their workflows have had a run expire.
