@@ -427,6 +427,15 @@ fn a_join_token_works_once() {
         assert!(!out("refused").exists());
     }
 
+    until(TIMEOUT, "the joins are in the audit trail", || {
+        let output = cluster.admin(&["--json", "audit", "--action", "/v1/join"]);
+        let text = output_text(&output);
+        let counts = ["\"succeeded\"", "\"refused\""].map(|outcome| text.matches(outcome).count());
+        assert!(!text.contains(for_db.rsplit('_').next().unwrap()), "the trail leaks a secret: {text}");
+        let is_complete = counts == [2, 5] && text.contains(&principal_of(&out("third")).name());
+        if is_complete { Ok(()) } else { Err(text) }
+    });
+
     // Joined nodes are cluster members and keep their names, but they cannot admit other nodes.
     let (third, address) = node(&cluster, DB, "third", &[]);
     let (_fourth, _) = node(&cluster, WORKER, "fourth", &["--slots", "1"]);

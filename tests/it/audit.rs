@@ -200,6 +200,18 @@ async fn neither_a_flood_nor_a_disconnection_hides_a_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_stored_in_the_trail_before_it_is_acknowledged() {
+    let guarded = Guarded::start().await;
+    // Another worker cannot see the first one's buffer.
+    let other = Worker::new(guarded.link.clone(), Engine::new(Registry::default()), Default::default());
+    let reader = Client::new([Peer::router(other.router())]);
+    for count in 1..=3 {
+        upload(&guarded.client, "t", b"a,b\n1,2\n".to_vec()).await;
+        assert_eq!(events(&reader, json!({"action": "datasets"})).await.len(), count);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_trail_outlives_its_worker_and_is_restored_once() {
     let original = Cluster::start(Options::default()).unwrap();
     let link = Link::new([Peer::router(original.dbs()[0].router())]);

@@ -133,6 +133,8 @@ def test_a_sign_in_needs_a_group_and_stays_on_the_site(site):
         time.sleep(0.1)
     browser, url = start_login(site, site.provider.issuer)
     response = browser.get(site.provider.authorize(url, "writer"), allow_redirects=False)
+    latest = site.call(token, path="/v1/audit?action=callback").json()["items"][0]
+    assert (latest["user"], latest["outcome"]) == ("writer", "succeeded")
     assert response.headers["location"] == f"{site.url}/"
 
 

@@ -306,7 +306,7 @@ impl BlobService {
 }
 
 /// Time for which a stored or touched blob is assumed to exist without checking the disk. Garbage collection
-/// spares blobs that were stored or touched in the last 90 s, so after 10 s a record still has 80 s in which
+/// spares blobs that were stored or touched in the last 60 s, so after 10 s a record still has 50 s in which
 /// to reference the blob.
 const RECENT_TTL: Duration = Duration::from_secs(10);
 

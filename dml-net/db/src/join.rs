@@ -1,32 +1,55 @@
 //! The handlers that issue certificates. `POST /v1/join` exchanges a single-use token for one; the token's deletion
 //! reaches a write quorum before the certificate is returned. `POST /v1/renew` extends the caller's own.
 
-use std::time::Duration;
+use std::{net::SocketAddr, time::Duration};
 
 use axum::{
     Extension,
-    extract::{Query, State},
+    extract::{ConnectInfo, Query, State},
     http::StatusCode,
 };
 use dml_core::{
     ErrorCode, Scope, Token,
     node::{Request, Response},
 };
-use dml_net_protocol::{json::Json, problem::Problem, view::Role};
+use dml_net_protocol::{
+    audit::NodeEvent,
+    json::Json,
+    problem::Problem,
+    routes::{JOIN, RENEW},
+    view::Role,
+};
 use dml_net_transport::identity::{
     Caller, CertificateOptions, ClusterKey, Principal, SubjectName,
     join::{JoinQuery, JoinRequest, JoinResponse, RenewRequest, parse_public_key, scope},
     standard_names,
 };
 
-use crate::{Db, authorization, dispatch::dispatch};
+use crate::{Db, audit, authorization, dispatch::dispatch};
+
+type Connection = Option<Extension<ConnectInfo<SocketAddr>>>;
 
 pub(super) async fn join(
     State(db): State<Db>,
+    connection: Connection,
     Query(query): Query<JoinQuery>,
     Json(request): Json<JoinRequest>,
 ) -> Result<Json<JoinResponse>, Problem> {
     let key = cluster_key(&db)?;
+    let credential = format!("token:{}", Token::id_of(request.secret.reveal()).short());
+    let result = redeem(&db, key, &query, &request).await;
+    let node = result.as_ref().ok().map(|(principal, _)| principal.name());
+    audit::record(&db, event(JOIN, connection, node, credential), result.as_ref().err()).await;
+    result.map(|(_, response)| Json(response))
+}
+
+/// Consumes the request's token, and certifies a new node.
+async fn redeem(
+    db: &Db,
+    key: &ClusterKey,
+    query: &JoinQuery,
+    request: &JoinRequest,
+) -> Result<(Principal, JoinResponse), Problem> {
     let mut options = CertificateOptions::long_lived(&request.addresses);
     options.names.extend(request.names.iter().cloned());
     options.lifetime = query.lifetime.map(Duration::from_secs).or(options.lifetime);
@@ -37,15 +60,15 @@ pub(super) async fn join(
     })?;
     let id = Token::id_of(request.secret.reveal());
     // Check the scope and the names first, so that a request that is refused does not consume the token.
-    let is_valid = match authorization::valid_token(&db, &request.secret).await? {
+    let is_valid = match authorization::valid_token(db, &request.secret).await? {
         Some(token) => {
             check_scope(token.scope, request.role)?;
-            check_names(&db, &request.names)?;
+            check_names(db, &request.names)?;
             true
         }
         None => false,
     };
-    let redeemed = is_valid && dispatch(&db, Request::Redeem { id }).await? == Response::Done;
+    let redeemed = is_valid && dispatch(db, Request::Redeem { id }).await? == Response::Done;
     if !redeemed {
         tracing::info!(token = %id.short(), "refused to let a machine join");
         let detail = "this token is unknown, used or expired: ask an administrator for another one";
@@ -58,11 +81,12 @@ pub(super) async fn join(
     let certificates = key.certify_key(principal, &public_key, &options);
     let certificates = certificates.map_err(|error| Problem::internal(error.to_string()))?;
     tracing::info!(name = %principal.name(), token = %id.short(), "machine joined with a token");
-    Ok(Json(JoinResponse { certificates }))
+    Ok((principal, JoinResponse { certificates }))
 }
 
 pub(super) async fn renew(
     State(db): State<Db>,
+    connection: Connection,
     caller: Option<Extension<Caller>>,
     Json(request): Json<RenewRequest>,
 ) -> Result<Json<JoinResponse>, Problem> {
@@ -71,11 +95,25 @@ pub(super) async fn renew(
     let Some(Extension(Caller(Some(principal)))) = caller else {
         return Err(Problem::of(ErrorCode::NotANode, "only a node can renew its certificate"));
     };
-    let certificates = key.extend(principal, &request.certificate);
-    let certificates =
-        certificates.map_err(|error| Problem::of(ErrorCode::BadCertificate, error.to_string()))?;
+    let result = key
+        .extend(principal, &request.certificate)
+        .map_err(|error| Problem::of(ErrorCode::BadCertificate, error.to_string()));
+    let credential = format!("certificate:{}", principal.name());
+    audit::record(&db, event(RENEW, connection, Some(principal.name()), credential), result.as_ref().err())
+        .await;
+    let certificates = result?;
     tracing::info!(name = %principal.name(), "renewed a node's certificate");
     Ok(Json(JoinResponse { certificates }))
+}
+
+fn event(route: &str, connection: Connection, node: Option<String>, credential: String) -> NodeEvent {
+    NodeEvent {
+        action: format!("POST {route}"),
+        node,
+        credential: Some(credential),
+        address: connection.map(|Extension(ConnectInfo(peer))| peer.ip().to_canonical()),
+        ..NodeEvent::default()
+    }
 }
 
 fn cluster_key(db: &Db) -> Result<&ClusterKey, Problem> {

@@ -5,6 +5,7 @@
 
 mod activity;
 mod allgather;
+mod audit;
 mod authorization;
 mod backlog;
 mod blobs;
@@ -218,6 +219,7 @@ struct DbState {
     storage: OnceLock<Arc<Directories>>,
     sizes: space::SizeCache,
     activity: Arc<ActivityStore>,
+    audit: audit::AuditOutbox,
     snapshot_time: SnapshotTime,
     storage_use: StorageCache,
     worker_dialer: Dialer,
@@ -259,7 +261,7 @@ impl Db {
         let address = network.as_ref().map_or(STANDALONE_ADDRESS, |network| network.address);
         let me = Member { id, address, generation: next_generation(&*store)? };
         let (records, replica) = read_records(&*store)?;
-        let mut node = Node::load(settings, me, records);
+        let mut node = Node::from_stored(settings, me, records);
         node.restore_removed(saved_list::<NodeId>(&*store, REMOVED_KEY)?);
         if node.removed().contains(&id) {
             return Err(DbError::Removed);
@@ -327,6 +329,7 @@ impl Db {
             storage: OnceLock::new(),
             sizes: space::SizeCache::default(),
             activity,
+            audit: audit::AuditOutbox::default(),
             snapshot_time,
             storage_use: StorageCache::default(),
             worker_dialer: worker_dialer.clone(),

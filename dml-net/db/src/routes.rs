@@ -15,6 +15,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     allgather::{MAX_BYTES as MAX_GATHER_BYTES, PATH as ALLGATHER},
+    audit::OUTBOX,
     format::size,
     json::Json,
     problem::Problem,
@@ -115,6 +116,7 @@ fn base_router(db: Db) -> Router {
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(RENEW, post(join::renew).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
+        .route(OUTBOX, post(crate::audit::exchange))
         .route(METRICS, get(metrics_endpoint::page))
         .route("/healthz", get(async || "alive\n"))
         .route("/readyz", get(ready))

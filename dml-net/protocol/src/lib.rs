@@ -5,6 +5,8 @@
 #[doc(hidden)]
 pub mod allgather;
 #[doc(hidden)]
+pub mod audit;
+#[doc(hidden)]
 pub mod backlog;
 #[doc(hidden)]
 pub mod backup;

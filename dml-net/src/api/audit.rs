@@ -109,7 +109,8 @@ pub(super) async fn observe(
     };
     let response = observation.scope.clone().enter(handling).await;
     if observation.finish(&response) {
-        observation.trail.flush_if_closed().await;
+        let outcome = AuditOutcome::of_status(response.status().as_u16());
+        observation.trail.commit(outcome).await;
     }
     response
 }
@@ -184,13 +185,8 @@ impl Observation {
         self.is_finished = true;
         let Findings { mut event, concealed } = self.scope.take();
         let status = response.status().as_u16();
-        event.outcome = match status {
-            ..400 => AuditOutcome::Succeeded,
-            401 | 403 => AuditOutcome::Refused,
-            404 if concealed.is_some() => AuditOutcome::Refused,
-            _ if status < 500 || status == 507 => AuditOutcome::Failed,
-            _ => AuditOutcome::Unknown,
-        };
+        let is_concealed = status == 404 && concealed.is_some();
+        event.outcome = if is_concealed { AuditOutcome::Refused } else { AuditOutcome::of_status(status) };
         // A response names the user who signed in, or who was recognized and turned away.
         let named_user = response.extensions().get::<Requester>();
         let is_refused = event.outcome == AuditOutcome::Refused;

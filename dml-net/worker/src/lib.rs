@@ -121,12 +121,14 @@ impl WorkerState {
         }
         let metrics = WorkerMetrics { identity: resources.identity.clone(), ..WorkerMetrics::default() };
         let streams = Arc::new(Streams::new(link.clone()));
-        let audit = Arc::new(AuditTrail::new(streams.clone(), resources.audit_retention));
+        let retention = resources.audit_retention;
+        let audit = Arc::new(AuditTrail::new(link.clone(), streams.clone(), retention, options.guarded));
         let onnx = resources.onnx.clone();
         let workflows = resources.workflows.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
         let cache = Arc::new(InputCache::new(cache_bytes));
         let memory = MemoryBudget::new(resources::budget_capacity(&idle));
+        memory.allow_overdraft(dml_net_transport::memory::unused_bytes);
         let borrower = engine.clone();
         memory.lend_free_memory(Box::new(move |free| {
             borrower.limit_cache(usize::try_from(free).unwrap_or(usize::MAX))
@@ -172,6 +174,7 @@ impl WorkerState {
             let streams = async {
                 tokio::select! {
                     () = self.streams.maintain() => {}
+                    () = self.audit.follow_node_events() => {}
                     () = self.stopping() => {}
                 }
             };

@@ -8,12 +8,19 @@ use dml_core::{
     node::{Refusal, Response},
     retention::{Plan, Policy, RecordChange, Removal, Target},
 };
-use dml_net_protocol::{compile_once, problem::Problem, random::random, retention::PlanRequest};
+use dml_net_protocol::{
+    compile_once,
+    problem::Problem,
+    random::random,
+    retention::PlanRequest,
+    view::{AuditEvent, AuditOutcome},
+};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
     WorkerState,
+    audit::AuditTrail,
     serving::task_input::{TaskInput, TaskPart},
 };
 
@@ -41,6 +48,31 @@ enum RemovalOutcome {
     Absent,
     /// It has been created or used since the plan was made.
     Refused,
+}
+
+/// Records a removal when it is dropped. One that fails or is cancelled may still take effect.
+struct PendingEvent<'a> {
+    trail: &'a AuditTrail,
+    event: Option<AuditEvent>,
+}
+
+impl PendingEvent<'_> {
+    fn finish(mut self, outcome: &RemovalOutcome) {
+        match (outcome, &mut self.event) {
+            (RemovalOutcome::Removed, Some(event)) => event.outcome = AuditOutcome::Succeeded,
+            (_, event) => *event = None,
+        }
+    }
+}
+
+impl Drop for PendingEvent<'_> {
+    fn drop(&mut self) {
+        if let Some(event) = &self.event
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
+            self.trail.append(event);
+        }
+    }
 }
 
 /// Performs cleanups whenever they are due, until the worker stops.
@@ -110,6 +142,7 @@ impl WorkerState {
         for batch in batches {
             let requests: Vec<_> = batch.iter().map(|removal| self.remove(removal, user)).collect();
             let results = join_all(requests).await;
+            self.audit.commit(AuditOutcome::Succeeded).await;
             let mut is_outdated = Instant::now() > deadline;
             for (removal, result) in batch.iter().zip(results) {
                 match result {
@@ -150,6 +183,8 @@ impl WorkerState {
 
     async fn remove(&self, removal: &Removal, user: Option<&Actor>) -> Result<RemovalOutcome, Problem> {
         let actor = user.cloned().unwrap_or_else(|| Actor::new(&removal.owner, "cleanup", false));
+        let via = if user.is_some() { "prune" } else { "cleanup" };
+        let pending = PendingEvent { trail: &self.audit, event: Some(describe(removal, &actor, via)) };
         let outcome = match &removal.target {
             Target::Record(_, id, change) => {
                 let response = self.link.ask_extended(&change.clone().request(*id)).await?.value;
@@ -173,32 +208,39 @@ impl WorkerState {
                 }
             }
         };
-        if matches!(outcome, RemovalOutcome::Removed) {
-            let (action, resource) = describe(&removal.target, &actor.owner);
-            self.audit.record_change(
-                &actor,
-                if user.is_some() { "prune" } else { "cleanup" },
-                &action,
-                &resource,
-            );
-        }
+        pending.finish(&outcome);
         Ok(outcome)
     }
 }
 
-/// Returns the operation that has the effect of a removal, and its subject as the owner `own` writes it.
-fn describe(target: &Target, own: &str) -> (String, String) {
-    match target {
+/// Returns the event of a removal, with an unknown outcome. Its action is the operation that has the same effect.
+fn describe(removal: &Removal, actor: &Actor, via: &str) -> AuditEvent {
+    let mut event = AuditEvent::default();
+    let (action, resource) = match &removal.target {
         Target::Record(kind, id, change) => {
-            let resource =
-                if let RecordChange::RemoveName(name, _) = change { name.clone() } else { id.to_string() };
-            (format!("DELETE /v1/{}/{{id}}", kind.plural()), resource)
+            event.details.insert("id".into(), id.to_string());
+            let name = if let RecordChange::RemoveName(name, _) = change {
+                event.details.insert("name_only".into(), true.to_string());
+                name.clone()
+            } else {
+                removal.name.clone().unwrap_or_else(|| id.to_string())
+            };
+            (format!("DELETE /v1/{}/{{id}}", kind.plural()), name)
         }
         Target::Ledger(key, _) if key.namespace() == Namespace::Task => {
-            ("DELETE /v1/tasks/{id}".into(), key.relative_to(own))
+            ("DELETE /v1/tasks/{id}".into(), key.name().into())
         }
         Target::Ledger(key, number) => {
-            ("DELETE /v1/file-versions/{name}".into(), format!("{}@{number}", key.relative_to(own)))
+            ("DELETE /v1/file-versions/{name}".into(), format!("{}@{number}", key.name()))
         }
+    };
+    if removal.owner != actor.owner {
+        event.details.insert("owner".into(), removal.owner.clone());
     }
+    event.owner = Some(actor.owner.clone());
+    event.user = Some(actor.name.clone());
+    event.via = via.into();
+    event.action = action;
+    event.resource = Some(resource);
+    event
 }

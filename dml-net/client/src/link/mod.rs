@@ -7,6 +7,7 @@
 //! Requests are idempotent, so they are safe to retry.
 
 mod activity;
+mod audit;
 mod backlog;
 mod batch;
 mod cache;

@@ -85,6 +85,17 @@ impl AuditOutcome {
         }
     }
 
+    /// Returns the outcome of a request whose response has this HTTP status.
+    #[doc(hidden)]
+    pub fn of_status(status: u16) -> Self {
+        match status {
+            ..400 => Self::Succeeded,
+            401 | 403 => Self::Refused,
+            _ if status < 500 || status == 507 => Self::Failed,
+            _ => Self::Unknown,
+        }
+    }
+
     /// Returns the outcome that has this [name](Self::name).
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|outcome| outcome.name() == name)

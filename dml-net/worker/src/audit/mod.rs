@@ -1,6 +1,7 @@
 //! The audit trail: a stream of changes and refused requests.
 
 mod limiter;
+mod nodes;
 mod request;
 mod rows;
 
@@ -12,9 +13,9 @@ use std::{
     time::Duration,
 };
 
-use dml_core::ledger::Actor;
+use dml_net_client::link::Link;
 use dml_net_protocol::{
-    compile_once, literal,
+    compile_once,
     problem::Problem,
     view::{AuditEvent, AuditOutcome},
 };
@@ -33,11 +34,17 @@ const DEFAULT_RETENTION: Duration = Duration::from_secs(400 * 24 * 3600);
 /// The time for which requests beyond the limit are counted into one event.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The time for which a stopped worker's response waits for its event to be stored.
-const LATE_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for which a response waits for its event to be stored. The change has been made, so it is reported in any case.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The same, for a worker that has stopped.
+const LATE_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A worker's access to the audit trail.
 pub struct AuditTrail {
+    link: Link,
+    /// Set if requests are authenticated. Otherwise events identify no one, and are not worth a wait.
+    is_guarded: bool,
     streams: Arc<Streams>,
     stream: Stream,
     limiter: Mutex<Limiter>,
@@ -46,9 +53,21 @@ pub struct AuditTrail {
 
 #[compile_once]
 impl AuditTrail {
-    pub(crate) fn new(streams: Arc<Streams>, retention: Option<Duration>) -> Self {
+    pub(crate) fn new(
+        link: Link,
+        streams: Arc<Streams>,
+        retention: Option<Duration>,
+        is_guarded: bool,
+    ) -> Self {
         let stream = Stream::new(None, "audit", retention.unwrap_or(DEFAULT_RETENTION));
-        Self { streams, stream, limiter: Mutex::default(), is_closed: AtomicBool::new(false) }
+        Self {
+            link,
+            is_guarded,
+            streams,
+            stream,
+            limiter: Mutex::default(),
+            is_closed: AtomicBool::new(false),
+        }
     }
 
     /// Records an event at the current time, or only counts it if its user has made too many unsuccessful requests.
@@ -70,29 +89,25 @@ impl AuditTrail {
         }
     }
 
-    /// Records a change that has no request of its own. `action` is the operation that would have the same effect.
-    pub fn record_change(&self, actor: &Actor, via: &str, action: &str, resource: &str) {
-        self.append(&literal!(AuditEvent {
-            owner: Some(actor.owner.clone()),
-            user: Some(actor.name.clone()),
-            via: via.into(),
-            action: action.into(),
-            resource: Some(resource.into()),
-            outcome: AuditOutcome::Succeeded,
-            ..AuditEvent::default()
-        }));
-    }
-
-    /// Stores the recorded events if the worker has stopped, because its process may exit right after the response.
-    pub async fn flush_if_closed(&self) {
-        if self.is_closed.load(Ordering::SeqCst) {
-            let _ = timeout(LATE_FLUSH_TIMEOUT, self.streams.flush(Some(&self.stream))).await;
+    /// Stores the recorded events, if a request with this outcome must not get its response before that.
+    pub async fn commit(&self, outcome: AuditOutcome) {
+        // The process of a stopped worker may exit right after the response.
+        let limit = if self.is_closed.load(Ordering::SeqCst) {
+            LATE_COMMIT_TIMEOUT
+        } else if self.is_guarded && outcome == AuditOutcome::Succeeded {
+            COMMIT_TIMEOUT
+        } else {
+            return;
+        };
+        if timeout(limit, self.streams.flush(Some(&self.stream))).await.is_err() {
+            tracing::warn!("responding to a request before its audit event is stored");
         }
     }
 
     /// Opens a range of the trail. [`EventRows`] decodes its batches.
     pub async fn read(&self, selection: Selection) -> Result<StreamReader, Problem> {
         self.append_summaries();
+        self.collect_node_events().await;
         self.streams.read(&self.stream, selection).await
     }
 
@@ -107,7 +122,7 @@ impl AuditTrail {
         summaries.iter().for_each(|summary| self.append(summary));
     }
 
-    fn append(&self, event: &AuditEvent) {
+    pub(crate) fn append(&self, event: &AuditEvent) {
         self.streams.append(&self.stream, now_ms(), rows::encode(event));
     }
 

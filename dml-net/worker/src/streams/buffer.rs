@@ -101,7 +101,7 @@ impl Buffer {
 }
 
 /// Joins the parts that have the same columns.
-fn join(mut parts: Vec<Part>) -> Vec<Part> {
+pub(super) fn join(mut parts: Vec<Part>) -> Vec<Part> {
     let mut joined = Vec::new();
     while let Some(schema) = parts.first().map(|part| part.rows.schema()) {
         let alike: Vec<Part> = parts.extract_if(.., |part| *part.rows.schema_ref() == schema).collect();

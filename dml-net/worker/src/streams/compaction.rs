@@ -6,6 +6,7 @@ use dml_core::{
 };
 use dml_net_client::link::Link;
 use dml_net_protocol::problem::Problem;
+use futures_util::future::try_join_all;
 use tokio::sync::Mutex;
 
 use super::{
@@ -55,10 +56,9 @@ impl Compactor {
     async fn replace(&self, inputs: &Segments) -> Result<(), Problem> {
         // The result is durable before any input is deleted.
         self.merge(inputs).await?;
-        for id in inputs.keys() {
-            segments::delete(&self.link, *id).await?;
-        }
-        Ok(())
+        // Concurrent deletions share their disk writes, for which a local command waits before it exits.
+        let deletions: Vec<_> = inputs.keys().map(|id| segments::delete(&self.link, *id)).collect();
+        try_join_all(deletions).await.map(drop)
     }
 
     /// Stores the union of segments that have the same stream, retention and columns.

@@ -18,7 +18,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Digest, Feature};
+use dml_core::{Digest, Feature, stream::Position};
 use dml_net_client::link::Link;
 use dml_net_protocol::{clock::now, compile_once, problem::Problem, random::random};
 use futures_util::future::join_all;
@@ -96,6 +96,15 @@ impl Streams {
     /// Stores rows without buffering them, and returns when they are durable.
     pub async fn write(&self, stream: &Stream, time_ms: i64, rows: RecordBatch) -> Result<(), Problem> {
         self.writer(stream).write(time_ms, rows).await
+    }
+
+    /// Like [`Self::write`], for single rows that already have their positions. Repeating it adds nothing.
+    pub(crate) async fn insert(
+        &self,
+        stream: &Stream,
+        rows: Vec<(Position, RecordBatch)>,
+    ) -> Result<(), Problem> {
+        self.writer(stream).insert(rows).await
     }
 
     /// Opens a range of a stream as a table. It includes what this worker has buffered.

@@ -176,6 +176,26 @@ async fn an_outage_drops_and_counts_only_what_does_not_fit_and_retries_add_nothi
 }
 
 #[tokio::test]
+async fn concurrent_writers_share_flushes_and_an_inserted_row_is_read_once() {
+    let db = Db::in_memory().unwrap();
+    let streams = &connect(&db);
+    let now = now_ms();
+    let clients = (0..16).map(|client| async move {
+        for round in 0..2 {
+            streams.append(&log("hr"), now + 2 * client + round, numbers([2 * client + round]));
+            assert!(streams.flush(None).await);
+        }
+    });
+    join_all(clients).await;
+    assert!(stored(streams).await.values().all(|segment| segment.merged_from.is_none()));
+    for last in [32, 33] {
+        let rows = (32..=last).map(|n| ([now + n, 7, 0], numbers([n]))).collect();
+        connect(&db).insert(&log("hr"), rows).await.unwrap();
+    }
+    assert_eq!(column(open(&connect(&db)).await, "n").await, Vec::from_iter(0..34));
+}
+
+#[tokio::test]
 async fn short_lived_workers_lose_no_row_and_leave_few_segments() {
     let db = Db::in_memory().unwrap();
     let now = now_ms();

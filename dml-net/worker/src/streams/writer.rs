@@ -4,7 +4,10 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicI64, AtomicUsize,
+            Ordering::{Relaxed, SeqCst},
+        },
     },
     time::Duration,
 };
@@ -12,7 +15,7 @@ use std::{
 use arrow_array::RecordBatch;
 use dml_core::{
     Feature,
-    stream::{FAN_IN, Segment},
+    stream::{FAN_IN, Position, Segment},
 };
 use dml_net_client::link::Link;
 use dml_net_protocol::{problem::Problem, random::random};
@@ -24,7 +27,7 @@ use tokio::{
 
 use super::{
     Stream, blocking,
-    buffer::{Buffer, EncodedSegment, Part},
+    buffer::{Buffer, EncodedSegment, Part, join},
     chunk,
     compaction::Compactor,
     malformed, now_ms,
@@ -48,6 +51,8 @@ pub(super) struct Writer {
     buffer: Mutex<Buffer>,
     /// The segments that are not known to be durable. A flush holds the lock throughout.
     unstored: tokio::sync::Mutex<VecDeque<EncodedSegment>>,
+    /// The number of flushes that have taken the buffer.
+    flushes: AtomicUsize,
     /// The number of segments that were stored since the last compaction.
     uncompacted: AtomicUsize,
     /// Set once the feature levels of the nodes have allowed a segment.
@@ -70,6 +75,7 @@ impl Writer {
             next_sequence: AtomicI64::new(0),
             buffer: Mutex::default(),
             unstored: tokio::sync::Mutex::default(),
+            flushes: AtomicUsize::new(0),
             uncompacted: AtomicUsize::new(0),
             is_supported: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),
@@ -107,6 +113,15 @@ impl Writer {
         self.store(&blocking(move || part.encode(0)).await?).await
     }
 
+    pub(super) async fn insert(&self, rows: Vec<(Position, RecordBatch)>) -> Result<(), Problem> {
+        let parts =
+            join(rows.into_iter().map(|(position, rows)| Part { rows, positions: vec![position] }).collect());
+        for part in parts {
+            self.store(&blocking(move || part.encode(0)).await?).await?;
+        }
+        Ok(())
+    }
+
     /// Flushes and compacts in the background. Never completes.
     pub(super) async fn run(self: Arc<Self>) {
         tokio::join!(self.keep_flushing(), self.keep_compacting());
@@ -129,7 +144,13 @@ impl Writer {
 
     /// Stores all rows that were appended so far. Returns `false` if some remain for the next attempt.
     pub(super) async fn flush(self: Arc<Self>) -> bool {
+        let earlier_flushes = self.flushes.load(SeqCst);
         let mut unstored = self.unstored.lock().await;
+        // Group commit: a flush that began during the wait has stored the caller's rows.
+        if self.flushes.load(SeqCst) != earlier_flushes && unstored.is_empty() {
+            return true;
+        }
+        self.flushes.fetch_add(1, SeqCst);
         if let Some(buffer) = self.take_rows() {
             let count = buffer.rows();
             match blocking(move || buffer.encode()).await {
