@@ -130,7 +130,7 @@ impl TableImport {
         let chunks_to = destination.clone();
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
-            let uploader = ChunkUploader::new(&importer, &runtime, &chunks_to);
+            let uploader = ChunkUploader { quota, ..ChunkUploader::new(&importer, &runtime, &chunks_to) };
             permit.read_table(|| uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
         let import = tokio::task::spawn_blocking(import);
