@@ -126,7 +126,7 @@ impl Catalog {
     /// Returns the names of the principals whose certificates are revoked.
     pub(super) fn revoked(&self) -> impl Iterator<Item = &str> {
         let revocations = self.listed(RecordKind::Revocation);
-        let revocations = revocations.filter_map(|(_, id, _)| self.body(&id)?.as_revocation());
+        let revocations = revocations.filter_map(|id| self.body(&id)?.as_revocation());
         revocations
             .filter(|revocation| !revocation.is_isolation())
             .map(|revocation| revocation.holder.as_str())

@@ -208,7 +208,9 @@ impl Node {
 
     /// Returns the leases on a resource.
     pub(super) fn list_leases(&self, root: Digest) -> Response {
-        let records = self.catalog.resource_records(root);
+        // Checks of access use this request, so it must not decode an archive, which has no leases.
+        let is_archived = self.catalog.archive(&root).is_some();
+        let records = if is_archived { Vec::new() } else { self.catalog.resource_records(root) };
         let leases = records.into_iter().flat_map(|id| self.leases_on(root, id));
         Response::Leases(leases.map(|(_, info)| info).collect())
     }

@@ -117,6 +117,7 @@ fn scans_and_lookups_decode_no_archive() {
     assert!(
         matches!(net.request(1, watch(ids[0], 0)), Response::Family { entries, .. } if entries.len() == 4)
     );
+    assert_eq!(net.request(1, Request::Leases { id: ids[0] }), Response::Leases(Vec::new()));
     assert_eq!(uncompressed(&net), [21; 3]);
     net.assert_converged(3);
 }

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use dml_core::{
     Digest, ErrorCode,
-    node::{Request, Response},
+    node::{Extended, Request, Response},
     record::RecordKind,
     training::State,
 };
@@ -153,24 +153,36 @@ pub(crate) async fn serving_training(
 
 /// Returns the last training that had this name before `latest` and succeeded.
 async fn last_success(cx: &Context, name: &str, latest: Digest) -> Result<Option<TrainingSnapshot>, Problem> {
-    // Every prediction during a retraining comes here, and finding the trainings of a name scans all names.
-    let cache_key = format!("{latest} {name}");
-    let named = match cx.cache.named_trainings(&cache_key) {
-        Ok(named) => named,
-        Err(epoch) => {
-            let named = trainings_named(cx, name).await?.into();
-            cx.cache.insert_named_trainings(&cache_key, &named, epoch);
-            named
-        }
-    };
-    for id in named.iter().filter(|id| **id != latest) {
-        match TrainingSnapshot::fetch(cx, *id, 0, 0).await {
-            Ok(earlier) if earlier.state() == State::Succeeded => return Ok(Some(earlier)),
-            Err(problem) if problem.status != 404 => return Err(problem),
-            Ok(_) | Err(_) => {}
+    // A recurring job gives one name to thousands of trainings, so all of them are listed only as a last resort.
+    for lists_all in [false, true] {
+        // Every prediction during a retraining comes here.
+        let cache_key = format!("{lists_all} {latest} {name}");
+        let named = match cx.cache.named_trainings(&cache_key) {
+            Ok(named) => named,
+            Err(epoch) => {
+                let named =
+                    if lists_all { trainings_named(cx, name).await? } else { latest_named(cx, name).await? };
+                let named = named.into();
+                cx.cache.insert_named_trainings(&cache_key, &named, epoch);
+                named
+            }
+        };
+        for id in named.iter().filter(|id| **id != latest) {
+            match TrainingSnapshot::fetch(cx, *id, 0, 0).await {
+                Ok(earlier) if earlier.state() == State::Succeeded => return Ok(Some(earlier)),
+                Err(problem) if problem.status != 404 => return Err(problem),
+                Ok(_) | Err(_) => {}
+            }
         }
     }
     Ok(None)
+}
+
+/// Returns the last few trainings that received this name, latest first, or none if the db node does not report them.
+async fn latest_named(cx: &Context, text: &str) -> Result<Vec<Digest>, Problem> {
+    let mut find: Extended<Request> = Request::Find { kind: RecordKind::Training, text: text.into() }.into();
+    find.extension.user = Some(cx.user.actor.clone());
+    Ok(cx.worker.link.ask_extended(&find).await?.extension.bearers)
 }
 
 /// Returns the trainings that have this name, starting with the one that received it last.
