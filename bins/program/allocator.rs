@@ -28,8 +28,13 @@ pub fn configure() {
     }
     let mut arguments = env::args_os();
     if let (Ok(program), Some(name)) = (env::current_exe(), arguments.next()) {
+        // If the dynamic loader was run explicitly, that is the executable.
+        if program.file_name().is_some_and(|file| file.as_encoded_bytes().starts_with(b"ld-")) {
+            return;
+        }
+        let unset = SETTINGS.into_iter().filter(|(variable, _)| env::var_os(variable).is_none());
         // This returns only on failure, and the program then runs with the defaults.
-        let _ = Command::new(program).arg0(name).args(arguments).envs(SETTINGS).exec();
+        let _ = Command::new(program).arg0(name).args(arguments).envs(unset).exec();
     }
 }
 

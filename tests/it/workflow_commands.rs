@@ -73,9 +73,9 @@ async fn commands_and_their_requests_share_the_workers_memory() {
     });
     succeed(&client, &definition(steps)).await;
 
-    let steps = json!({"large": {"command": {"shell": "dd if=/dev/zero bs=64M count=1 | sleep 60"}}});
-    let failed = run(&client, &definition(steps)).await;
-    assert!(error(&failed, "large").contains("use a worker with more memory"));
+    // This exceeds the budget, but not the machine's memory.
+    let steps = json!({"large": {"command": {"shell": "dd if=/dev/zero bs=64M count=1 | sleep 1"}}});
+    succeed(&client, &definition(steps)).await;
 }
 
 #[tokio::test]

@@ -14,9 +14,7 @@ pub fn resident_bytes(process: u32) -> u64 {
 
 /// Returns the memory of all processes in a group. It reads a file for each process of the system.
 pub fn group_bytes(group: u32) -> u64 {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let processes = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let members: Vec<u32> = processes.filter(|process| group_of(*process) == Some(group)).collect();
+    let members: Vec<u32> = processes().filter(|process| group_of(*process) == Some(group)).collect();
     if let [only] = members[..] {
         return resident_bytes(only);
     }
@@ -24,6 +22,18 @@ pub fn group_bytes(group: u32) -> u64 {
     let share =
         |process| field(process, "smaps_rollup", "Pss_Anon:").unwrap_or_else(|| resident_bytes(process));
     members.into_iter().map(share).sum()
+}
+
+/// Returns the memory of all processes in the cgroup of this one.
+pub(crate) fn cgroup_bytes() -> u64 {
+    let cgroup = |process: u32| fs::read(format!("/proc/{process}/cgroup")).ok();
+    let own = cgroup(std::process::id());
+    processes().filter(|process| cgroup(*process) == own).map(resident_bytes).sum()
+}
+
+fn processes() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 fn group_of(process: u32) -> Option<u32> {

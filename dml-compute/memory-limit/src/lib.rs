@@ -4,7 +4,11 @@ mod cgroup;
 pub mod child;
 pub mod meter;
 
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use sysinfo::{MemoryRefreshKind, System};
 
@@ -13,10 +17,31 @@ pub fn process_limit() -> Option<u64> {
     [machine_total(), cgroup::limit(Path::new("/")), rlimit::limit()].into_iter().flatten().min()
 }
 
+/// Returns the memory that the machine and the limits of this process leave unused, as measured recently.
+pub fn unused_bytes() -> u64 {
+    const MAX_AGE: Duration = Duration::from_millis(100);
+    static LATEST: Mutex<Option<(Instant, u64)>> = Mutex::new(None);
+    let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((_, bytes)) = latest.filter(|(at, _)| at.elapsed() < MAX_AGE) {
+        return bytes;
+    }
+    let in_machine = machine().map_or(0, |system| system.available_memory());
+    let in_cgroup = cgroup::limit(Path::new("/")).map(|limit| limit.saturating_sub(child::cgroup_bytes()));
+    let in_rlimit =
+        rlimit::limit().map(|limit| limit.saturating_sub(child::resident_bytes(std::process::id())));
+    let bytes = in_cgroup.into_iter().chain(in_rlimit).fold(in_machine, u64::min);
+    *latest = Some((Instant::now(), bytes));
+    bytes
+}
+
 fn machine_total() -> Option<u64> {
+    Some(machine()?.total_memory()).filter(|bytes| *bytes > 0)
+}
+
+fn machine() -> Option<System> {
     let mut system = System::new().ok()?;
     system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
-    Some(system.total_memory()).filter(|bytes| *bytes > 0)
+    Some(system)
 }
 
 #[cfg(not(all(unix, not(target_os = "openbsd"))))]
@@ -79,5 +104,6 @@ mod tests {
     fn the_limit_is_at_most_the_machines_memory() {
         let total = machine_total().unwrap();
         assert!((1 << 20..=total).contains(&process_limit().unwrap()));
+        assert!((1..process_limit().unwrap()).contains(&unused_bytes()));
     }
 }

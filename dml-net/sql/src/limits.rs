@@ -12,8 +12,10 @@ use dml_net_protocol::{format::size, problem::Problem};
 use crate::over_limit;
 
 /// The memory of all queries in a process together. SQLite has no limit per connection.
-pub(super) static MAX_HEAP_BYTES: LazyLock<u64> =
-    LazyLock::new(|| (dml_memory_limit::process_limit().unwrap_or(u64::MAX) / 3).min(512 << 20));
+pub(super) static MAX_HEAP_BYTES: LazyLock<u64> = LazyLock::new(|| {
+    let limit = dml_memory_limit::process_limit().unwrap_or(u64::MAX);
+    limit.saturating_sub(256 << 20).max(limit / 3).min(512 << 20)
+});
 
 /// The page cache of one database, which is also the size at which a sort spills to disk.
 pub(super) const CACHE_BYTES: u64 = 16 << 20;

@@ -214,9 +214,9 @@ async fn requests_share_a_memory_budget_that_still_admits_small_ones() {
     // This body arrives too fast to be evicted.
     let steady = stream::iter([25 << 20]).chain(stream::repeat(200_000)).then(move |bytes| async move {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        Ok::<_, Infallible>(spaces(bytes))
+        Ok::<_, &str>(spaces(bytes))
     });
-    let unfinished = post(Body::from_stream(steady.take(25)));
+    let unfinished = post(Body::from_stream(steady.take(25).chain(stream::iter([Err("disconnected")]))));
     tokio::time::sleep(Duration::from_secs(2)).await;
 
     let refused = post(spaces(16 << 20).into()).await.unwrap();
@@ -225,8 +225,10 @@ async fn requests_share_a_memory_budget_that_still_admits_small_ones() {
     let waiting = post(spaces(16 << 20).into());
     assert_eq!(post(spaces(1 << 20).into()).await.unwrap().status(), 400, "a small body is still parsed");
     assert!(!waiting.is_finished());
-    assert_eq!(unfinished.await.unwrap().status(), 422, "parsing it could never fit");
+    assert!(unfinished.await.unwrap().status().is_client_error());
     assert_eq!(waiting.await.unwrap().status(), 400);
+    let oversized = post(vec![b'x'; 30 << 20].into()).await.unwrap();
+    assert_eq!(oversized.status(), 400, "the machine has the memory that the budget lacks");
 }
 
 #[tokio::test]

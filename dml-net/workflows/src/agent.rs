@@ -189,7 +189,8 @@ impl Agent<'_> {
         let mut claim = Claim::default();
         claim.worker.clone_from(&self.runner.worker);
         claim.resources = self.runner.idle.clone();
-        claim.resources.memory = claim.resources.memory.min(self.runner.memory.ceiling(MemoryUse::Step));
+        // A step may require as much as a work unit. It then gets all that steps may reserve.
+        claim.resources.memory = claim.resources.memory.min(self.runner.memory.ceiling(MemoryUse::Work));
         claim.resources.free_memory = claim.resources.memory;
         claim.capabilities = self.runner.capabilities();
         claim.program_owners = self.runner.options.programs.owners().cloned();

@@ -13,7 +13,7 @@ use std::{
     },
 };
 
-pub use dml_memory_limit::{child, meter::Purpose};
+pub use dml_memory_limit::{child, meter::Purpose, unused_bytes};
 use dml_net_protocol::problem::Problem;
 use tokio::sync::Notify;
 
@@ -23,6 +23,9 @@ pub use self::{policy::MemoryUse, reservation::Reservation};
 /// The memory of a parsed JSON object: at least one node of a B-tree, and so much per member.
 const NODE_BYTES: u64 = 640;
 const MEMBER_BYTES: u64 = 96;
+
+/// The memory of the machine that an overdraft must leave unused.
+const OVERDRAFT_MARGIN: u64 = 256 << 20;
 
 /// A function that takes a number of bytes.
 pub type Hook = Box<dyn Fn(u64) + Send + Sync>;
@@ -40,6 +43,7 @@ struct Shared {
     refusals: AtomicU64,
     lend: OnceLock<Hook>,
     evict: OnceLock<Hook>,
+    unused: OnceLock<fn() -> u64>,
 }
 
 impl MemoryBudget {
@@ -62,6 +66,7 @@ impl MemoryBudget {
             refusals: AtomicU64::new(0),
             lend: OnceLock::new(),
             evict: OnceLock::new(),
+            unused: OnceLock::new(),
         }))
     }
 
@@ -73,6 +78,16 @@ impl MemoryBudget {
     /// Sets the function that releases this many bytes of [`MemoryUse::Cache`], as far as it can.
     pub fn on_shortage(&self, evict: Hook) {
         self.0.evict.get_or_init(|| evict);
+    }
+
+    /// Lets what could never fit into the budget run anyway, if the machine has enough `unused` bytes.
+    pub fn allow_overdraft(&self, unused: fn() -> u64) {
+        self.0.unused.get_or_init(|| unused);
+    }
+
+    /// Returns `true` if the machine can spare this much more, whatever has been reserved.
+    pub fn can_overdraw(&self, bytes: u64) -> bool {
+        self.0.unused.get().is_some_and(|unused| unused() >= bytes.saturating_add(OVERDRAFT_MARGIN))
     }
 
     /// Returns an empty reservation. Its place in the queue dates from this call.

@@ -125,7 +125,12 @@ impl Holders {
     fn deficit(&self, holder: &Holder, stay: impl Fn(&Holder) -> bool) -> u64 {
         let stays = |other: &Holder| other.id != holder.id && stay(other);
         let excess = |used: u64, limit| used.saturating_add(holder.wanted).saturating_sub(limit);
-        let overall = excess(self.sum(stays), self.capacity.saturating_add(self.lane(holder)));
+        let lane = self.lane(holder);
+        // Measured processes and overdrafts can exceed the capacity, which must not close the lanes.
+        let is_large = |other: &Holder| self.lane(&Holder { wanted: other.bytes, ..*other }) == 0;
+        let large = if lane > 0 { self.sum(|other| stays(other) && is_large(other)) } else { 0 };
+        let used = self.sum(stays) - large.saturating_sub(self.capacity);
+        let overall = excess(used, self.capacity.saturating_add(lane));
         if holder.purpose != MemoryUse::Step {
             return overall;
         }

@@ -90,8 +90,13 @@ impl Share {
             // Evicting drops reservations, which takes the lock.
             drop(holders);
             evict(*deficit);
+            let can_overdraw = self.purpose == MemoryUse::Request && self.budget.can_overdraw(bytes);
             holders = self.budget.lock();
             decision = holders.decide(&self.holder(bytes));
+            // The remaining models are in use, perhaps by this request, which would then wait for itself.
+            if can_overdraw && matches!(decision, Decision::Evict(_)) {
+                decision = Decision::Grant;
+            }
         }
         let holder = self.holder(bytes);
         let is_crowded_out = self.purpose == MemoryUse::Request
@@ -185,12 +190,16 @@ impl Reservation {
 
     /// Like [`Self::grow_to`], but does not wait.
     pub fn try_grow_to(&self, bytes: u64) -> Result<(), Problem> {
+        let bytes = self.without_overdraft(bytes);
         if self.covers(bytes) { Ok(()) } else { self.0.attempt(bytes, false).map(drop) }
     }
 
     /// Waits until the reservation has at least `bytes`. Fails with `not-enough-memory` if they can never fit, and with
     /// `too-much-at-once` after a timeout or to end a deadlock. The caller must then release what it holds.
+    ///
+    /// With an [overdraft](MemoryBudget::allow_overdraft), it gets most of the budget instead of `bytes`.
     pub async fn grow_to(&self, bytes: u64) -> Result<(), Problem> {
+        let bytes = self.without_overdraft(bytes);
         if self.covers(bytes) {
             return Ok(());
         }
@@ -215,6 +224,16 @@ impl Reservation {
     /// estimate that is too large is lowered, so that the work runs almost alone.
     pub async fn grow_toward(&self, bytes: u64) -> Result<(), Problem> {
         self.grow_to(self.attainable(bytes)).await
+    }
+
+    /// Lowers a size that fits into the machine but not into the budget, so that the activity runs almost alone.
+    fn without_overdraft(&self, bytes: u64) -> u64 {
+        // The cluster places work and deployments on another worker.
+        let is_overdraft = !matches!(self.0.purpose, MemoryUse::Work | MemoryUse::Model)
+            && !self.covers(bytes)
+            && bytes > self.budget().ceiling(self.0.purpose)
+            && self.budget().can_overdraw(bytes.saturating_sub(self.bytes()));
+        if is_overdraft { self.attainable(bytes) } else { bytes }
     }
 
     /// Limits `bytes` to what can become free. Steps may be waiting for a request, so it cannot count on their memory.

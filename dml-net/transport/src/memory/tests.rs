@@ -98,3 +98,33 @@ async fn random_growth_stays_within_the_budget_and_always_ends() {
     }
     assert_eq!(succeeded + budget.refusals(), 60);
 }
+
+#[test]
+fn small_requests_pass_a_process_that_has_outgrown_the_budget() {
+    let budget = MemoryBudget::new(300 * MIB);
+    let process = budget.reservation(Step);
+    process.set(400 * MIB);
+    let small = [(); 6].map(|()| take(&budget, Request, 4));
+    assert_eq!(small.iter().flatten().count(), 5);
+}
+
+#[test]
+fn what_fits_only_into_the_machine_runs_alone() {
+    let budget = MemoryBudget::new(300 * MIB);
+    budget.allow_overdraft(|| 1000 * MIB);
+    assert!(take(&budget, Request, 900).is_err_and(|problem| problem.is(ErrorCode::NotEnoughMemory)));
+    assert!(take(&budget, Work, 500).is_err());
+    let _first = take(&budget, Request, 500).unwrap();
+    assert!(take(&budget, Upload, 500).is_err_and(|problem| problem.is(ErrorCode::TooMuchAtOnce)));
+}
+
+#[test]
+fn a_request_does_not_wait_for_its_own_model_if_the_machine_has_memory() {
+    let budget = MemoryBudget::new(300 * MIB);
+    budget.on_shortage(Box::new(drop));
+    let _in_use = take(&budget, Cache, 200).unwrap();
+    assert!(take(&budget, Request, 200).is_err());
+    budget.allow_overdraft(|| 1000 * MIB);
+    let _first = take(&budget, Request, 200).unwrap();
+    assert!(take(&budget, Request, 200).is_err());
+}

@@ -1,4 +1,4 @@
-//! The deployed versions that a worker has fetched or loaded, within half of its memory budget.
+//! The deployed versions that a worker has fetched or loaded, within a share of its memory budget.
 
 use std::{
     collections::BTreeMap,
@@ -50,7 +50,7 @@ pub(super) struct ModelStore {
     onnx: OnnxOptions,
     threads: usize,
     pub(super) memory: MemoryBudget,
-    /// The most that deployed versions may take of that.
+    /// The limit on the sum of [`SlotState::reserved`].
     budget: u64,
     pub(super) feature_sets: FeatureSets,
     /// The slots by content ID. Deployments of the same version share one, and it ends with the last of them.
@@ -93,7 +93,7 @@ struct SlotState {
     failure: Option<(LoadState, Instant)>,
     /// The memory that counts against the budget, including that of a transition in progress.
     reserved: u64,
-    /// The part of that which the worker has granted.
+    /// The slot's share of the worker's memory budget.
     memory: Reservation,
     needed_at: Instant,
 }
@@ -273,7 +273,9 @@ impl ModelSlot {
             return Err(unloadable(why));
         }
         let description = self.describe().await?;
-        let needed = description.bytes.saturating_mul(LOADED_SIZE_FACTOR);
+        // A higher factor would unload models in an upgrade. The worker's budget is charged the full estimate.
+        const ADMISSION_FACTOR: u64 = 3;
+        let needed = description.bytes.saturating_mul(ADMISSION_FACTOR);
         let budget = self.store.budget;
         let has_memory = self.store.reserve(self, needed, true);
         let attempt = match has_memory {

@@ -3,7 +3,10 @@
 use std::{ffi::OsStr, io, path::Path, pin::pin, process::Stdio, sync::Mutex, time::Duration};
 
 use dml_net_protocol::{format::abbreviate, problem::Problem};
-use dml_net_transport::memory::child::{group_bytes, sacrifice_first};
+use dml_net_transport::memory::{
+    MemoryUse, Reservation,
+    child::{group_bytes, sacrifice_first},
+};
 use futures_util::FutureExt;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
@@ -116,8 +119,7 @@ async fn account(leader: Option<u32>, context: &StepContext) -> Problem {
         if bytes <= memory.bytes() {
             continue;
         }
-        memory.set(bytes);
-        let mut growth = pin!(memory.grow_to((bytes + 1).next_multiple_of(GROWTH_BYTES)));
+        let mut growth = pin!(charge(memory, bytes, context.declared_memory()));
         let grown = match growth.as_mut().now_or_never() {
             Some(grown) => grown,
             None => {
@@ -132,6 +134,20 @@ async fn account(leader: Option<u32>, context: &StepContext) -> Problem {
             return problem;
         }
     }
+}
+
+/// Charges the `bytes` that a command is using, and waits until it may use more.
+async fn charge(memory: &Reservation, bytes: u64, declared: Option<u64>) -> Result<(), Problem> {
+    if Some(bytes) <= declared {
+        memory.set(bytes);
+        return Ok(());
+    }
+    let ceiling = memory.budget().ceiling(MemoryUse::Step);
+    memory.set(bytes.min(ceiling).max(memory.bytes()));
+    if memory.budget().can_overdraw(0) {
+        return Ok(());
+    }
+    memory.grow_to((bytes + 1).next_multiple_of(GROWTH_BYTES).min(ceiling).max(bytes)).await
 }
 
 /// Calls `on_line` with each line that is not empty. A carriage return also ends a line, as in a progress bar.
@@ -159,5 +175,25 @@ async fn read_lines(mut pipe: impl AsyncRead + Unpin, on_line: impl Fn(&str)) ->
                 line.push(byte);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_net_transport::memory::MemoryBudget;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_command_is_stopped_only_if_the_machine_lacks_its_undeclared_memory() {
+        let budget = MemoryBudget::new(300 << 20);
+        let memory = budget.reservation(MemoryUse::Step);
+        assert!(charge(&memory, 199 << 20, None).await.is_ok());
+        let refused = charge(&memory, 250 << 20, None).await.unwrap_err();
+        assert!(refused.detail.contains("use a worker with more memory"));
+        assert!(charge(&memory, 250 << 20, Some(250 << 20)).await.is_ok());
+        budget.allow_overdraft(|| 1 << 30);
+        assert!(charge(&memory, 900 << 20, None).await.is_ok());
+        assert!(memory.bytes() < budget.capacity(), "requests keep a share");
     }
 }
