@@ -50,6 +50,16 @@ pub(crate) async fn dataset(
     table: &str,
     read: ReadOptions,
 ) -> Result<DatasetDetails, CliError> {
+    dataset_using(session, table, read, |_| true).await
+}
+
+/// Like [`dataset`], but omits the stored warnings about columns that are not used.
+pub(crate) async fn dataset_using(
+    session: &Session<'_>,
+    table: &str,
+    read: ReadOptions,
+    is_used: impl Fn(&str) -> bool,
+) -> Result<DatasetDetails, CliError> {
     if is_file(table) {
         return upload(session, table, None, read).await;
     }
@@ -63,7 +73,10 @@ pub(crate) async fn dataset(
         return Err(CliError::usage(format!("reading options apply to a file, but '{table}' is a dataset"))
             .hint("pass the file that it was uploaded from"));
     }
-    let warnings: Vec<_> = dataset.notes.iter().filter(|note| note.warning).cloned().collect();
+    let mut warnings: Vec<_> = dataset.notes.iter().filter(|note| note.warning).cloned().collect();
+    warnings.retain(|note| {
+        note.columns.is_empty() || note.more_columns > 0 || note.columns.iter().any(|name| is_used(name))
+    });
     session.console.notes(&Interface::of_dataset().notes(&warnings));
     Ok(dataset)
 }

@@ -32,7 +32,9 @@ pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Resul
     let file = options.output.as_deref().map(TableFile::create).transpose()?;
     let mut tables = BTreeMap::new();
     for (table, source) in &options.tables {
-        tables.insert(table.clone(), input::dataset(session, source, ReadOptions::default()).await?.id);
+        let dataset =
+            input::dataset_using(session, source, ReadOptions::default(), |column| may_read(&query, column));
+        tables.insert(table.clone(), dataset.await?.id);
     }
     let is_duckdb = options.engine == "duckdb";
     let named = if is_duckdb {
@@ -76,12 +78,35 @@ pub(crate) async fn run(session: &Session<'_>, options: DatasetSqlArgs) -> Resul
         "allow_empty": options.allow_empty,
     });
     let outputs =
-        one_step::run(session, "dataset-sql", "sql", arguments, options.params.into_iter().collect()).await;
-    let outputs = outputs.map_err(|error| explain(error, unresolved))?;
+        one_step::execute(session, "dataset-sql", "sql", arguments, options.params.into_iter().collect())
+            .await;
+    let (outputs, mut notes) = outputs.map_err(|error| explain(error, unresolved))?;
+    // The default name stands for the latest result, which may well be empty.
+    notes.retain(|note| note.code != "replaced-by-empty" || options.name != DatasetSqlArgs::DEFAULT_NAME);
+    session.console.notes(&notes);
     let Some(id) = outputs.get("dataset").and_then(Value::as_str) else {
         return Err(CliError::failed(NO_ROWS));
     };
     show_result(session, &session.client.dataset(id).await?, file).await
+}
+
+/// Returns `false` if the query neither names the column nor has syntax that reads columns without their names.
+fn may_read(query: &str, column: &str) -> bool {
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let query = query.to_lowercase();
+    let words: Vec<&str> = query.split(is_separator).collect();
+    let count = |keyword: &str| words.iter().filter(|word| **word == keyword).count();
+    let has_wildcard = query.match_indices('*').any(|(at, _)| {
+        let before = query[..at].trim_end();
+        ["select", "distinct", "all", ",", "."].iter().any(|end| before.ends_with(*end))
+            || ["from", ","].iter().any(|start| query[at + 1..].trim_start().starts_with(*start))
+    });
+    has_wildcard
+        || count("from") > count("select")
+        || ["columns", "natural", "pivot", "summarize", "table", "unpivot"]
+            .iter()
+            .any(|word| words.contains(word))
+        || column.to_lowercase().split(is_separator).all(|part| part.is_empty() || words.contains(&part))
 }
 
 /// Restates the step's error in the terms of this command. `unresolved` has the names that are not datasets.

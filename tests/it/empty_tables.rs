@@ -183,6 +183,19 @@ async fn guards_and_fallbacks_for_an_empty_result_still_apply() {
         assert_eq!(run.steps["next"].status.state, StepState::Skipped, "{guard}");
         assert_eq!(run.steps["fetch"].status.outputs["dataset"].is_null(), is_null, "{guard}");
     }
+    for (copy, output, is_null) in [
+        ("set.a = '${fetch.dataset}'", "a", true),
+        ("set.a.b = '${fetch.dataset}'", "a.b", true),
+        ("import.dataset = '${fetch.dataset}'", "dataset", false),
+    ] {
+        let source = format!("{start}\n{copy}\n[steps.last]\nwhen = 'next.{output} != null'\nset.x = 1");
+        let run = succeed(&client, &source).await;
+        assert_eq!(run.steps["last"].status.state == StepState::Skipped, is_null, "{copy}");
+        assert_eq!(
+            run.steps["fetch"].status.notes.iter().any(|note| note.code == "empty-not-null"),
+            !is_null
+        );
+    }
     let fallback = r#"set.table = "${fetch.dataset ?? 'orders'}""#;
     let run = succeed(&client, &format!("{start}\n{fallback}")).await;
     assert_eq!(run.steps["next"].status.outputs["table"], "orders");

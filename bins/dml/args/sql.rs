@@ -23,6 +23,10 @@ pub(crate) struct QueryArgs {
     pub(crate) result_types: Vec<(String, ColumnType)>,
 }
 
+impl DatasetSqlArgs {
+    pub(crate) const DEFAULT_NAME: &'static str = "query";
+}
+
 fn parse_result_type(text: &str) -> Result<(String, ColumnType), String> {
     let (column, name) = text.rsplit_once('=').ok_or("expected COLUMN=TYPE, such as zip=text")?;
     let r#type = serde_json::from_value(name.into()).map_err(|error| error.to_string())?;
@@ -48,7 +52,7 @@ pub(crate) struct DatasetSqlArgs {
     #[arg(long = "param", value_name = "NAME=VALUE", value_parser = parse_param)]
     pub(crate) params: Vec<(String, Value)>,
     /// Name the resulting dataset
-    #[arg(long, default_value = "query")]
+    #[arg(long, default_value = DatasetSqlArgs::DEFAULT_NAME)]
     pub(crate) name: String,
     /// Also write the result to this file, in the format that its extension indicates
     #[arg(short, long, value_name = "FILE")]

@@ -106,3 +106,21 @@ fn a_model_keeps_its_feature_set_through_new_versions_and_a_restore() {
     assert_eq!(run(at, "--data other predict m new.csv").done(), predicted);
     assert_eq!(run(at, "--data other deployment query d new.csv").done(), predicted);
 }
+
+#[test]
+fn a_query_gets_only_the_warnings_that_concern_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::write(at.join("days.csv"), "n,day\n5,01/02/2026\n3,03/04/2026\n").unwrap();
+    run(at, "dataset add days.csv").done();
+    for (query, warns) in [
+        ("select DAY from t", true),
+        ("select * from t", true),
+        ("select count(*) * 2 as x from t", false),
+        ("select n from t where n < 0", false),
+    ] {
+        let output = dml(at, &["dataset", "sql", query, "--table", "t=days", "--allow-empty"]);
+        assert_eq!(output.err.contains("warning:"), warns, "{query}: {}", output.err);
+        output.done();
+    }
+}

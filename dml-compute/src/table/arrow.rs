@@ -90,6 +90,12 @@ impl<R: Read> ArrowTable<R> {
     pub fn notes(&self) -> Vec<Note> {
         self.table.notes()
     }
+
+    /// Reads the remaining rows, and returns the columns in which an empty string became a missing value.
+    #[doc(hidden)]
+    pub fn columns_with_empty_strings(self) -> Result<Vec<String>, TableError> {
+        self.table.columns_with_empty_strings()
+    }
 }
 
 impl<R: Read> Iterator for ArrowTable<R> {

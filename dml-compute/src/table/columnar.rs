@@ -136,6 +136,14 @@ impl<S: BatchSource> ColumnarTable<S> {
         Ok(table)
     }
 
+    pub(super) fn columns_with_empty_strings(mut self) -> Result<Vec<String>, TableError> {
+        while !self.done {
+            self.read_chunk()?;
+        }
+        let columns = self.plan.columns.iter().filter(|column| column.converter.has_empty_string);
+        Ok(columns.map(|column| column.name.clone()).collect())
+    }
+
     /// Reads all rows into one batch.
     pub(super) fn read_all(mut self) -> Result<RecordBatch, TableError> {
         let mut chunks = Vec::new();

@@ -81,6 +81,12 @@ impl ParquetTable {
     pub fn notes(&self) -> Vec<Note> {
         self.table.notes()
     }
+
+    /// Reads the remaining rows, and returns the columns in which an empty string became a missing value.
+    #[doc(hidden)]
+    pub fn columns_with_empty_strings(self) -> Result<Vec<String>, TableError> {
+        self.table.columns_with_empty_strings()
+    }
 }
 
 impl Iterator for ParquetTable {

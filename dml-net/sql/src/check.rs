@@ -31,7 +31,7 @@ use dml_compute::table::Note;
 use dml_core::ColumnType;
 use dml_net_protocol::problem::Problem;
 use serde_json::Value as Json;
-use sqlparser::ast::Expr;
+use sqlparser::ast::{Expr, Query};
 
 pub(super) use self::comparisons::{INSTANT_COLLATION, compare_instants};
 use self::{
@@ -66,6 +66,8 @@ pub(super) struct Analysis {
     /// The offsets of the ends of the operands that need [`INSTANT_COLLATION`].
     pub(super) collations: BTreeSet<usize>,
     pub(super) monitor: Monitor,
+    /// The positions of sorted result columns, each with the warning that applies if it has both nulls and values.
+    pub(super) null_orders: Vec<(usize, Note)>,
     /// True if the dialect can change the result.
     pub(super) depends_on_dialect: bool,
     /// True if a column of months or times of day is used as text.
@@ -101,6 +103,7 @@ struct Checker<'a> {
     database: &'a Database,
     purpose: Purpose<'a>,
     tokens: Vec<Token<'a>>,
+    root: Option<&'a Query>,
     /// The innermost `SELECT`, and those around it.
     scope: Scope<'a>,
     outer_scopes: Vec<Scope<'a>>,
@@ -127,6 +130,7 @@ pub(super) fn analyze(database: &Database, query: &str, purpose: Purpose<'_>) ->
         database,
         purpose,
         tokens: tokenize(query),
+        root: tree.as_deref(),
         scope: Scope::default(),
         outer_scopes: Vec::new(),
         common_tables: Vec::new(),

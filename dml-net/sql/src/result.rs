@@ -57,6 +57,7 @@ impl Database {
         let mut insert = spool.prepare_insert("result", width)?;
         let mut evidence = vec![TypeEvidence::default(); width];
         let mut rows = 0;
+        let mut nulls = vec![0_u64; width];
         let mut cursor = prepared.statement.raw_query();
         while let Some(row) = cursor.next().map_err(|error| self.problem(error))? {
             rows += 1;
@@ -70,6 +71,7 @@ impl Database {
             for (index, evidence) in evidence.iter_mut().enumerate() {
                 let value = row.get_ref(index).map_err(|error| self.problem(error))?;
                 evidence.observe(value);
+                nulls[index] += u64::from(matches!(value, rusqlite::types::ValueRef::Null));
                 insert.raw_bind_parameter(index + 1, value).map_err(|error| spool.problem(error))?;
             }
             insert.raw_execute().map_err(|error| spool.problem(error))?;
@@ -79,7 +81,11 @@ impl Database {
         }
         drop(insert);
         let remaining = MAX_FINDINGS.saturating_sub(analysis.warnings.len());
-        analysis.warnings.extend(analysis.monitor.warnings().take(remaining));
+        analysis
+            .null_orders
+            .retain(|(column, _)| nulls.get(*column).is_some_and(|nulls| (1..rows).contains(nulls)));
+        let null_orders = analysis.null_orders.iter().map(|(_, warning)| warning.clone());
+        analysis.warnings.extend(analysis.monitor.warnings().chain(null_orders).take(remaining));
         let mut columns = Vec::new();
         let mut storage_warnings = Vec::new();
         for (position, (column, evidence)) in prepared.columns.iter().zip(evidence).enumerate() {

@@ -4,12 +4,13 @@
 //! back an export that would empty its table. The worker decides this, so that all replicas of the ledger evaluate
 //! expressions alike.
 
-use dml_core::workflow::Expression;
+use dml_core::{Note, workflow::Expression};
 use dml_net_protocol::view::StepNode;
 use serde_json::Value;
 
 use crate::{
     Step, StepContext, StepError,
+    set::Set,
     sql::SqlStep,
     template::{Part, split, templates},
     transfer::ImportStep,
@@ -22,27 +23,66 @@ pub(super) async fn hide_if_tested(context: &StepContext, mut outputs: Value) ->
         return Ok(outputs);
     }
     let version = context.client().workflow_version(context.workflow(), context.workflow_version()).await?;
-    if let Some(reader) = version.definition.steps.iter().find(|node| tests_dataset(node, context.step())) {
-        context.log(format!(
-            "there are no rows, and the step '{}' tests dataset for null, so it is null",
-            reader.name
-        ));
+    let Some((reader, is_nullable)) = find_test(&version.definition.steps, context.step()) else {
+        return Ok(outputs);
+    };
+    if is_nullable {
+        context
+            .log(format!("there are no rows, and the step '{reader}' tests dataset for null, so it is null"));
         outputs["dataset"] = Value::Null;
+    } else {
+        let message = format!(
+            "the step '{reader}' tests a copy of this dataset for null, but it is a dataset without rows: test {}.rows > 0",
+            context.step()
+        );
+        context.add_notes(&[Note::warning("empty-not-null", message)]);
     }
     Ok(outputs)
 }
 
-/// Returns `true` if an expression of `reader` tests the dataset of `step` for null.
-fn tests_dataset(reader: &StepNode, step: &str) -> bool {
-    let tests = |source: &str| {
-        source.parse::<Expression>().is_ok_and(|parsed| parsed.tests_for_null(step, "dataset"))
-    };
-    let mut arguments = reader.arguments.clone();
-    for (_, text) in templates(&mut arguments, &[]) {
-        let parts = split(text.as_str().unwrap_or_default()).unwrap_or_default();
-        if parts.into_iter().any(|part| matches!(part, Part::Expression(source) if tests(source))) {
-            return true;
-        }
+/// An output that holds the dataset.
+struct Holder<'a> {
+    step: &'a str,
+    path: Vec<String>,
+    /// False if the dataset has passed through a step that would fail on null.
+    is_nullable: bool,
+}
+
+impl Holder<'_> {
+    fn is_tested_by(&self, source: &str) -> bool {
+        let Some(output) = self.path.first() else { return false };
+        // A nested field counts as the output that contains it.
+        let source = source.replace(&self.path.join("."), output);
+        source.parse::<Expression>().is_ok_and(|parsed| parsed.tests_for_null(self.step, output))
     }
-    reader.when.as_deref().is_some_and(tests) || reader.for_each.as_deref().is_some_and(tests)
+}
+
+/// Returns a step that tests the dataset of `step`, or a copy, for null, and whether null can reach it.
+fn find_test<'a>(steps: &'a [StepNode], step: &'a str) -> Option<(&'a str, bool)> {
+    let mut holders = vec![Holder { step, path: vec!["dataset".into()], is_nullable: true }];
+    let mut tests = Vec::new();
+    // Each step comes after those that it reads.
+    for node in steps {
+        let mut sources: Vec<String> = node.when.iter().chain(&node.for_each).cloned().collect();
+        let mut arguments = node.arguments.clone();
+        for (path, text) in templates(&mut arguments, &[]) {
+            let is_set = node.kind == Set::NAME;
+            let is_output =
+                is_set || path == ["dataset"] && ["check", "export", "import"].contains(&node.kind.as_str());
+            for part in split(text.as_str().unwrap_or_default()).unwrap_or_default() {
+                let Part::Expression(source) = part else { continue };
+                sources.push(source.into());
+                // An expression copies the dataset if a test of its value would be a test of the dataset.
+                let test = format!("({source}) == null");
+                if is_output && let Some(original) = holders.iter().find(|holder| holder.is_tested_by(&test))
+                {
+                    let is_nullable = is_set && original.is_nullable;
+                    holders.push(Holder { step: &node.name, path: path.clone(), is_nullable });
+                }
+            }
+        }
+        let tested = holders.iter().filter(|holder| sources.iter().any(|source| holder.is_tested_by(source)));
+        tests.extend(tested.map(|holder| (node.name.as_str(), holder.is_nullable)));
+    }
+    tests.into_iter().max_by_key(|(_, is_nullable)| *is_nullable)
 }

@@ -180,3 +180,28 @@ fn tables_are_found_without_the_program() {
     let query = "with c as (select x, y from a) from c, \"b.1\" b asof join (from d) using (k, l), range(3) order by x, y";
     assert_eq!(duckdb_tables(query), ["a", "b.1", "d"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs duckdb"]
+async fn a_cast_that_drops_the_offsets_of_a_column_warns() {
+    let cluster = with_orders().await;
+    let client = cluster.client();
+    let query = "select '2026-01-01 23:00:00-05' as zoned, '2026-01-01 23:00:00+00:00' as utc";
+    let table = dataset(&client, json!({"query": query, "name": "times"})).await;
+    for (expression, warns) in [
+        ("zoned::timestamp", true),
+        ("trim(zoned)::date", true),
+        ("zoned = timestamp '2026-01-02'", true),
+        ("zoned::timestamptz::date", false),
+        ("zoned", false),
+        ("utc::timestamp", false),
+    ] {
+        let arguments = json!({"query": format!("select {expression} as x from t"), "tables": {"t": table}});
+        let run = succeed(&client, &definition(arguments)).await;
+        assert_eq!(
+            run.steps["q"].status.notes.iter().any(|note| note.code == "sql-dates"),
+            warns,
+            "{expression}"
+        );
+    }
+}

@@ -172,3 +172,18 @@ async fn an_export_does_not_overwrite_an_object_that_appears_meanwhile() {
         assert_eq!(versions(prefix).len(), 1);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_partition_of_a_delta_table_is_refused() {
+    let cluster = cluster_with(&connection("s3", &setting("S3_PORT"), "delta")).await;
+    let client = cluster.client();
+    upload(&client, "rows", b"id,n\n1,2\n".to_vec()).await;
+    let export =
+        |path: &str| format!("export = {{ dataset = 'rows', connection = 'lake', path = '{path}' }}");
+    let import = "import = { connection = 'lake', path = 't/day=1/' }";
+    outputs(&client, &export("t/day=1/0.parquet")).await;
+    outputs(&client, import).await;
+    outputs(&client, &export("t/_delta_log/0.json")).await;
+    assert!(error(&client, import).await.contains("deleted rows"));
+}

@@ -44,11 +44,12 @@ pub(super) struct Converter {
     dropped: u64,
     /// The number of dates whose time of day was removed.
     truncated: u64,
+    pub(super) has_empty_string: bool,
 }
 
 impl Converter {
     pub(super) fn new(source_type: SourceType, is_category: bool, overflows: bool) -> Self {
-        Self { source_type, is_category, overflows, dropped: 0, truncated: 0 }
+        Self { source_type, is_category, overflows, dropped: 0, truncated: 0, has_empty_string: false }
     }
 
     pub(super) fn column_type(&self) -> ColumnType {
@@ -115,7 +116,11 @@ impl Converter {
                 mapped::<Float64Type>(array, |row| Some(decimal_to_float(values[row], scale)))
             }
             SourceType::Float => self.floats(array),
-            SourceType::Text | SourceType::Bytes => strings(array)?,
+            SourceType::Text | SourceType::Bytes => {
+                let mut lengths = array.values.as_binary_view().lengths().enumerate();
+                self.has_empty_string |= lengths.any(|(row, length)| length == 0 && array.is_valid(row));
+                strings(array)?
+            }
             SourceType::Uuid => {
                 let values = array.values.as_binary_view();
                 formatted(array, |row, text| write_uuid(values.value(row), text))

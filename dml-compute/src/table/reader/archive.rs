@@ -274,6 +274,13 @@ pub fn pack_directory(
 ) -> Result<(), TableError> {
     let mut files = Vec::new();
     list_files(directory, "", &mut files)?;
+    if let Some(table) = logged_table_above(directory) {
+        return Err(invalid(format!(
+            "the directory is part of the Delta Lake, Hudi or Iceberg table {}, so it may hold deleted rows: export \
+             the table as Parquet",
+            table.display()
+        )));
+    }
     files.sort();
     let names: Vec<String> = files.iter().map(|(name, _)| name.clone()).collect();
     let mut sizes = vec![None; files.len()];
@@ -317,6 +324,27 @@ impl<W: Write> PartsWriter<W> {
     pub fn finish(self) -> io::Result<()> {
         self.0.finish().map(drop).map_err(io::Error::from)
     }
+}
+
+/// Returns the Delta Lake, Hudi or Iceberg table of which a directory is a partition.
+fn logged_table_above(directory: &Path) -> Option<PathBuf> {
+    let is_iceberg = |table: &Path| {
+        let mut entries = fs::read_dir(table.join("metadata")).into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name().to_string_lossy().ends_with(".metadata.json"))
+    };
+    let directory = fs::canonicalize(directory).ok()?;
+    for child in directory.ancestors() {
+        let table = child.parent()?;
+        let name = child.file_name()?.to_string_lossy();
+        // Hudi's partitions can have any name.
+        if table.join(".hoodie").is_dir()
+            || name.contains('=') && table.join("_delta_log").is_dir()
+            || name == "data" && is_iceberg(table)
+        {
+            return Some(table.into());
+        }
+    }
+    None
 }
 
 fn has_files(directory: &Path) -> io::Result<bool> {

@@ -38,7 +38,30 @@ pub(super) async fn open(
     if parts.is_empty() {
         return empty.ok_or_else(|| place.error(S3Failure::NotFound));
     }
+    if let Some(log) = log_above(url, settings).await {
+        let why = format!(
+            "this is a partition of the table with the log {log}, so it may hold deleted rows: export the table as Parquet"
+        );
+        return Err(SourceError::Unusable { url: url.to_string(), why });
+    }
     pack(&url.to_string(), parts, options)
+}
+
+/// Returns the log of the Delta Lake or Hudi table of which a prefix such as `table/day=1` is a partition.
+async fn log_above(url: &S3Url, settings: &S3Settings) -> Option<S3Url> {
+    let mut segments: Vec<&str> = url.path.as_ref().split('/').collect();
+    while segments.pop()?.contains('=') {
+        for name in ["_delta_log", ".hoodie"] {
+            let mut log = url.clone();
+            log.path = object_store::path::Path::parse(format!("{}/{name}", segments.join("/"))).ok()?;
+            let mut objects = settings.list(&log).ok()?;
+            // The credentials may permit listing only the partition.
+            if matches!(objects.next().await, Some(Ok(_))) {
+                return Some(log);
+            }
+        }
+    }
+    None
 }
 
 async fn list(settings: &S3Settings, store: &AmazonS3, prefix: &Place) -> Result<Vec<Part>, SourceError> {

@@ -77,6 +77,8 @@ pub struct UploadOptions {
     pub max_failed: Option<MaxFailed>,
     /// Refuse a table without rows, so that the name keeps its dataset.
     pub require_rows: bool,
+    /// Refuse a table instead of warning that its values were changed.
+    pub strict: bool,
 }
 
 impl UploadOptions {
@@ -105,6 +107,7 @@ impl UploadOptions {
                 .into_iter()
                 .filter_map(|(key, value)| Some((key, value.as_deref()?)))
                 .chain(self.require_rows.then_some(("require_rows", "true")))
+                .chain(self.strict.then_some(("strict", "true")))
                 .chain(self.read.pairs()),
         )
     }

@@ -37,8 +37,13 @@ pub(crate) async fn derive(
             transform.apply_in_slices(&rows, &mut rows_before, bad_rows, sink)
         })
     };
-    let import =
-        TableImport { name: None, options: ReadOptions::default(), model: None, require_rows: false };
+    let import = TableImport {
+        name: None,
+        options: ReadOptions::default(),
+        model: None,
+        require_rows: false,
+        strict: false,
+    };
     let key = IdempotencyKey::default();
     let upload = |chunks: BoxStream<'static, Result<_, _>>| {
         import.of_bytes(cx, chunks.map_err(|_| truncated()).boxed(), false, &key)

@@ -69,6 +69,7 @@ pub(crate) struct TableImport {
     /// The model that will predict the rows.
     pub(crate) model: Option<ModelReader>,
     pub(crate) require_rows: bool,
+    pub(crate) strict: bool,
 }
 
 impl TableImport {
@@ -138,6 +139,12 @@ impl TableImport {
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
         }
+        if self.strict
+            && let Some(note) = notes.iter().find(|note| reports_change(note))
+        {
+            let detail = format!("strict forbids changing values, so nothing was stored: {note}");
+            return Err(Problem::of(ErrorCode::WrongType, detail));
+        }
         if dataset.rows == 0
             && let Some(name) = &name
             && let Some(warning) = replacement_warning(cx, name).await?
@@ -193,6 +200,27 @@ impl TableImport {
         details.formats = formats;
         Ok(details)
     }
+}
+
+/// Returns `true` for a warning that values were changed or lost.
+fn reports_change(note: &Note) -> bool {
+    const CODES: [&str; 12] = [
+        "infinite",
+        "infinite-values",
+        "marker-as-missing",
+        "merged-numbers",
+        "merged-spellings",
+        "missing-marker",
+        "mixed-formats",
+        "out-of-range",
+        "truncated-dates",
+        "uncalculated-formulas",
+        "unsupported-column",
+        "unusable-column",
+    ];
+    // A summary of omitted warnings lists their codes.
+    let codes = if note.code == "more-notes" { &note.message } else { &note.code };
+    note.warning && codes.split([' ', ',']).any(|code| CODES.contains(&code))
 }
 
 /// Returns the warning for a table without rows that is about to take `name` from a dataset that has rows.

@@ -57,6 +57,8 @@ pub struct NewDataset<'a> {
     pub max_failed: Option<MaxFailed>,
     /// Refuse a table without rows.
     pub require_rows: bool,
+    /// Refuse a table whose values would be changed.
+    pub strict: bool,
 }
 
 /// Uploads, shows and downloads tables.
@@ -86,8 +88,13 @@ impl Datasets<'_> {
             Some(model) => Some(reader_of(&cx, model, request.max_failed).await?),
             None => None,
         };
-        let import =
-            TableImport { name, options: request.options, model, require_rows: request.require_rows };
+        let import = TableImport {
+            name,
+            options: request.options,
+            model,
+            require_rows: request.require_rows,
+            strict: request.strict,
+        };
         match request.file {
             Some(file) => import.of_file(&cx, file, key).await,
             None => import.of_upload(&cx, bytes, unpack, key).await,

@@ -9,6 +9,7 @@ use super::{
     tables::unqualified,
     types::{Case, Decimal, Type, Typed},
 };
+use crate::monitor::Hazard;
 
 /// The type to which a function converts its arguments.
 #[derive(Clone, Copy)]
@@ -145,13 +146,20 @@ impl<'a> Checker<'a> {
             }
             None => self.scalar(call, &name, &operands, &arguments),
         };
+        if name == "round"
+            && !self.is_exhausted()
+            && arguments.first().is_some_and(|number| number.decimal == Some(Decimal::Computed))
+            && let Ok(digits) = operands.get(1).map_or(Ok(0), |digits| digits.to_string().parse::<u8>())
+        {
+            self.monitor_operands(call, Hazard::BelowHalf(digits), &operands[..1]);
+        }
         match (name.as_str(), arguments.as_slice()) {
             ("round", [_, _]) => value.decimal = Some(Decimal::Nearest),
             ("abs", [number]) => value.decimal = number.decimal,
             ("sum", [number]) => value.decimal = number.decimal.and(Some(Decimal::Computed)),
             ("floor" | "ceil" | "ceiling" | "trunc", [number]) => {
                 let nearest = Typed::call(Type::Whole, "round", &arguments);
-                self.check_near_tie(call, &BinaryOperator::Lt, number, &nearest);
+                self.check_near_tie(call, &BinaryOperator::Lt, number, &nearest, &operands);
             }
             _ => {}
         }

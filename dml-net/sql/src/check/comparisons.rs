@@ -105,7 +105,7 @@ impl<'a> Checker<'a> {
             return true;
         }
         if left.r#type.is_number() && right.r#type.is_number() {
-            self.check_near_tie(place, op, left, right);
+            self.check_near_tie(place, op, left, right, operands);
             return true;
         }
         // A literal that looks like a date is a plain string to a text column.

@@ -1,6 +1,6 @@
 //! Finding the arithmetic that may be undefined or overflow. A step monitors it, and a feature set is warned of it.
 
-use std::{mem, ptr};
+use std::{fmt::Display, iter, mem, ptr};
 
 use dml_compute::table::Note;
 use sqlparser::ast::{BinaryOperator, Expr, Function};
@@ -13,7 +13,7 @@ use crate::{monitor::Hazard, syntax::extent};
 
 const CODE: &str = "sql-arithmetic";
 
-fn message(hazard: Hazard) -> &'static str {
+pub(super) fn message(hazard: Hazard) -> &'static str {
     match hazard {
         Hazard::ZeroDivisor => {
             "is a divisor that can be zero, which gives null where DuckDB gives infinity, NaN or an error: write \
@@ -30,6 +30,20 @@ fn message(hazard: Hazard) -> &'static str {
         }
         Hazard::ArcDomain => {
             "can be outside -1 to 1, so its asin() or acos() is null: write iif(abs(x) <= 1, x, null) if that is intended"
+        }
+        Hazard::ExpDomain => {
+            "can exceed 709, so its exp() is null: write iif(x < 709, x, null) if that is intended"
+        }
+        Hazard::Power => {
+            "has no finite result for some rows, and is null there: restrict its argument, as in \
+             iif(x > 0, x, null), if that is intended"
+        }
+        Hazard::NearTie | Hazard::NearInteger => {
+            "depends on a rounding error, because decimals such as 0.1 are floats in SQLite: apply round(x, 9) first"
+        }
+        Hazard::BelowHalf(_) => {
+            "rounds a tie toward zero, because decimals such as 0.1 are floats in SQLite: for two digits, write \
+             round(round(x * 100, 6)) / 100"
         }
         Hazard::Overflow => {
             "can overflow 64-bit integers, and then loses digits as a float: reduce the operands, or write \
@@ -63,7 +77,11 @@ impl<'a> Checker<'a> {
             "log1p" => Some(Hazard::Log1pDomain),
             "sqrt" => Some(Hazard::SqrtDomain),
             "asin" | "acos" => Some(Hazard::ArcDomain),
-            "pow" | "power" | "exp" => None,
+            "exp" => Some(Hazard::ExpDomain),
+            "pow" | "power" if !self.is_feature_set() => {
+                return self.monitor_operands(call, Hazard::Power, operands);
+            }
+            "pow" | "power" => None,
             _ => return,
         };
         if let Some(hazard) = hazard.filter(|_| !self.is_feature_set()) {
@@ -76,9 +94,7 @@ impl<'a> Checker<'a> {
             format!("{name}({}) is null and ({}) is not null", sql.join(", "), sql.join(" + "))
         });
         if self.probe(&is_undefined, "v") == Some(true) {
-            let text = "has no finite result for some rows, and is null there: restrict its argument, as in \
-                        iif(x > 0, x, null), if that is intended";
-            self.warn(CODE, call, text);
+            self.warn(CODE, call, message(Hazard::Power));
         }
     }
 
@@ -109,6 +125,19 @@ impl<'a> Checker<'a> {
         }
     }
 
+    /// Monitors the operands of an expression in a step, or warns if they cannot be observed.
+    pub(super) fn monitor_operands(&mut self, place: &dyn Display, hazard: Hazard, operands: &[&Expr]) {
+        if self.is_feature_set() || self.is_exhausted() || self.analysis.is_incomplete {
+            return;
+        }
+        let warning = Note::warning(CODE, describe(place, message(hazard)));
+        let extents: Option<Vec<_>> = operands.iter().map(|operand| extent(operand, &self.tokens)).collect();
+        match extents {
+            Some(extents) => self.analysis.monitor.add(extents, hazard, warning),
+            None => self.add_warning(warning),
+        }
+    }
+
     /// Passes the hazards to the monitor, and warns of those that it cannot observe.
     pub(super) fn monitor_hazards(&mut self) {
         let mut found = Vec::new();
@@ -121,7 +150,7 @@ impl<'a> Checker<'a> {
         for (bytes, hazard, text) in found {
             let warning = Note::warning(CODE, text);
             match bytes {
-                Some((start, end)) => self.analysis.monitor.add(start..end, hazard, warning),
+                Some((start, end)) => self.analysis.monitor.add(iter::once(start..end), hazard, warning),
                 None => self.add_warning(warning),
             }
         }

@@ -2,12 +2,14 @@
 
 use std::fmt::Display;
 
-use sqlparser::ast::BinaryOperator;
+use sqlparser::ast::{BinaryOperator, Expr};
 
 use super::{
     Checker,
+    hazards::message,
     types::{Decimal, Type, Typed},
 };
+use crate::monitor::Hazard;
 
 /// Returns the least exact kind among the values, if all are decimals or integers.
 pub(super) fn common_decimal(values: &[Typed]) -> Option<Decimal> {
@@ -17,12 +19,14 @@ pub(super) fn common_decimal(values: &[Typed]) -> Option<Decimal> {
 
 impl Checker<'_> {
     /// Warns if two numbers differ only by a rounding error that decimal arithmetic would not make.
+    /// A single operand of an inequality is compared with its nearest integer.
     pub(super) fn check_near_tie(
         &mut self,
         place: &dyn Display,
         op: &BinaryOperator,
         left: &Typed,
         right: &Typed,
+        operands: &[&Expr],
     ) {
         if left.decimal.max(right.decimal) != Some(Decimal::Computed) {
             return;
@@ -34,9 +38,17 @@ impl Checker<'_> {
             op,
             BinaryOperator::Eq | BinaryOperator::NotEq | BinaryOperator::Is | BinaryOperator::IsNot
         );
-        if self.probe(&is_near, "v").unwrap_or(is_equality) {
-            let message = "depends on a rounding error, because decimals such as 0.1 are floats in SQLite: apply round(x, 9) first";
-            self.warn("sql-arithmetic", place, message);
+        let found = self.probe(&is_near, "v");
+        if found.unwrap_or(is_equality) {
+            self.warn("sql-arithmetic", place, message(Hazard::NearTie));
+        } else if found.is_none() {
+            match operands {
+                [first, second] => {
+                    self.monitor_operands(&format_args!("{first} {op} {second}"), Hazard::NearTie, operands)
+                }
+                [_] => self.monitor_operands(place, Hazard::NearInteger, operands),
+                _ => {}
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Checking queries: common table expressions, set operations and `SELECT`.
 
-use std::mem;
+use std::{mem, ptr};
 
 use sqlparser::ast::{
     Cte, Distinct, Expr, GroupByExpr, Ident, LimitClause, OrderByExpr, OrderByKind, Query, Select,
@@ -22,6 +22,8 @@ const MAX_RECURSIVE_PASSES: usize = 8;
 struct Context<'a> {
     order: &'a [OrderByExpr],
     has_limit: bool,
+    /// True for the outermost query.
+    is_final: bool,
     /// True if it is worth probing whether there is at most one row.
     needs_single_row: bool,
 }
@@ -43,8 +45,13 @@ impl<'a> Checker<'a> {
             None => None,
         };
         let is_first_row = limit.and_then(integer) == Some(1);
-        let context =
-            Context { order, has_limit: limit.is_some(), needs_single_row: is_scalar && !is_first_row };
+        let is_final = self.root.is_some_and(|root| ptr::eq(root, query));
+        let context = Context {
+            order,
+            has_limit: limit.is_some(),
+            is_final,
+            needs_single_row: is_scalar && !is_first_row,
+        };
         let mut relation = self.body(&query.body, context);
         if is_first_row {
             relation.key = Some(Vec::new());
@@ -102,9 +109,18 @@ impl<'a> Checker<'a> {
                 if *set_quantifier != SetQuantifier::All {
                     relation.columns.iter().for_each(|column| self.check_key(op, &column.value));
                 }
-                for term in context.order.iter().filter(|_| context.has_limit) {
+                for term in context.order {
                     let value = result_column(&relation.columns, &term.expr);
-                    self.check_null_order(term, value.is_none_or(|value| value.is_nullable));
+                    if let Some(value) = value {
+                        self.check_order(term, value, &relation.columns, context);
+                    } else {
+                        self.check_null_order(
+                            term,
+                            context.has_limit
+                                || context.is_final
+                                    && relation.columns.iter().any(|column| column.value.is_nullable),
+                        );
+                    }
                 }
                 relation
             }
@@ -117,6 +133,15 @@ impl<'a> Checker<'a> {
                 self.unchecked();
                 Relation::default()
             }
+        }
+    }
+
+    fn check_order(&mut self, term: &OrderByExpr, key: &Typed, columns: &[Column], context: Context<'a>) {
+        if context.has_limit {
+            self.check_null_order(term, key.is_nullable);
+        } else if context.is_final {
+            let column = columns.iter().position(|column| column.value.id == key.id);
+            self.check_final_order(term, column, key.is_nullable);
         }
     }
 
@@ -169,7 +194,7 @@ impl<'a> Checker<'a> {
         let columns: Vec<Column> = select.projection.iter().flat_map(|item| self.item(item)).collect();
         for term in context.order {
             let value = result_column(&columns, &term.expr).cloned().unwrap_or_else(|| self.expr(&term.expr));
-            self.check_null_order(term, context.has_limit && value.is_nullable);
+            self.check_order(term, &value, &columns, context);
         }
         let scope = mem::replace(&mut self.scope, self.outer_scopes.pop().unwrap_or_default());
 

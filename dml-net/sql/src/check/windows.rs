@@ -1,10 +1,14 @@
 //! Checking windows and sort orders.
 
+use dml_compute::table::Note;
 use sqlparser::ast::{
     NamedWindowExpr, OrderByExpr, OrderBySort, WindowFrameBound, WindowFrameUnits, WindowSpec, WindowType,
 };
 
-use super::{Checker, types::Typed};
+use super::{Checker, describe, types::Typed};
+
+const NULLS_FIRST: &str =
+    "puts nulls first, whereas DuckDB and PostgreSQL put them last: add NULLS FIRST or NULLS LAST";
 
 impl<'a> Checker<'a> {
     /// Checks a window, and returns `true` if its frame can be empty.
@@ -69,14 +73,23 @@ impl<'a> Checker<'a> {
         keys
     }
 
-    /// Both engines put nulls last in a descending order.
     pub(super) fn check_null_order(&mut self, term: &OrderByExpr, has_nulls: bool) {
-        if has_nulls
-            && term.options.nulls_first.is_none()
-            && !matches!(term.options.sort, Some(OrderBySort::Desc))
-        {
-            let message = "puts nulls first, whereas DuckDB and PostgreSQL put them last: add NULLS FIRST or NULLS LAST";
-            self.warn("sql-nulls", &format_args!("ORDER BY {term}"), message);
+        if has_nulls && depends_on_engine(term) {
+            self.warn("sql-nulls", &format_args!("ORDER BY {term}"), NULLS_FIRST);
         }
     }
+
+    /// Checks a key of the result's order. If it is the result's `column`, the rows will show whether it has nulls.
+    pub(super) fn check_final_order(&mut self, term: &OrderByExpr, column: Option<usize>, is_nullable: bool) {
+        let Some(column) = column else { return self.check_null_order(term, is_nullable) };
+        if depends_on_engine(term) && !self.is_exhausted() {
+            let message = describe(&format_args!("ORDER BY {term}"), NULLS_FIRST);
+            self.analysis.null_orders.push((column, Note::warning("sql-nulls", message)));
+        }
+    }
+}
+
+/// Both engines put nulls last in a descending order.
+fn depends_on_engine(term: &OrderByExpr) -> bool {
+    term.options.nulls_first.is_none() && !matches!(term.options.sort, Some(OrderBySort::Desc))
 }

@@ -68,8 +68,6 @@ fn cases() -> Vec<Case> {
             };
         } else if let Some(spelling) = text.strip_prefix("-- duckdb: ") {
             cases.last_mut().unwrap().duckdb = spelling;
-        } else if text == "-- compare: rows in any order" {
-            cases.last_mut().unwrap().is_ordered = false;
         } else if !text.is_empty() && !text.starts_with("--") {
             let last_order = text.rsplit_once("order by");
             let is_ordered =

@@ -4,8 +4,7 @@
 --   no surprise SQLite gives DuckDB's result, refuses the query, or warns.
 --   objection   DuckDB refuses the query, and SQLite refuses it or warns.
 --
--- `-- duckdb:` gives DuckDB's spelling of the query above it. The order of rows counts if a query ends in ORDER BY,
--- unless `-- compare: rows in any order` follows it.
+-- `-- duckdb:` gives DuckDB's spelling of the query above it. The order of rows counts if a query ends in ORDER BY.
 
 -- expect: agreement
 
@@ -188,6 +187,8 @@ select id, sqrt(age) as x from customers;
 select id, items * 0.1 + 0.2 > 0.3 as x from orders;
 select id, id * 0.1 = 0.3 as x from orders;
 select id, floor(id * 0.29) as x from orders;
+select id, sum(id) * 0.1 > 0.3 as x from orders group by id;
+select id, round(sum(id) * 1.005, 2) as x from orders group by id;
 select id, cast(amount / 3 as text) as x from orders;
 select id, cast(seen as text) as x from customers;
 select id, concat(name, seen) as x from customers;
@@ -286,11 +287,7 @@ select sum(serial * 100) as x from orders;
 select id from customers union select items from orders intersect select customer from tickets;
 
 -- The order of missing values
--- A known difference without a warning: a final ORDER BY puts nulls first in SQLite, and last in DuckDB.
 select id, score from customers order by score;
--- compare: rows in any order
-select id, score from customers order by score;
--- duckdb: select id, score from customers order by score nulls first;
 select id from customers order by score limit 3;
 select id, rank() over (order by amount) as x from orders;
 select id, lag(id) over (order by shipped, id) as x from orders;

@@ -43,6 +43,7 @@ pub(super) fn declare(api: &mut Operations) {
         .query("model", text(), "A model that will predict the rows. Its features are read as in training.")
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
         .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
+        .query("strict", json!({ "type": "boolean" }), "Refuse a table instead of warning of changed values.")
         .read_options()
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
@@ -80,6 +81,7 @@ pub(super) fn declare_model_inputs(api: &mut Operations) {
         .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
         .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
+        .query("strict", json!({ "type": "boolean" }), "Refuse a table instead of warning of changed values.")
         .query("dataset", text(), "A dataset to read instead of the body. Only `max_failed` applies to it.")
         .read_options()
         .max_failed_option()
@@ -136,7 +138,7 @@ async fn create(
     key: Idempotent,
     request: Request,
 ) -> Result<Response, Problem> {
-    query.deny_unknown(&["name", "model", "file", "require_rows"])?;
+    query.deny_unknown(&["name", "model", "file", "require_rows", "strict"])?;
     let view = upload(call, query.get("model")?, &query, key, request).await?;
     let location = format!("datasets/{}", view.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
@@ -154,7 +156,7 @@ async fn create_inputs(
         let Call(services, user) = call;
         services.datasets().prepare(&user, &model, dataset, query.max_failed()?).await?
     } else {
-        query.deny_unknown(&["name", "file", "max_failed", "require_rows"])?;
+        query.deny_unknown(&["name", "file", "max_failed", "require_rows", "strict"])?;
         upload(call, Some(&model), &query, key, request).await?
     };
     Ok((StatusCode::CREATED, Json(view)).into_response())
@@ -174,6 +176,7 @@ async fn upload(
         file: query.get("file")?,
         max_failed: query.max_failed()?,
         require_rows: query.flag("require_rows")?,
+        strict: query.flag("strict")?,
     };
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);

@@ -6,60 +6,64 @@ use std::{
     io::{BufRead, BufReader},
 };
 
-use arrow_array::{Array, RecordBatch, cast::AsArray};
-use arrow_ipc::reader::{FileReader, StreamReader};
-use arrow_schema::ArrowError;
-use dml_compute::table::OutputFormat;
-use parquet::file::metadata::ParquetMetaDataReader;
+use dml_compute::table::{ArrowTable, Limits, OutputFormat, ParquetTable};
 
-/// Returns the columns that have an empty string, or `None` if the file does not tell, as CSV does not.
+use super::header;
+
+/// Returns the columns that have an empty string, or `None` if the file cannot be read in this format.
 ///
 /// The file must have been accepted as a dataset, which bounds the memory that reading it needs.
 pub(super) fn columns(file: File, format: OutputFormat) -> Option<BTreeSet<String>> {
     if format == OutputFormat::Parquet {
-        in_parquet(&file)
-    } else if format == OutputFormat::Arrow {
-        in_batches(StreamReader::try_new(BufReader::new(file), None).ok()?)
-    } else if format == OutputFormat::Feather {
-        in_batches(FileReader::try_new(BufReader::new(file), None).ok()?)
+        let table = ParquetTable::new(file, Limits::default()).ok()?;
+        table.columns_with_empty_strings().ok().map(BTreeSet::from_iter)
+    } else if [OutputFormat::Arrow, OutputFormat::Feather].contains(&format) {
+        let table = ArrowTable::new(BufReader::new(file), Limits::default()).ok()?;
+        table.columns_with_empty_strings().ok().map(BTreeSet::from_iter)
     } else if [OutputFormat::Json, OutputFormat::NdJson].contains(&format) {
         in_json(BufReader::new(file))
     } else {
-        None
+        in_csv(BufReader::new(file), if format == OutputFormat::Tsv { b'\t' } else { b',' })
     }
 }
 
-/// Reads only the footer: the empty string is the minimum of any column chunk that has it.
-fn in_parquet(file: &File) -> Option<BTreeSet<String>> {
-    let metadata = ParquetMetaDataReader::new().parse_and_finish(file).ok()?;
-    let mut names = BTreeSet::new();
-    for chunk in metadata.row_groups().iter().flat_map(|group| group.columns()) {
-        let minimum = chunk.statistics().and_then(|statistics| statistics.min_bytes_opt());
-        if minimum.is_some_and(<[u8]>::is_empty) {
-            names.insert(chunk.column_path().string());
+/// Finds the fields written as `""`, which is how R, Polars, DuckDB and PostgreSQL tell an empty string from null.
+fn in_csv(reader: impl BufRead, delimiter: u8) -> Option<BTreeSet<String>> {
+    let mut first_line = Vec::new();
+    let mut width: Option<usize> = None;
+    let mut found = BTreeSet::new();
+    let mut column = 0_usize;
+    let mut length = 0_usize;
+    let mut starts_with_quote = false;
+    let mut is_quoted = false;
+    for byte in reader.bytes().chain([Ok(b'\n')]) {
+        let byte = byte.ok()?;
+        if width.is_none() {
+            first_line.push(byte);
         }
-    }
-    Some(names)
-}
-
-fn in_batches(batches: impl Iterator<Item = Result<RecordBatch, ArrowError>>) -> Option<BTreeSet<String>> {
-    let mut names = BTreeSet::new();
-    for batch in batches {
-        let batch = batch.ok()?;
-        for (field, array) in batch.schema_ref().fields().iter().zip(batch.columns()) {
-            if has_empty(array.as_ref()) {
-                names.insert(field.name().clone());
+        if is_quoted || ![delimiter, b'\r', b'\n'].contains(&byte) {
+            if length == 0 {
+                starts_with_quote = byte == b'"';
             }
+            is_quoted ^= starts_with_quote && byte == b'"';
+            length += 1;
+            continue;
+        }
+        // In a table of one column, writers quote null too, to avoid an empty line.
+        if starts_with_quote && length == 2 && width.is_some_and(|width| width > 1) {
+            found.insert(column);
+        }
+        length = 0;
+        column += 1;
+        if byte != delimiter {
+            width = width.or(Some(column));
+            column = 0;
         }
     }
-    Some(names)
-}
-
-fn has_empty(array: &dyn Array) -> bool {
-    array.as_string_opt::<i32>().is_some_and(|strings| strings.iter().flatten().any(str::is_empty))
-        || array.as_string_opt::<i64>().is_some_and(|strings| strings.iter().flatten().any(str::is_empty))
-        || array.as_string_view_opt().is_some_and(|strings| strings.iter().flatten().any(str::is_empty))
-        || array.as_any_dictionary_opt().is_some_and(|dictionary| has_empty(dictionary.values().as_ref()))
+    let names = header::names(&String::from_utf8_lossy(&first_line), char::from(delimiter))?;
+    // The names lack that of a row index.
+    let positions = width?.saturating_sub(names.len())..;
+    Some(positions.zip(names).filter(|(at, _)| found.contains(at)).map(|(_, name)| name).collect())
 }
 
 /// Reads one object at a time, from an array or from lines.
@@ -85,9 +89,12 @@ mod tests {
         sync::Arc,
     };
 
-    use arrow_array::{ArrayRef, StringArray};
-    use arrow_ipc::writer::StreamWriter;
-    use parquet::arrow::ArrowWriter;
+    use arrow_array::{ArrayRef, RecordBatch, StringArray};
+    use arrow_ipc::writer::{FileWriter, StreamWriter};
+    use parquet::{
+        arrow::ArrowWriter,
+        file::properties::{EnabledStatistics, WriterProperties},
+    };
 
     use super::*;
 
@@ -95,11 +102,17 @@ mod tests {
     fn empty_strings_are_told_from_nulls() {
         let column = |last: Option<&str>| -> ArrayRef { Arc::new(StringArray::from(vec![Some("x"), last])) };
         let rows = RecordBatch::try_from_iter([("a", column(Some(""))), ("b", column(None))]).unwrap();
-        let mut parquet = ArrowWriter::try_new(Vec::new(), rows.schema(), None).unwrap();
+        let properties = WriterProperties::builder().set_statistics_enabled(EnabledStatistics::None).build();
+        let mut parquet = ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties)).unwrap();
         parquet.write(&rows).unwrap();
         let mut arrow = StreamWriter::try_new(Vec::new(), rows.schema_ref()).unwrap();
         arrow.write(&rows).unwrap();
+        let mut feather = FileWriter::try_new(Vec::new(), rows.schema_ref()).unwrap();
+        feather.write(&rows).unwrap();
         for (format, bytes) in [
+            (OutputFormat::Feather, feather.into_inner().unwrap()),
+            (OutputFormat::Csv, b"\"\",a,b\r\n1,5\",\",\"\",\n\"\r\n2,\"\",\r\n".to_vec()),
+            (OutputFormat::Tsv, b"b\ta\n\t\"\"".to_vec()),
             (OutputFormat::Parquet, parquet.into_inner().unwrap()),
             (OutputFormat::Arrow, arrow.into_inner().unwrap()),
             (OutputFormat::Json, br#"[{"a": "x", "b": "{"}, {"a": "", "b": null}]"#.to_vec()),

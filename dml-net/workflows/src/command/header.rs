@@ -29,7 +29,7 @@ pub(super) fn empty_table(
 }
 
 /// Splits one record into its fields (RFC 4180).
-fn names(header: &str, delimiter: char) -> Option<Vec<String>> {
+pub(super) fn names(header: &str, delimiter: char) -> Option<Vec<String>> {
     let mut names = Vec::new();
     let mut name = String::new();
     let mut is_quoted = false;

@@ -150,7 +150,13 @@ impl Scratch {
         let file = file.into_std().await;
         let format = self.format;
         let found = tokio::task::spawn_blocking(move || empty_strings::columns(file, format)).await;
-        let columns = found.map_err(StepError::new)?.unwrap_or_default();
+        let mut columns = found.map_err(StepError::new)?.unwrap_or_default();
+        if [OutputFormat::Csv, OutputFormat::Tsv].contains(&format) {
+            // A writer that quotes every field also quotes a missing number.
+            for column in dataset.columns.iter().filter(|column| column.r#type != ColumnType::Text) {
+                columns.remove(&column.name);
+            }
+        }
         let message = format!(
             "empty strings of the output '{name}' became missing values; write nulls if that is intended, or \
              else another value"

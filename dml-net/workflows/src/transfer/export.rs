@@ -22,6 +22,7 @@ use super::{
     files,
     http::{Call, HttpMethod, Payload, parse_headers},
     location::{Address, Location, Remote, reject_unused, require_unset},
+    recency,
 };
 use crate::{
     connection::Service,
@@ -64,6 +65,12 @@ pub(crate) struct ExportArguments {
     /// Let the database round numbers and times to the precision of the table's columns, without a warning or an error.
     #[serde(default)]
     allow_rounding: bool,
+    /// Fail and write nothing, instead of warning that the table rounds values.
+    #[serde(default)]
+    strict: bool,
+    /// Let `replace` delete all rows of a table that the run of a later interval has written.
+    #[serde(default)]
+    allow_older: bool,
     /// `csv`, `tsv`, `json`, `ndjson`, `parquet`, `arrow` or `arrows`, optionally followed by `.gz`. Defaults to the
     /// extension of the path, or else to `csv`.
     format: Option<String>,
@@ -142,6 +149,9 @@ impl ExportArguments {
             ("cascade", self.cascade && !replaces_table, replace),
             ("add_columns", self.add_columns && self.table.is_none(), "a table"),
             ("allow_rounding", self.allow_rounding && self.table.is_none(), "a table"),
+            ("strict", self.strict && self.table.is_none(), "a table"),
+            ("strict", self.strict && self.allow_rounding, "allow_rounding = false"),
+            ("allow_older", self.allow_older && !replaces_table, replace),
         ];
         let (name, _, needed) = rules.into_iter().find(|(_, is_broken, _)| *is_broken)?;
         Some((name, format!("{name} needs {needed}")))
@@ -256,6 +266,9 @@ impl Step for ExportStep {
         let mut appends = arguments.table.is_some() && !replace && arguments.key.is_empty();
         let (destination, is_new) = if let Some(table) = &arguments.table {
             let source = Source::of(arguments.connection.as_deref(), context)?;
+            if replace && arguments.partition.is_none() && !arguments.allow_older {
+                recency::check_replacement(table, context).await?;
+            }
             let partition = arguments.partition.clone().unwrap_or_default();
             let options = TableOptions {
                 replace,
@@ -264,6 +277,7 @@ impl Step for ExportStep {
                 add_columns: arguments.add_columns,
                 cascade: arguments.cascade,
                 allow_rounding: arguments.allow_rounding,
+                strict: arguments.strict,
             };
             let is_new = write_table(source, table, &dataset, options, context).await?;
             (format!("the table '{table}'"), is_new)

@@ -50,6 +50,9 @@ pub(crate) struct ImportArguments {
     /// Create a dataset without rows if the source has none, instead of failing.
     #[serde(default)]
     allow_empty: bool,
+    /// Fail and store nothing, instead of warning that values were changed.
+    #[serde(default)]
+    strict: bool,
     /// A path below the connection's bucket or URL. In a bucket, it may be a prefix of parts.
     path: Option<String>,
     /// An `s3://` or `https://` URL that lies below a connection.
@@ -140,6 +143,7 @@ impl Step for ImportStep {
                 ("name", arguments.name.is_some()),
                 ("read", !arguments.read.is_empty()),
                 ("allow_empty", arguments.allow_empty),
+                ("strict", arguments.strict),
                 ("model", arguments.model.is_some()),
             ];
             reject_unused(check, "with an existing dataset", &unused);
@@ -161,6 +165,7 @@ impl Step for ImportStep {
             model: arguments.model.clone(),
             max_failed: arguments.model.as_ref().map(|_| MaxFailed::ANY),
             require_rows: !arguments.allow_empty,
+            strict: arguments.strict,
             ..UploadOptions::default()
         });
         let mut version = None;

@@ -9,6 +9,7 @@ mod import;
 mod location;
 mod notify;
 mod objects;
+mod recency;
 mod upload;
 mod wait;
 

@@ -68,7 +68,15 @@ pub(super) async fn from_query(
     let (read, file) = tokio::join!(source.read(query, sender), spooling);
     // If the file cannot be written, the reader only learns that nobody listens.
     let (file, rows) = file?;
-    context.add_notes(&read?);
+    let changes = read?;
+    context.add_notes(&changes);
+    if options.strict
+        && let Some(note) = changes.first()
+    {
+        return Err(StepError::permanent(format!(
+            "strict forbids changing values, so nothing was stored: {note}"
+        )));
+    }
     if rows == 0 && options.require_rows {
         return Err(StepError::new(
             "the query returned no rows: check it, or set allow_empty = true (--allow-empty)",

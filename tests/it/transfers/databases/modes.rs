@@ -283,3 +283,40 @@ async fn creating_a_column_without_values_warns() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_backfill_does_not_replace_a_newer_table_unasked() {
+    let cluster = Server::Postgres.cluster().await;
+    let client = &cluster.client();
+    for (day, allow_older, kept) in [(5, false, 5), (4, false, 5), (3, true, 3)] {
+        upload(client, "rows", format!("id,n\n1,{day}\n").into_bytes()).await;
+        let step =
+            export_with("rows", "newest_day", &format!("mode = 'replace', allow_older = {allow_older}"));
+        let mut workflow =
+            NewWorkflow::new(format!("name = 'w'\ntrigger.cron = '0 0 * * *'\n[steps.s]\n{step}"));
+        workflow.paused = true;
+        client.apply_workflow(&workflow).await.unwrap();
+        let mut backfill = NewBackfill::default();
+        backfill.from = format!("2024-03-0{day}");
+        backfill.to = Some(backfill.from.clone());
+        let run = wait(client, &client.backfill("w", &backfill).await.unwrap().runs[0].id).await;
+        let status = &run.steps["s"].status;
+        assert_eq!(status.error.as_ref().is_some_and(|error| error.contains("allow_older")), day == 4);
+        assert_eq!(status.notes.iter().any(|note| note.code == "backfill-replaces"), day == 5);
+        assert_eq!(Server::Postgres.sql("select n from newest_day"), kept.to_string());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_boolean_prediction_gets_a_boolean_column() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        let query = "select 'true' as prediction, 0 as probability_false, 1 as probability_true";
+        outputs(client, &import(query)).await;
+        outputs(client, &export("test.s", "predicted_flags", "append")).await;
+        assert_eq!(server.sql("select prediction from predicted_flags"), server.pick("t", "1"));
+    }
+}

@@ -1,5 +1,5 @@
-//! Every supported type, with extreme and seeded values, arrives exactly, or with a warning or an error. The servers'
-//! own clients write the inputs and read the results.
+//! Every supported type, with extreme and seeded values, arrives exactly, or fails with `strict` and warns without
+//! it. The servers' own clients write the inputs and read the results.
 
 use std::{
     io::Write,
@@ -138,6 +138,11 @@ fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }
 
+/// Adds `strict` to a step whose arguments are an inline table.
+fn strict(step: &str) -> String {
+    step.replacen('{', "{ strict = true,", 1)
+}
+
 struct RoundTrip {
     server: Server,
     client: Client,
@@ -181,7 +186,7 @@ impl RoundTrip {
     async fn assert_copied(&self, table: &str) {
         let expected = self.sql(&format!("select * from {table} order by id"));
         for mode in ["mode = 'replace'", "mode = 'upsert', key = ['id']"] {
-            outputs(&self.client, &export_with("test.s", &format!("{table}_copy"), mode)).await;
+            outputs(&self.client, &strict(&export_with("test.s", &format!("{table}_copy"), mode))).await;
             assert_eq!(
                 self.sql(&format!("select * from {table}_copy order by id")),
                 expected,
@@ -199,7 +204,7 @@ impl RoundTrip {
             rows.push(list(patterns.map(|pattern| format!("'{}'", self.digits.fill(pattern)))));
         }
         let table = self.create("exact", &cases, &rows);
-        let mut notes = warnings(&self.client, &import(&format!("select * from {table}"))).await;
+        let mut notes = warnings(&self.client, &strict(&import(&format!("select * from {table}")))).await;
         // This warning is about values that were kept apart.
         notes.retain(|note| note.code != "spellings");
         assert!(notes.is_empty(), "{notes:?}");
@@ -216,10 +221,17 @@ impl RoundTrip {
             let is_reported = notes.iter().any(|note| note.code == code && note.columns.contains(&column));
             assert!(is_reported, "{column} lacks {code}: {notes:?}");
         }
+        let stored = self.client.dataset("test.s").await.unwrap().id;
+        for value in (0..cases.len()).map(|n| format!("c{n}")).chain(["''".to_string()]) {
+            let step = strict(&import(&format!("select id, {value} as x from {table}")));
+            let message = error(&self.client, &step).await;
+            assert!(message.contains("strict forbids") && message.contains("'x'"), "{value}: {message}");
+            assert_eq!(self.client.dataset("test.s").await.unwrap().id, stored, "{value}");
+        }
         // The remedy that the warnings name.
         let text = self.server.pick("text", "char");
         let casts = list((0..cases.len()).map(|n| format!("cast(c{n} as {text}) as c{n}")));
-        outputs(&self.client, &import(&format!("select id, {casts} from {table}"))).await;
+        outputs(&self.client, &strict(&import(&format!("select id, {casts} from {table}")))).await;
         self.assert_copied(&table).await;
     }
 
@@ -259,6 +271,11 @@ impl RoundTrip {
                 assert!(error(&self.client, &step).await.contains("would lose its fraction"), "{cast}");
                 continue;
             }
+            if is_changed {
+                assert!(error(&self.client, &strict(&step)).await.contains("strict forbids"), "{cast}");
+                assert_eq!(self.sql(&format!("select count(*) from {table}")), "0");
+            }
+            let step = if is_changed { step } else { strict(&step) };
             assert_eq!(warnings(&self.client, &step).await.len(), usize::from(is_changed), "{cast}");
             assert_eq!(self.sql(&format!("select count(*) from {table} where c{n} = {cast}")), "1");
         }

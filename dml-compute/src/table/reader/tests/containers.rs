@@ -178,3 +178,23 @@ fn uncommitted_files_get_a_warning() {
     fs::write(directory.path().join("_temporary/0/part-1.csv"), CLEAN).unwrap();
     assert!(warns());
 }
+
+#[test]
+fn a_partition_of_a_table_with_a_log_is_refused() {
+    for (log, partition) in [
+        ("_delta_log/0.json", "year=1/day=2"),
+        (".hoodie/0.commit", "1/2"),
+        ("metadata/v1.metadata.json", "data/day=2"),
+    ] {
+        let table = tempfile::tempdir().unwrap();
+        let partition = table.path().join(partition);
+        fs::create_dir_all(&partition).unwrap();
+        fs::write(partition.join("0.csv"), CLEAN).unwrap();
+        let pack = || pack_directory(&partition, &ReadOptions::default(), io::sink(), |_| ());
+        pack().unwrap();
+        let log = table.path().join(log);
+        fs::create_dir(log.parent().unwrap()).unwrap();
+        fs::write(log, "{}").unwrap();
+        assert!(pack().unwrap_err().to_string().contains("deleted rows"));
+    }
+}

@@ -1,9 +1,58 @@
 //! Warnings for the UTC offsets that DuckDB drops when it converts a string to a `TIMESTAMP` or a `DATE`.
 
-use dml_core::Note;
+use dml_core::{ColumnType, Note};
+use dml_net_protocol::view::DatasetView;
 use serde_json::Value;
 
-use super::text::QueryText;
+use super::{
+    process::Process,
+    quote::{identifier, string, subquery},
+    text::QueryText,
+};
+use crate::StepError;
+
+/// Matches a time that ends in an offset other than zero.
+const OFFSET_PATTERN: &str = r"\d[T ]\d\d?:\d\d[\d:.]* ?[+-][0:]*[1-9][\d:]*\s*$";
+
+/// Returns the text columns that the query may name.
+pub(super) fn text_columns<'a>(text: &QueryText<'_>, dataset: &'a DatasetView) -> Vec<&'a str> {
+    let words = text.words();
+    let columns = dataset.columns.iter().filter(|column| column.r#type == ColumnType::Text);
+    let names = columns.map(|column| column.name.as_str());
+    names.filter(|name| words.contains(&name.to_ascii_lowercase())).collect()
+}
+
+/// Returns `true` if the query's plan is unknown, or casts a string other than a constant to a type without a zone.
+/// Unlike the text, the plan has the implicit casts. Its form depends on DuckDB's version.
+pub(super) async fn casts_text(process: &mut Process<'_>, query: &str) -> Result<bool, StepError> {
+    let select = format!(
+        "select count(*) as n from json_tree(json_serialize_plan({}, skip_empty := true, skip_null := true))
+         where case when type = 'OBJECT' then (value ->> 'error') = 'true'
+             or (value ->> 'type') in ('CAST', 'OPERATOR_CAST')
+             and regexp_full_match(value ->> '$.return_type.id', 'DATE|TIME|TIMESTAMP(_[A-Z]*S|_SEC)?')
+             and coalesce(value ->> '$.child.return_type.id', value ->> '$.children[0].return_type.id') = 'VARCHAR' end",
+        string(query)
+    );
+    let row: Value = process.row(&select).await?;
+    Ok(row["n"] != 0)
+}
+
+/// Returns a warning if a column of a loaded table has an offset.
+pub(super) async fn column_warning(
+    process: &mut Process<'_>,
+    table: &str,
+    column: &str,
+) -> Result<Option<Note>, StepError> {
+    let select = format!(
+        "select 1 as found from {} where regexp_matches({}, '{OFFSET_PATTERN}') limit 1",
+        identifier(table),
+        identifier(column)
+    );
+    let row: Value = process.row(&format!("select count(*) as n from {}", subquery(&select))).await?;
+    let message = "has UTC offsets, which DuckDB may ignore where the query casts text to a date or a time: cast it to \
+                   TIMESTAMPTZ first";
+    Ok((row["n"] == 1).then(|| Note::warning("sql-dates", message).in_column(column)))
+}
 
 /// Returns a warning for the first literal or placeholder whose offset is at risk.
 pub(super) fn warning<'a>(

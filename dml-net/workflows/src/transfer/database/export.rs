@@ -30,6 +30,7 @@ pub(in crate::transfer) struct TableOptions<'a> {
     pub(in crate::transfer) add_columns: bool,
     pub(in crate::transfer) cascade: bool,
     pub(in crate::transfer) allow_rounding: bool,
+    pub(in crate::transfer) strict: bool,
 }
 
 /// A column of the dataset.
@@ -39,6 +40,8 @@ pub(super) struct ExportColumn<'a> {
     pub(super) r#type: ColumnType,
     pub(super) is_key: bool,
     has_values: bool,
+    /// True for a prediction of the classes `true` and `false`, which a dataset holds as text.
+    pub(super) has_boolean_labels: bool,
     /// The value of all rows, if the column belongs to the partition.
     pub(super) partition: Option<SqlValue<'a>>,
 }
@@ -109,6 +112,9 @@ fn export_columns<'a>(
             )));
         }
     }
+    let mut classes: Vec<&str> =
+        dataset.columns.iter().filter_map(|column| column.name.strip_prefix("probability_")).collect();
+    classes.sort_unstable();
     let mut columns = Vec::new();
     for column in &dataset.columns {
         let name = column.name.as_str();
@@ -129,6 +135,9 @@ fn export_columns<'a>(
             r#type: column.r#type,
             is_key,
             has_values: column.nulls < dataset.rows,
+            has_boolean_labels: name == "prediction"
+                && column.r#type == ColumnType::Text
+                && classes == ["false", "true"],
             partition,
         });
     }

@@ -11,7 +11,7 @@ use dml_core::Truncated;
 use super::{
     column::{Rounding, Storage, TableColumn},
     decimal::Decimal,
-    export::TableExport,
+    export::{ExportColumn, TableExport},
     value::SqlValue,
 };
 use crate::{connection::Dialect, step::StepError, transfer::download::DatasetRows};
@@ -69,7 +69,7 @@ impl<'a> CheckedRows<'a> {
         let mut partition = Vec::new();
         for (column, target) in self.export.columns.iter().zip(&self.targets) {
             let Some(value) = column.partition else { continue };
-            let value = self.adapt(value, target);
+            let value = self.adapt(value, column, target);
             // A rounded value would select another partition.
             let invalid =
                 |why: String| StepError::permanent(format!("the partition '{}': {why}", column.name));
@@ -124,14 +124,28 @@ impl<'a> CheckedRows<'a> {
             for ((array, column), target) in
                 batch.columns().iter().zip(&self.export.columns).zip(&self.targets)
             {
-                values.push((self.adapt(SqlValue::of(array, column.r#type, row), target), &target.storage));
+                values.push((
+                    self.adapt(SqlValue::of(array, column.r#type, row), column, target),
+                    &target.storage,
+                ));
             }
         }
         values
     }
 
     /// Replaces a boolean for MySQL, where it is 0 or 1 unless a column has the labels `true` and `false`.
-    fn adapt<'v>(&self, value: SqlValue<'v>, target: &TableColumn) -> SqlValue<'v> {
+    fn adapt<'v>(
+        &self,
+        value: SqlValue<'v>,
+        column: &ExportColumn<'_>,
+        target: &TableColumn,
+    ) -> SqlValue<'v> {
+        if column.has_boolean_labels
+            && matches!(target.storage, Storage::Fixed { .. })
+            && let SqlValue::Text(label @ ("true" | "false")) = value
+        {
+            return SqlValue::Integer((label == "true").into());
+        }
         let (SqlValue::Boolean(flag), Dialect::Mysql) = (value, self.export.source.database.dialect) else {
             return value;
         };
@@ -164,7 +178,13 @@ impl<'a> CheckedRows<'a> {
                 (false, false) => Rounding::Fractions,
                 (false, true) => Rounding::Any,
             };
-            if target.check(self.adapt(value, target), rounding).map_err(|why| invalid(&why))? {
+            if target.check(self.adapt(value, column, target), rounding).map_err(|why| invalid(&why))? {
+                if self.export.options.strict {
+                    return Err(invalid(&format!(
+                        "strict forbids rounding '{}': widen the column, or round it in a sql step",
+                        Truncated(&value.text())
+                    )));
+                }
                 *self.rounded.entry(position).or_default() += 1;
             }
             if column.is_key {

@@ -339,6 +339,7 @@ fn sql_type(column: &ExportColumn<'_>) -> &'static str {
         ColumnType::Integer => "BIGINT",
         ColumnType::Float => "DOUBLE",
         ColumnType::Boolean => "BOOLEAN",
+        ColumnType::Text if column.has_boolean_labels => "BOOLEAN",
         ColumnType::Text if column.is_key => "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
         ColumnType::Text => "MEDIUMTEXT CHARACTER SET utf8mb4",
         ColumnType::Date => "DATE",

@@ -282,6 +282,7 @@ fn sql_type(column: &ExportColumn<'_>) -> &'static str {
         ColumnType::Integer => "bigint",
         ColumnType::Float => "double precision",
         ColumnType::Boolean => "boolean",
+        ColumnType::Text if column.has_boolean_labels => "boolean",
         ColumnType::Text => "text",
         ColumnType::Date => "date",
         ColumnType::DateTime => "timestamptz",
