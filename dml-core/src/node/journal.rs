@@ -31,7 +31,7 @@ const MIN_UNITS_FOR_PATCHES: u32 = 16;
 /// The number of records that are loaded between two attempts to archive them.
 const ARCHIVE_INTERVAL: usize = 256;
 
-/// The persisted records of a node, as input for [`Node::load`](super::Node::load).
+/// The persisted records of a node, as input for [`Node::from_stored`](super::Node::from_stored).
 ///
 /// Any order is correct. In the order of their creation, only a few finished trainings are uncompressed at a time.
 #[doc(hidden)]

@@ -190,12 +190,12 @@ impl Node {
     pub fn new(settings: Settings, me: Member, records: impl IntoIterator<Item = (Digest, Record)>) -> Self {
         let mut stored = StoredRecords::default();
         records.into_iter().for_each(|(key, record)| stored.add(key, record));
-        Self::load(settings, me, stored)
+        Self::from_stored(settings, me, stored)
     }
 
     /// Like [`Self::new`], for a runtime that receives its records one at a time.
     #[doc(hidden)]
-    pub fn load(settings: Settings, me: Member, records: StoredRecords) -> Self {
+    pub fn from_stored(settings: Settings, me: Member, records: StoredRecords) -> Self {
         // Give each node and incarnation its own range of lease epochs and versions. Collisions are rare and
         // harmless.
         let first = (rng::mix(me.id.number()) << 48) | (u64::from(me.generation & 0xffff) << 32);

@@ -89,7 +89,7 @@ impl AuditOutcome {
     #[doc(hidden)]
     pub fn of_status(status: u16) -> Self {
         match status {
-            ..400 => Self::Succeeded,
+            ..=399 => Self::Succeeded,
             401 | 403 => Self::Refused,
             _ if status < 500 || status == 507 => Self::Failed,
             _ => Self::Unknown,
