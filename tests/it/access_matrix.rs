@@ -239,7 +239,7 @@ impl Matrix {
             // A conflict, such as with a resource that is in use, comes after the lookup.
             let names_resource = variants[0].contains('<');
             let is_served = |response: &Response| match response.status {
-                ..400 | 409 => true,
+                ..=399 | 409 => true,
                 401 | 403 => false,
                 _ => !names_resource,
             };
