@@ -55,6 +55,8 @@ impl fmt::Display for FeatureLevel {
 pub enum Feature {
     /// Trainings and studies with recipe 2.
     Recipe2,
+    /// Trainings and studies with recipe 3.
+    Recipe3,
     /// Tables in a bucket.
     ObjectStorage,
     /// Descriptions and tags of resources.
@@ -105,6 +107,7 @@ impl Feature {
         match self {
             Self::Recipe2 | Self::ObjectStorage | Self::Annotations | Self::Segments => FeatureLevel(2),
             Self::Restore
+            | Self::Recipe3
             | Self::InputFormats
             | Self::StrictInputs
             | Self::StoredNotes
@@ -130,6 +133,7 @@ impl fmt::Display for Feature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Recipe2 => "recipe 2 and its options",
+            Self::Recipe3 => "recipe 3 and its options",
             Self::ObjectStorage => "tables in an object store",
             Self::Annotations => "descriptions and tags",
             Self::Restore => "restores from snapshots",

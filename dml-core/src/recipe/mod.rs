@@ -19,7 +19,7 @@ pub use stage::{Candidate, Stage};
 pub use crate::stored::{PREFIX, UnknownRecipe};
 
 /// The recipe version of new trainings.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
 /// The algorithm name of the weighted ensemble, which is the last model of a training with [`Effort::Best`].
 pub const ENSEMBLE: &str = "ensemble";
@@ -74,9 +74,11 @@ pub enum Threshold {
 }
 
 /// The options of a training that apply to all its models.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Recipe {
+    /// The version, from 2 to [`VERSION`].
+    pub version: u32,
     /// The amount of model selection.
     pub effort: Effort,
     /// The column of sample weights.
@@ -94,10 +96,35 @@ pub struct Recipe {
     pub formats: Option<String>,
 }
 
+impl Default for Recipe {
+    fn default() -> Self {
+        Self::new(Effort::Fast)
+    }
+}
+
 impl Recipe {
-    /// Creates a recipe without other options.
+    /// Creates a recipe of version 2 without other options.
     pub fn new(effort: Effort) -> Self {
-        Self { effort, ..Self::default() }
+        Self {
+            version: 2,
+            effort,
+            weight: None,
+            time: None,
+            positive: None,
+            threshold: None,
+            is_nested: false,
+            formats: None,
+        }
+    }
+
+    /// Creates a recipe of the current [`VERSION`] without other options.
+    pub fn current(effort: Effort) -> Self {
+        Self { version: VERSION, ..Self::new(effort) }
+    }
+
+    /// Returns `true` for version 3 or later.
+    pub fn is_v3(&self) -> bool {
+        self.version >= 3
     }
 
     /// Returns `true` if the final models depend on the results of validation.

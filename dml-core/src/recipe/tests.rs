@@ -82,6 +82,7 @@ fn a_recipe_round_trips_through_hyperparameters() {
     let own = Params([("alpha".into(), Value::Float(1.0))].into());
     assert_eq!(Recipe::from_params(&own), None);
     let full = Recipe {
+        version: VERSION,
         effort: Effort::Best,
         weight: Some("w".into()),
         time: Some("day".into()),

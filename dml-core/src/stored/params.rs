@@ -43,6 +43,7 @@ impl Recipe {
             Value::Bool(_) | Value::Int(_) | Value::Float(_) => Threshold::Fixed(params.float(THRESHOLD_KEY)),
         });
         Some(Self {
+            version: params.int(VERSION_KEY).clamp(2, VERSION.into()) as u32,
             effort: Effort::from_name(params.text(EFFORT_KEY)).unwrap_or_default(),
             weight: text(WEIGHT_KEY),
             time: text(TIME_KEY),
@@ -60,7 +61,7 @@ impl Recipe {
             Threshold::Tuned(metric) => Value::Text(metric),
         });
         let options = [
-            (VERSION_KEY, Some(Value::Int(VERSION.into()))),
+            (VERSION_KEY, Some(Value::Int(self.version.into()))),
             (EFFORT_KEY, (self.effort != Effort::Fast).then(|| Value::Text(self.effort.name().into()))),
             (WEIGHT_KEY, self.weight.clone().map(Value::Text)),
             (TIME_KEY, self.time.clone().map(Value::Text)),
@@ -94,7 +95,7 @@ impl Stage {
         let stage = Self::from_params(params);
         match params.0.get(VERSION_KEY) {
             None => Ok(stage),
-            Some(Value::Int(2)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
+            Some(Value::Int(2 | 3)) if stage.is_some() || !params.0.contains_key(STAGE_KEY) => Ok(stage),
             Some(_) => Err(UnknownRecipe),
         }
     }
@@ -117,8 +118,14 @@ impl Params {
             Some(Value::Int(2)) if Stage::decode(self).is_ok() => {
                 self.formats().map_or(Feature::Recipe2, |_| Feature::InputFormats).level()
             }
+            Some(Value::Int(3)) if Stage::decode(self).is_ok() => Feature::Recipe3.level(),
             Some(_) => FeatureLevel::new(FeatureLevel::CURRENT.number() + 1),
         }
+    }
+
+    /// Returns `true` if these hyperparameters hold a recipe of version 3 or later.
+    pub fn is_v3(&self) -> bool {
+        self.int(VERSION_KEY) >= 3
     }
 
     /// Returns the algorithm's own hyperparameters, without the [`Recipe`].
