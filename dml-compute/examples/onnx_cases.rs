@@ -205,6 +205,14 @@ impl<'a> Fixture<'a> {
                     &out.join(format!("{prefix}-{objective}")),
                 )?;
             }
+            for objective in ["squared_error", "squared_log_error"] {
+                let params = [
+                    ("objective".into(), Value::Text(objective.into())),
+                    ("linear_trend".into(), Value::Bool(true)),
+                ];
+                let model = self.fit("gradient_boosting", &Params(params.into()))?;
+                self.write(&model, &out.join(format!("{prefix}-trend-{objective}")))?;
+            }
             return Ok(());
         }
         let linear = self.fit("logistic", &Params::default())?;

@@ -41,8 +41,8 @@ pub(crate) struct FitArgs {
     /// Rank models by this metric [default: log_loss or rmse]
     ///
     /// For classification: log_loss, accuracy, balanced_accuracy, macro_f1, precision, recall, mcc, brier, roc_auc,
-    /// average_precision and, with two classes, f1. For regression: rmse, mae or r2. Classifiers that --model names
-    /// are ranked by accuracy at effort fast, unless --threshold is given.
+    /// average_precision and, with two classes, f1. For regression: rmse, mae, r2, mape or rmsle. The metric also
+    /// chooses the boosting objective and the decision threshold, unless they are given.
     ///
     /// Classifiers named by --model default to accuracy, unless there is a threshold or an effort above fast. If all
     /// models have the same boosting objective, its loss is the default.
@@ -74,9 +74,9 @@ pub(crate) struct FitArgs {
     /// The class that precision, recall and the threshold refer to [default: 1, true, yes, or the rarer class]
     #[arg(long, value_name = "CLASS", allow_negative_numbers = true, help_heading = TWO_CLASSES)]
     positive: Option<String>,
-    /// Use this version of the training procedure [default: 2]
+    /// Use this version of the training procedure [default: 3]
     ///
-    /// Version 1 reproduces the results of DML 0.1.0.
+    /// Version 1 reproduces the results of DML 0.1.0, and version 2 those of 0.2.0.
     #[arg(long, value_name = "N")]
     recipe: Option<u32>,
     /// Set the random seed [default: 0]

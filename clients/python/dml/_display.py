@@ -17,7 +17,7 @@ MAX_ROWS = 60
 
 MAX_CELL_CHARS = 200
 
-LEADERBOARD_METRICS = ("log_loss", "roc_auc", "accuracy", "f1", "rmse", "mae", "r2")
+LEADERBOARD_METRICS = ("log_loss", "roc_auc", "accuracy", "f1", "mape", "rmsle", "rmse", "mae", "r2")
 
 T = TypeVar("T")
 

@@ -29,6 +29,8 @@ pub enum Scale {
     LogOdds,
     /// The score of a class before the softmax: its log-probability, up to a term that all classes share.
     Logit,
+    /// The natural logarithm of 1 plus the predicted value.
+    Log1pValue,
 }
 
 impl Scale {
@@ -37,6 +39,7 @@ impl Scale {
         match self {
             Self::Value => "value",
             Self::LogValue => "log_value",
+            Self::Log1pValue => "log1p_value",
             Self::Probability => "probability",
             Self::LogOdds => "log_odds",
             Self::Logit => "logit",
@@ -46,7 +49,7 @@ impl Scale {
     /// Returns `true` if a model with this many raw scores and classes can have this scale.
     pub(crate) fn fits(self, scores: usize, classes: usize) -> bool {
         match self {
-            Self::Value | Self::LogValue => scores == 1 && classes == 0,
+            Self::Value | Self::LogValue | Self::Log1pValue => scores == 1 && classes == 0,
             Self::LogOdds => scores == 1 && classes == 2,
             Self::Probability | Self::Logit => scores == classes && classes > 0,
         }

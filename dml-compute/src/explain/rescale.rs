@@ -33,10 +33,11 @@ impl LinearOutput {
         let base = explainer.base();
         match explainer.scale() {
             Scale::Value | Scale::Probability => Self::raw(explainer, class),
-            Scale::LogValue => {
+            scale @ (Scale::LogValue | Scale::Log1pValue) => {
                 let score = explainer.raw_scores(row)[0];
                 let slope = logarithmic_mean(libm::exp(score.max(base[0])), score - base[0]);
-                Self { base: libm::exp(base[0]), coefficients: vec![slope] }
+                let shift = f64::from(scale == Scale::Log1pValue);
+                Self { base: libm::exp(base[0]) - shift, coefficients: vec![slope] }
             }
             Scale::LogOdds => {
                 // The first class has a constant score of 0.
@@ -99,6 +100,8 @@ mod tests {
             let value = libm::exp(0.5 + change);
             let found = reconstructed(Scale::LogValue, &[0.5], &[change], 0);
             assert!((found - value).abs() < 1e-12 * value.max(1.0), "{change}");
+            let found = reconstructed(Scale::Log1pValue, &[0.5], &[change], 0);
+            assert!((found + 1.0 - value).abs() < 1e-12 * value.max(1.0), "{change}");
 
             let p = 1.0 / (1.0 + libm::exp(-0.5 - change));
             assert!((reconstructed(Scale::LogOdds, &[0.5], &[change], 1) - p).abs() < 1e-12);

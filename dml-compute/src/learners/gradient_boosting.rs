@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use super::trees::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
-    binned_tree::training_scores,
+    binned_tree::{add_trees, training_scores},
     boost::{Booster, BoosterOutput},
     boosting_stats::BoostingStats,
     distributed::max_requested_nodes,
@@ -290,7 +290,10 @@ fn can_be_sharded(params: &Params, shape: &Shape) -> bool {
         .saturating_mul(trees_per_iteration(shape))
         .saturating_mul(bins);
     let is_small = shape.classes <= classes && max_leaves <= leaves && requested_bins <= MAX_REQUESTED_BINS;
-    is_small && !ObjectiveKind::from_params(params).renews_leaves()
+    let needs_all_rows = ObjectiveKind::from_params(params).renews_leaves()
+        || params.bool("linear_trend")
+        || params.float("random_strength") > 0.0;
+    is_small && !needs_all_rows
 }
 
 /// Returns the bins of every feature. All workers get the same bins, because they share the row sample.
@@ -322,9 +325,12 @@ fn run_iterations(
     let key = scores_key(fit, &state.ensemble)?;
     let scores = match take_cached::<Vec<f64>>(fit, key) {
         Some(scores) if scores.len() == table.rows() * objective.outputs => scores,
-        _ => training_scores(&state.ensemble, bins, &table, &Interrupt::new(fit.rows))?,
+        _ => recompute_scores(fit, &state.ensemble, bins, &table)?,
     };
-    let bounds = state.bounds.clone();
+    // The initial bounds hold only for a constant raw score.
+    let starts_from_trend = state.ensemble.trend().is_some() && state.ensemble.trees().is_empty();
+    let bounds =
+        if starts_from_trend { objective.bounds_at(&table.y, &scores) } else { state.bounds.clone() };
     let losses = state.losses.clone();
     let mut booster = Booster::new(fit, bins, &table, objective, bounds, scores, losses)?;
     let first_iteration =
@@ -345,6 +351,21 @@ fn run_iterations(
     Ok(BoostedTrees { trees, losses, bounds, stopped })
 }
 
+/// Returns the raw scores of all training rows, summed in the order of an uninterrupted fit.
+fn recompute_scores(
+    fit: &Fit,
+    ensemble: &TreeEnsemble,
+    bins: &Bins,
+    table: &BinnedTable,
+) -> Result<Vec<f64>, WorkError> {
+    let interrupt = Interrupt::new(fit.rows);
+    let Some(trend) = ensemble.trend() else { return training_scores(ensemble, bins, table, &interrupt) };
+    let mut scores = vec![ensemble.base()[0]; table.rows()];
+    trend.add_to_scores(fit.rows, &mut scores)?;
+    add_trees(&mut scores, ensemble, 0, bins, table, &interrupt)?;
+    Ok(scores)
+}
+
 /// Returns the state after an unsharded round.
 fn append_trees(state: BoostingState, boosted: BoostedTrees) -> Result<BoostingState, WorkError> {
     let BoostedTrees { trees, losses, bounds, .. } = boosted;
@@ -353,7 +374,7 @@ fn append_trees(state: BoostingState, boosted: BoostedTrees) -> Result<BoostingS
 
 /// Returns the cache key of the raw scores, which depend only on the ensemble and the binned rows.
 fn scores_key(fit: &Fit, ensemble: &TreeEnsemble) -> Result<Digest, WorkError> {
-    let without_trees = Digest::of_value(&("scores", bins_key(fit), ensemble.base()));
+    let without_trees = Digest::of_value(&("scores", bins_key(fit), ensemble.base(), ensemble.trend()));
     extend_key(fit, without_trees, ensemble.trees())
 }
 

@@ -74,6 +74,11 @@ pub trait LeastSquares: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// See [`Learner::optional_params`].
+    fn optional_hyperparameters(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// Solves for the model, given the statistics and validated hyperparameters.
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError>;
 
@@ -114,6 +119,10 @@ impl<L: LeastSquares> Learner for L {
 
     fn default_space(&self) -> Vec<(&'static str, SearchDomain)> {
         self.search_space()
+    }
+
+    fn optional_params(&self) -> &'static [&'static str] {
+        self.optional_hyperparameters()
     }
 
     fn supports_weights(&self) -> bool {
@@ -440,6 +449,19 @@ impl GramStats {
         let weights = solver.point().to_vec();
         let finite = weights.iter().all(|w| w.is_finite());
         finite.then(|| self.model_for(0, weights)).ok_or_else(no_solution)
+    }
+
+    /// Returns `sigma * sqrt(2 ln(columns) / rows)`, where `sigma` is the root mean squared error of a model with these
+    /// leading weights. An L1 penalty of that size keeps features without an effect out of the model.
+    pub(super) fn noise_penalty(&self, weights: &[f64]) -> f64 {
+        let width = self.width();
+        let active = Vec::from_iter(weights.iter().copied().enumerate().filter(|(_, weight)| *weight != 0.0));
+        let mut errors = self.products.at(width, width);
+        for &(i, weight) in &active {
+            let fitted: f64 = active.iter().map(|&(j, other)| other * self.products.at(i, j)).sum();
+            errors += weight * (fitted - 2.0 * self.products.at(i, width));
+        }
+        (errors.max(0.0) / self.weight * 2.0 * libm::log(width.max(2) as f64) / self.rows as f64).sqrt()
     }
 
     /// Returns the cross-products of the features with a target (X'y).

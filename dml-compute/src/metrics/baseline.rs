@@ -12,7 +12,7 @@ use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
 use super::{PartTally, Report, Scoring, Weight, objective::ObjectiveLoss};
-use crate::learner::Scores;
+use crate::{learner::Scores, learners::trees::regression_loss::weighted_quantile};
 
 /// Base-2 logarithm of the buckets per doubling of the distance from the center.
 const BUCKET_BITS: u32 = 7;
@@ -56,6 +56,14 @@ impl TargetHistogram {
             return Some(Scores::Probabilities(Array2::from_shape_fn((1, scoring.classes), share)));
         }
         let value = match scoring.objective.and_then(ObjectiveLoss::best_quantile) {
+            None if scoring.objective == Some(ObjectiveLoss::SquaredLog) => {
+                let logs = self.targets(scoring.task).map(|(y, weight)| libm::log1p(y) * weight.sum as f64);
+                libm::expm1(logs.sum::<f64>() / total)
+            }
+            None if scoring.objective == Some(ObjectiveLoss::Percentage) => {
+                let targets = self.targets(scoring.task).map(|(y, weight)| (y, weight.sum as f64 / y.abs()));
+                weighted_quantile(&mut Vec::from_iter(targets), 0.5)?
+            }
             None => self.0.values().map(|(_, sum)| sum).sum::<f64>() / total,
             Some(quantile) => {
                 let mut below = 0;
@@ -90,10 +98,15 @@ impl BaselineTally {
         if !truth.is_finite() {
             return;
         }
+        // Relative errors need narrow buckets near 0.
+        let is_relative = scoring.objective.is_some_and(ObjectiveLoss::is_relative);
+        let center = if is_relative { 0.0 } else { center };
         let bucket = match scoring.task {
             Task::Classification => truth as i32,
             Task::Regression
-                if is_test || scoring.objective.and_then(ObjectiveLoss::best_quantile).is_some() =>
+                if is_test
+                    || is_relative
+                    || scoring.objective.and_then(ObjectiveLoss::best_quantile).is_some() =>
             {
                 let distance = ((truth - center).abs().to_bits() >> (52 - BUCKET_BITS)) as i32;
                 if truth < center { -distance } else { distance }

@@ -27,12 +27,14 @@ pub fn ranking_metrics<'a>(
             names
         }
         Task::Regression => {
-            let mut losses = models.into_iter().map(ObjectiveLoss::from_params);
+            let mut losses = models.into_iter().map(ObjectiveLoss::from_objective);
             let shared = losses.next().flatten().filter(|first| losses.all(|loss| loss == Some(*first)));
             let shared = shared.map(ObjectiveLoss::metric);
             shared
                 .into_iter()
-                .chain(["rmse", "mae", "r2"].into_iter().filter(|name| Some(*name) != shared))
+                .chain(
+                    ["rmse", "mae", "r2", "mape", "rmsle"].into_iter().filter(|name| Some(*name) != shared),
+                )
                 .collect()
         }
     }
@@ -45,7 +47,7 @@ pub fn report_columns(report: &Report) -> Vec<(&'static str, &'static str)> {
     let names = match report.task() {
         None => Vec::new(),
         Some(Task::Regression) => {
-            let losses = OBJECTIVE_METRICS.into_iter().filter(has);
+            let losses = OBJECTIVE_METRICS.into_iter().chain(["mape", "rmsle"]).filter(has);
             losses.chain(["rmse", "mae", "r2"]).collect()
         }
         Some(task @ Task::Classification) if !has(&"mcc") => return leaderboard_columns(task).to_vec(),
@@ -69,10 +71,12 @@ pub fn heading(metric: &str) -> &str {
         "log_loss" => "log loss",
         "macro_f1" => "macro F1",
         "mae" => "MAE",
+        "mape" => "MAPE",
         "mcc" => "MCC",
         "poisson_deviance" | "tweedie_deviance" => "deviance",
         "r2" => "R²",
         "rmse" => "RMSE",
+        "rmsle" => "RMSLE",
         "roc_auc" => "ROC AUC",
         _ => metric,
     }

@@ -26,6 +26,7 @@ mod regression;
 mod report;
 mod sample;
 mod scoring;
+mod selection_loss;
 mod threshold;
 mod warnings;
 mod weights;
@@ -54,6 +55,7 @@ pub use report::{
 };
 pub use sample::PredictionSample;
 pub(crate) use scoring::{Scoring, ValidationSummary};
+pub(crate) use selection_loss::SelectionLoss;
 pub use threshold::{DecisionThreshold, THRESHOLD_METRICS};
 pub(crate) use threshold::{decide, positive_class};
 pub use warnings::{baseline_warning, leakage_warning};

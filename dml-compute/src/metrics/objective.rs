@@ -1,6 +1,6 @@
 //! The losses of regression objectives, defined as in scikit-learn.
 
-use dml_core::Params;
+use dml_core::{Params, Recipe};
 
 /// Lower clipping bound for predictions in a deviance, which is infinite at 0.
 const MIN_MEAN: f64 = 1e-15;
@@ -12,15 +12,31 @@ pub(crate) enum ObjectiveLoss {
     Pinball { quantile: f64 },
     Poisson,
     Tweedie { power: f64 },
+    Percentage,
+    SquaredLog,
 }
 
 impl ObjectiveLoss {
-    /// Returns the loss that the hyperparameter `objective` names.
+    /// Returns the loss that a model reports: that of its recipe's metric, or of its objective.
     pub(crate) fn from_params(params: &Params) -> Option<Self> {
+        let requested = Recipe::from_params(params).and_then(|recipe| Self::from_metric(&recipe.metric?));
+        // Every model reports the MAE, so it need not displace the loss of the objective.
+        requested.filter(|loss| loss.is_relative()).or(Self::from_objective(params)).or(requested)
+    }
+
+    /// Returns the loss of a metric that any regression model can be trained for.
+    pub(super) fn from_metric(metric: &str) -> Option<Self> {
+        [Self::Absolute, Self::Percentage, Self::SquaredLog].into_iter().find(|loss| loss.metric() == metric)
+    }
+
+    /// Returns the loss that the hyperparameter `objective` names.
+    pub(super) fn from_objective(params: &Params) -> Option<Self> {
         let number =
             |name, default| Some(params.float(name)).filter(|value| !value.is_nan()).unwrap_or(default);
         match params.text("objective") {
-            "absolute_error" => Some(Self::Absolute),
+            "absolute_error" | "l1" | "mae" => Some(Self::Absolute),
+            "absolute_percentage_error" => Some(Self::Percentage),
+            "squared_log_error" => Some(Self::SquaredLog),
             "quantile" => Some(Self::Pinball { quantile: number("alpha", 0.9) }),
             "poisson" => Some(Self::Poisson),
             "tweedie" => Some(Self::Tweedie { power: number("tweedie_variance_power", 1.5) }),
@@ -28,30 +44,48 @@ impl ObjectiveLoss {
         }
     }
 
-    /// Returns the name of the metric that is the mean of this loss.
+    /// Returns `true` if the loss depends on the ratio of prediction and target.
+    pub(super) fn is_relative(self) -> bool {
+        matches!(self, Self::Percentage | Self::SquaredLog)
+    }
+
+    /// Converts the mean loss of some rows to their metric.
+    pub(super) fn to_metric(self, mean: f64) -> f64 {
+        if self == Self::SquaredLog { mean.sqrt() } else { mean }
+    }
+
+    /// Returns the name of the metric that [`Self::to_metric`] computes.
     pub(crate) fn metric(self) -> &'static str {
         match self {
             Self::Absolute => "mae",
+            Self::Percentage => "mape",
+            Self::SquaredLog => "rmsle",
             Self::Pinball { .. } => "pinball",
             Self::Poisson => "poisson_deviance",
             Self::Tweedie { .. } => "tweedie_deviance",
         }
     }
 
-    /// Returns the quantile of the targets that minimizes the loss, or `None` if their mean does.
+    /// Returns the quantile of the targets that minimizes the loss, or `None` if no fixed quantile does.
     pub(super) fn best_quantile(self) -> Option<f64> {
         match self {
             Self::Absolute => Some(0.5),
             Self::Pinball { quantile } => Some(quantile),
-            Self::Poisson | Self::Tweedie { .. } => None,
+            Self::Poisson | Self::Tweedie { .. } | Self::Percentage | Self::SquaredLog => None,
         }
     }
 
-    /// Returns the loss of one row. A deviance is NaN for a negative target.
+    /// Returns the loss of one row. It is not finite for a target outside the domain of the loss.
     pub(crate) fn of(self, prediction: f64, truth: f64) -> f64 {
         let error = truth - prediction;
         match self {
             Self::Absolute => error.abs(),
+            Self::Percentage => (error / truth).abs(),
+            Self::SquaredLog if truth < 0.0 => f64::NAN,
+            Self::SquaredLog => {
+                let error = libm::log1p(truth) - libm::log1p(prediction.clamp(0.0, f64::INFINITY));
+                error * error
+            }
             Self::Pinball { quantile } => error * if error >= 0.0 { quantile } else { quantile - 1.0 },
             Self::Poisson => deviance(1.0, prediction, truth),
             Self::Tweedie { power } => deviance(power, prediction, truth),

@@ -129,8 +129,10 @@ impl ValueStatistics {
         let mut metrics = self.errors.weighted_metrics(self.weight);
         if let Some(objective) = objective.filter(|objective| *objective != ObjectiveLoss::Absolute) {
             let (loss, variance) = self.objective.estimate(self.weight);
-            metrics.set(objective.metric(), loss);
-            metrics.set_interval(objective.metric(), interval::normal(objective.metric(), loss, variance));
+            let name = objective.metric();
+            let bounds = interval::normal(name, loss, variance);
+            metrics.set(name, objective.to_metric(loss));
+            metrics.set_interval(name, bounds.map(|bounds| bounds.map(|bound| objective.to_metric(bound))));
         }
         metrics
     }

@@ -55,7 +55,15 @@ pub fn compare(metric: &str, a: f64, b: f64) -> Ordering {
 pub(super) fn is_loss(metric: &str) -> bool {
     matches!(
         metric,
-        "rmse" | "mae" | "log_loss" | "brier" | "pinball" | "poisson_deviance" | "tweedie_deviance"
+        "rmse"
+            | "mae"
+            | "mape"
+            | "rmsle"
+            | "log_loss"
+            | "brier"
+            | "pinball"
+            | "poisson_deviance"
+            | "tweedie_deviance"
     )
 }
 

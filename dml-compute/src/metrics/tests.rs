@@ -183,7 +183,7 @@ fn regression_metrics_match_scikit_learn() {
         assert_eq!(ranking_metrics(Task::Regression, 0, [&params, &params])[0], metric);
         assert_eq!(
             ranking_metrics(Task::Regression, 0, [&params, &Params::default()]),
-            ["rmse", "mae", "r2"]
+            ["rmse", "mae", "r2", "mape", "rmsle"]
         );
         assert!(report_columns(&report).iter().any(|(column, _)| *column == metric));
     }
@@ -356,4 +356,27 @@ fn leakage_needs_a_nearly_perfect_model_that_relies_on_one_feature() {
     assert_eq!(column("r2", 0.98, [0.0, 50.0]), None);
     assert_eq!(column("accuracy", 1.0, [0.3, 0.2]), None);
     assert_eq!(column("accuracy", 0.995, [0.0, 0.0]), None, "the model always predicts the common class");
+}
+
+#[test]
+fn relative_errors_and_their_baselines_match_their_definitions() {
+    let rows = |predicted: Vec<f64>, truth: &[f64]| Rows {
+        scores: Scores::Values(Array1::from_vec(predicted)),
+        truth: truth.to_vec(),
+        weights: None,
+    };
+    let truth = [3.0, 5.0, 7.0, 9000.0];
+    let rmsle = 2.0_f64.ln() * 1.25_f64.sqrt();
+    for (name, metric, expected) in
+        [("absolute_percentage_error", "mape", 0.8), ("squared_log_error", "rmsle", rmsle)]
+    {
+        let params = objective(name);
+        assert_metrics(&rows(vec![-3.0, 11.0, 7.0, 9000.0], &truth).report(&params), &[metric], &[expected]);
+        let of_constant =
+            |tenths: i32| rows(vec![f64::from(tenths) / 10.0; 4], &truth).report(&params).values[metric];
+        let best = (1..500).map(of_constant).fold(f64::INFINITY, f64::min);
+        let baseline = rows(vec![0.0; 8], &truth.repeat(2)).baseline(&params).values[metric];
+        assert!((baseline - best).abs() < 1e-4, "{metric}: {baseline} is not {best}");
+        assert_eq!(rows(vec![1.0; 2], &[0.0, -0.5]).report(&params).get(metric), None);
+    }
 }

@@ -16,9 +16,11 @@
 //! # Ok::<(), plan::PlanError>(())
 //! ```
 
+mod budget;
 mod error;
 mod leaderboard;
 mod local;
+mod metric;
 mod notes;
 mod options;
 mod planner;
@@ -43,7 +45,7 @@ pub use training_request::{
 pub mod internal {
     pub use super::{
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
-        notes::{dataset_notes, result_notes, warnings_first},
+        notes::{dataset_notes, race_note, result_notes, warnings_first},
         options::RequestedRecipe,
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,

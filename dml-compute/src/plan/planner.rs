@@ -15,7 +15,7 @@ use crate::{
     engine::{
         ProblemError, check_problem, default_task, max_folds, shape, suggested_task, with_group_column,
     },
-    learners::gradient_boosting,
+    learners::{gradient_boosting, trees::regression_loss::ObjectiveKind},
     metrics,
 };
 
@@ -88,6 +88,7 @@ impl Planner<'_> {
         if Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some()) {
             check_supports_weights(engine, kind, problem.task)?;
         }
+        check_recipe_supports(kind, params, params.0.keys())?;
         if kind == BOOSTING {
             gradient_boosting::check_dataset(params, self.dataset, problem)?;
         }
@@ -117,6 +118,36 @@ impl Planner<'_> {
 
 /// The algorithm that has a choice of objectives.
 pub(super) const BOOSTING: &str = "gradient_boosting";
+
+/// The algorithms and hyperparameters that need recipe 3, which keeps them from workers that would ignore them.
+const THIRD_RECIPE_PARAMS: &[(&str, &str)] = &[
+    (BOOSTING, "arithmetic_features"),
+    (BOOSTING, "category_crosses"),
+    (BOOSTING, "group_statistics"),
+    (BOOSTING, "integer_categories"),
+    (BOOSTING, "linear_trend"),
+    (BOOSTING, "one_hot_max_size"),
+    (BOOSTING, "random_strength"),
+    ("lasso", "alpha_scale"),
+];
+
+/// Rejects the objective in `params`, or one of the hyperparameters `names`, if it needs a later recipe.
+pub(super) fn check_recipe_supports<'a>(
+    kind: &str,
+    params: &Params,
+    mut names: impl Iterator<Item = &'a String>,
+) -> Result<(), PlanError> {
+    let objective = ObjectiveKind::from_params(params);
+    let option = match kind == BOOSTING && objective.is_relative() {
+        true => Some(format!("objective={}", objective.name())),
+        false => names.find(|name| THIRD_RECIPE_PARAMS.contains(&(kind, name.as_str()))).cloned(),
+    };
+    let Some(option) = option.filter(|_| !params.is_v3()) else { return Ok(()) };
+    Err(PlanError::new(
+        ErrorCode::BadRecipe,
+        format!("{option} needs recipe 3: remove it, or set recipe to 3"),
+    ))
+}
 
 /// Maximum total size of a training's records, in bytes. Db nodes keep them in memory and send them in one
 /// message.
@@ -168,7 +199,7 @@ pub fn needs_regression<'a>(
                 .iter()
                 .any(|algorithm| algorithm.name == name && !algorithm.tasks.contains(&Task::Classification))
     };
-    metric.is_some_and(|metric| metrics::ranking(Task::Regression, 0).contains(&metric))
+    metric.is_some_and(|metric| metrics::ranking_metrics(Task::Regression, 0, []).contains(&metric))
         || algorithms.any(only_regresses)
 }
 

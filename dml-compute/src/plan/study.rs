@@ -9,8 +9,9 @@ use dml_core::{
 
 use super::{
     NewSpace, PlanError, Range, SearchDomain, StudyRequest,
+    metric::MetricDefaults,
     options::{RecipeRequest, RequestedRecipe, reserved_name},
-    planner::{BOOSTING, Planner, check_size, needs_regression, resolve_task},
+    planner::{BOOSTING, Planner, check_recipe_supports, check_size, needs_regression, resolve_task},
 };
 use crate::{
     Domain, Engine, Shape,
@@ -92,11 +93,11 @@ impl StudyRequest {
         build_spec(engine, &Planner { dataset_id, dataset, task, target, options, validation }, self, recipe)
     }
 
-    /// Rejects the option `effort`, which applies only to trainings.
+    /// Rejects the options `effort` and `budget`, which apply only to trainings.
     #[doc(hidden)]
     pub fn check_effort(&self) -> Result<(), PlanError> {
-        if self.options.effort.is_some() {
-            let detail = "a study has no effort: remove it, and set the number of trials instead";
+        if self.options.effort.is_some() || self.options.budget.is_some() {
+            let detail = "a study has no effort or budget: remove it, and set the number of trials instead";
             return Err(PlanError::new(ErrorCode::BadRecipe, detail));
         }
         Ok(())
@@ -173,7 +174,11 @@ fn build_spec(
         models => models.to_vec(),
     };
     let shape = shape(dataset, &base.problem);
+    let named = Vec::from_iter(requested_spaces.iter().flat_map(objectives));
+    let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named, true)?;
     for space in &mut requested_spaces {
+        let searched = Vec::from_iter(space.space.keys());
+        space.params = defaults.apply(engine, &space.kind, space.params.clone(), &searched);
         space.params = recipe
             .as_ref()
             .map_or_else(|| space.params.hyperparameters(), |recipe| recipe.apply(&space.params));
@@ -191,6 +196,7 @@ fn build_spec(
     }
     let mut variants = Vec::new();
     for space in &requested_spaces {
+        check_recipe_supports(&space.kind, &space.params, space.space.keys())?;
         for params in objectives(space) {
             let params = engine.registry().check(&space.kind, task, &params)?;
             planner.check_model(engine, &base.problem, &space.kind, &params)?;

@@ -2,11 +2,15 @@
 
 use dml_core::{
     Dataset, Digest, Effort, EnsembleSpec, ErrorCode, Method, ModelSpec, Params, Plan, Recipe, TrainingSpec,
-    Validation, job::LearningProblem, recipe::ENSEMBLE, training::MAX_MODELS,
+    Validation,
+    job::LearningProblem,
+    recipe::{ENSEMBLE, Race},
+    training::MAX_MODELS,
 };
 
 use super::{
     NewEnsemble, NewModel, PlanError, TrainingRequest,
+    metric::MetricDefaults,
     options::{RecipeRequest, RequestedRecipe},
     planner::{DEFAULT_HOLDOUT, Planner, check_size, needs_regression, resolve_task},
 };
@@ -86,18 +90,30 @@ fn build_spec(
     if let Some(recipe) = recipe.filter(|_| new.ensemble.is_some()) {
         check_ensemble_recipe(recipe)?;
     }
-    let (base, recipe) =
+    let budget = new.budget(recipe)?;
+    let (base, mut recipe) =
         planner.base_spec(engine, recipe, |recipe, shape| default_folds(recipe.effort, shape))?;
-    let recipe = recipe.as_ref();
     let task = base.problem.task;
     let shape = shape(planner.dataset, &base.problem);
     let named = named_models(&new.models)?;
     let is_portfolio = named.is_empty();
-    let requested =
-        if is_portfolio { portfolio(engine, recipe, planner.dataset, &base.problem) } else { named };
+    let named_params = Vec::from_iter(named.iter().map(|(_, params)| params.clone()));
+    let defaults = MetricDefaults::resolve(planner, recipe.as_mut(), &named_params, new.ensemble.is_none())?;
+    let (requested, race) = if is_portfolio {
+        portfolio(engine, recipe.as_ref(), budget, planner.dataset, &base.problem)
+    } else {
+        // Models that were copied from a race repeat it only together with its ensemble.
+        let lists_ensemble = named.len() < new.models.len();
+        (named, recipe.as_ref().and_then(|recipe| recipe.race).filter(|_| lists_ensemble))
+    };
+    if let Some(recipe) = &mut recipe {
+        recipe.race = race;
+    }
+    let recipe = recipe.as_ref();
     let is_bagging = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let mut models: Vec<ModelSpec> = Vec::new();
     for (kind, params) in requested {
+        let params = defaults.apply(engine, &kind, params, &[]);
         let params = match recipe {
             Some(recipe) => recipe.apply(&params),
             None => params,
@@ -123,8 +139,8 @@ fn build_spec(
         }
         None => planner.first_recipe_metric(shape.classes)?,
     };
-    if let Some(recipe) = recipe.filter(|recipe| recipe.effort == Effort::Best) {
-        check_bagging(base.validation, models.len())?;
+    if let Some(recipe) = recipe.filter(|recipe| recipe.has_ensemble()) {
+        check_bagging(recipe.effort, base.validation, models.len())?;
         let params = recipe.apply(&Params::default());
         models.push(ModelSpec { kind: ENSEMBLE.into(), params, plan: Plan::sequential(1) });
     }
@@ -136,7 +152,7 @@ fn build_spec(
 }
 
 /// Returns the algorithms that a request names with their own hyperparameters. A repeated request also lists the
-/// ensemble of effort `best`, which is left out.
+/// weighted ensemble, which is left out.
 fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, PlanError> {
     if models.len() > MAX_MODELS {
         let detail = format!(
@@ -147,34 +163,37 @@ fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, PlanError>
     }
     let is_ensemble = |model: &NewModel| {
         model.kind == ENSEMBLE
-            && Recipe::from_params(&model.params).is_some_and(|recipe| recipe.effort == Effort::Best)
+            && Recipe::from_params(&model.params).is_some_and(|recipe| recipe.has_ensemble())
     };
     let named = models.iter().filter(|model| !is_ensemble(model));
     Ok(named.map(|model| (model.kind.clone(), model.params.hyperparameters())).collect())
 }
 
-/// Returns the models of a request that names none.
+/// Returns the models of a request that names none, and the settings of their race.
 fn portfolio(
     engine: &Engine,
     recipe: Option<&Recipe>,
+    budget: f64,
     dataset: &Dataset,
     problem: &LearningProblem,
-) -> Vec<(String, Params)> {
+) -> (Vec<(String, Params)>, Option<Race>) {
     let Some(recipe) = recipe else {
         let defaults = engine.registry().defaults(problem.task).into_iter();
-        return defaults.map(|algorithm| (algorithm.name.into(), Params::default())).collect();
+        return (defaults.map(|algorithm| (algorithm.name.into(), Params::default())).collect(), None);
     };
-    engine.portfolio(recipe, dataset, problem)
+    engine.lineup(recipe, budget, dataset, problem)
 }
 
-fn check_bagging(validation: Validation, candidates: usize) -> Result<(), PlanError> {
+fn check_bagging(effort: Effort, validation: Validation, candidates: usize) -> Result<(), PlanError> {
     if candidates > MAX_CANDIDATES {
-        let detail =
-            format!("effort best combines at most {MAX_CANDIDATES} models, not {candidates}: list fewer");
+        let detail = format!(
+            "effort {} combines at most {MAX_CANDIDATES} models, not {candidates}: list fewer",
+            effort.name()
+        );
         return Err(PlanError::new(ErrorCode::TooManyModels, detail));
     }
     match validation {
-        Validation::Folds(folds) if folds > MAX_BAGGED_FOLDS => {
+        Validation::Folds(folds) if effort == Effort::Best && folds > MAX_BAGGED_FOLDS => {
             let detail = format!("effort best bags at most {MAX_BAGGED_FOLDS} folds, not {folds}: use fewer");
             Err(PlanError::new(ErrorCode::BadFolds, detail))
         }

@@ -7,6 +7,7 @@
 //! reaches each job and each model file without a change to the record or file formats.
 
 pub(crate) mod graph;
+mod race;
 mod revision;
 mod stage;
 
@@ -14,6 +15,7 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
+pub use race::Race;
 pub use stage::{Candidate, Stage};
 
 pub use crate::stored::{PREFIX, UnknownRecipe};
@@ -21,7 +23,7 @@ pub use crate::stored::{PREFIX, UnknownRecipe};
 /// The recipe version of new trainings.
 pub const VERSION: u32 = 3;
 
-/// The algorithm name of the weighted ensemble, which is the last model of a training with [`Effort::Best`].
+/// The algorithm name of the weighted ensemble, which is the last model of a training that [has one](Recipe::has_ensemble).
 pub const ENSEMBLE: &str = "ensemble";
 
 /// The fraction of the rows that a study reserves for testing its best trials. See [`Recipe::is_nested`].
@@ -36,9 +38,9 @@ pub enum Effort {
     /// Fits and evaluates each model once. With a holdout, the models are not refitted.
     #[default]
     Fast,
-    /// Validates a small portfolio, and refits the winner on all rows.
+    /// Validates a small portfolio, and refits the winner, or the ensemble of a [`Race`], on all rows.
     Default,
-    /// Bags a wider portfolio, and combines it into a weighted ensemble.
+    /// Validates a wider portfolio, and combines it into a weighted ensemble.
     Best,
 }
 
@@ -81,6 +83,8 @@ pub struct Recipe {
     pub version: u32,
     /// The amount of model selection.
     pub effort: Effort,
+    /// The settings of the race, if cheap trials decide which models are trained at full strength.
+    pub race: Option<Race>,
     /// The column of sample weights.
     pub weight: Option<String>,
     /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
@@ -89,6 +93,8 @@ pub struct Recipe {
     pub positive: Option<String>,
     /// The decision threshold, or `None` to predict the most probable class.
     pub threshold: Option<Threshold>,
+    /// The regression metric that the models are trained for and report, if it is `mae`, `mape` or `rmsle`. From version 3.
+    pub metric: Option<String>,
     /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
     /// then evaluated on rows that did not select them.
     pub is_nested: bool,
@@ -108,10 +114,12 @@ impl Recipe {
         Self {
             version: 2,
             effort,
+            race: None,
             weight: None,
             time: None,
             positive: None,
             threshold: None,
+            metric: None,
             is_nested: false,
             formats: None,
         }
@@ -125,6 +133,11 @@ impl Recipe {
     /// Returns `true` for version 3 or later.
     pub fn is_v3(&self) -> bool {
         self.version >= 3
+    }
+
+    /// Returns `true` if the training ends in a weighted ensemble.
+    pub fn has_ensemble(&self) -> bool {
+        self.effort == Effort::Best || self.race.is_some()
     }
 
     /// Returns `true` if the final models depend on the results of validation.

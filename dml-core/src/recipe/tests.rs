@@ -24,7 +24,7 @@ fn training(recipe: &Recipe, validation: Validation) -> Training {
         features: vec!["x".into()],
         group: None,
     };
-    let kinds = ["tree", "forest"].into_iter().chain((recipe.effort == Effort::Best).then_some(ENSEMBLE));
+    let kinds = ["tree", "forest"].into_iter().chain(recipe.has_ensemble().then_some(ENSEMBLE));
     let model =
         |kind: &str| ModelSpec { kind: kind.into(), params: recipe.apply(&Params::default()), plan: PLAN };
     let models = kinds.map(model).collect();
@@ -83,11 +83,13 @@ fn a_recipe_round_trips_through_hyperparameters() {
     assert_eq!(Recipe::from_params(&own), None);
     let full = Recipe {
         version: VERSION,
+        race: Some(Race::new(2, 250)),
         effort: Effort::Best,
         weight: Some("w".into()),
         time: Some("day".into()),
         positive: Some("1".into()),
         threshold: Some(Threshold::Fixed(0.25)),
+        metric: Some("mape".into()),
         is_nested: true,
         formats: Some(r#"{"decimal":"comma"}"#.into()),
     };
@@ -136,7 +138,47 @@ fn the_ensemble_waits_for_a_model_whose_jobs_are_not_replicated_yet() {
     assert_eq!(missing.into_iter().map(|spec| spec.role).collect::<Vec<_>>(), ["evaluate/0"]);
 }
 
+fn race() -> Training {
+    training(
+        &Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(Effort::Default) },
+        Validation::Folds(2),
+    )
+}
+
+#[test]
+fn a_race_ends_whichever_job_fails() {
+    use State::{Failed, Succeeded};
+    for (failing, expected) in [
+        (&[][..], [Succeeded; 3]),
+        (&["fit/0/trial-1"], [Failed, Succeeded, Succeeded]),
+        (&["fit/1/0"], [Succeeded, Failed, Succeeded]),
+        (&["fit/0/trial-0", "fit/1/trial-1"], [Failed; 3]),
+        (&["prepare/1"], [Failed; 3]),
+        (&["select/finalists"], [Failed; 3]),
+    ] {
+        assert_eq!(states(&race(), &run(&race(), failing, &[])), expected, "{failing:?}");
+    }
+}
+
 proptest! {
+    #[test]
+    fn a_race_has_the_same_jobs_in_any_order_and_on_an_incomplete_replica(
+        choices in prop::collection::vec(0usize..50, 0..40),
+        absent in prop::collection::vec(any::<prop::sample::Index>(), 1..5),
+    ) {
+        let training = race();
+        let all = run(&training, &[], &[]);
+        let mut replica = run(&training, &[], &choices);
+        prop_assert_eq!(&replica, &all);
+        let ids: Vec<Digest> = all.keys().copied().collect();
+        for index in absent {
+            replica.remove(index.get(&ids));
+        }
+        for spec in reconcile(&training.spec, training.spec.id(), |id| replica.get(id)) {
+            prop_assert_eq!(&spec, &all[&spec.id()].spec);
+        }
+    }
+
     #[test]
     fn any_order_of_execution_gives_the_same_jobs(
         effort in prop::sample::select(&Effort::ALL[..]),

@@ -6,7 +6,7 @@ use crate::{
     job::Work,
     level::{Feature, FeatureLevel},
     param::{Params, Value},
-    recipe::{Effort, Recipe, Stage, Threshold, VERSION},
+    recipe::{Effort, Race, Recipe, Stage, Threshold, VERSION},
 };
 
 /// The prefix of the names in [`Params`] that are not hyperparameters of the algorithm.
@@ -14,10 +14,14 @@ pub const PREFIX: &str = "dml.";
 
 const VERSION_KEY: &str = "dml.recipe";
 const EFFORT_KEY: &str = "dml.effort";
+const FINALISTS_KEY: &str = "dml.finalists";
+const TRIAL_PERMILLE_KEY: &str = "dml.trial_permille";
+const TRIAL_KEY: &str = "dml.trial";
 const WEIGHT_KEY: &str = "dml.weight";
 const TIME_KEY: &str = "dml.time";
 const POSITIVE_KEY: &str = "dml.positive";
 const THRESHOLD_KEY: &str = "dml.threshold";
+const METRIC_KEY: &str = "dml.metric";
 const NESTED_KEY: &str = "dml.nested";
 const FORMATS_KEY: &str = "dml.formats";
 const STAGE_KEY: &str = "dml.stage";
@@ -45,9 +49,11 @@ impl Recipe {
         Some(Self {
             version: params.int(VERSION_KEY).clamp(2, VERSION.into()) as u32,
             effort: Effort::from_name(params.text(EFFORT_KEY)).unwrap_or_default(),
+            race: params.race(),
             weight: text(WEIGHT_KEY),
             time: text(TIME_KEY),
             positive: text(POSITIVE_KEY),
+            metric: text(METRIC_KEY),
             threshold,
             is_nested: params.bool(NESTED_KEY),
             formats: text(FORMATS_KEY),
@@ -63,10 +69,13 @@ impl Recipe {
         let options = [
             (VERSION_KEY, Some(Value::Int(self.version.into()))),
             (EFFORT_KEY, (self.effort != Effort::Fast).then(|| Value::Text(self.effort.name().into()))),
+            (FINALISTS_KEY, self.race.map(|race| Value::Int(race.finalists.into()))),
+            (TRIAL_PERMILLE_KEY, self.race.map(|race| Value::Int(race.trial_permille.into()))),
             (WEIGHT_KEY, self.weight.clone().map(Value::Text)),
             (TIME_KEY, self.time.clone().map(Value::Text)),
             (POSITIVE_KEY, self.positive.clone().map(Value::Text)),
             (THRESHOLD_KEY, threshold),
+            (METRIC_KEY, self.metric.clone().map(Value::Text)),
             (FORMATS_KEY, self.formats.clone().map(Value::Text)),
             (NESTED_KEY, self.is_nested.then_some(Value::Bool(true))),
         ];
@@ -126,6 +135,31 @@ impl Params {
     /// Returns `true` if these hyperparameters hold a recipe of version 3 or later.
     pub fn is_v3(&self) -> bool {
         self.int(VERSION_KEY) >= 3
+    }
+
+    /// Returns [`Recipe::race`] without decoding the recipe.
+    pub(crate) fn race(&self) -> Option<Race> {
+        let count = |key| u32::try_from(self.int(key)).ok().filter(|count| *count > 0);
+        let race = Race::new(count(FINALISTS_KEY)?, count(TRIAL_PERMILLE_KEY)?);
+        (self.is_v3() && self.0.contains_key(EFFORT_KEY)).then_some(race)
+    }
+
+    /// Marks a fit as a trial, which uses only [`Race::trial_permille`] of its training rows.
+    #[doc(hidden)]
+    pub fn mark_trial(&mut self) {
+        self.0.insert(TRIAL_KEY.into(), Value::Bool(true));
+    }
+
+    /// Returns the share of its training rows that a [trial](Self::mark_trial) uses, unless it uses all.
+    #[doc(hidden)]
+    pub fn trial_share(&self) -> Option<f64> {
+        self.race().filter(|_| self.bool(TRIAL_KEY))?.trial_share()
+    }
+
+    /// Removes the [mark of a trial](Self::mark_trial), which a model does not keep.
+    #[doc(hidden)]
+    pub fn unmark_trial(&mut self) {
+        self.0.remove(TRIAL_KEY);
     }
 
     /// Returns the algorithm's own hyperparameters, without the [`Recipe`].

@@ -50,7 +50,7 @@ fn a_recipe_and_a_stage_keep_their_encoding() {
         positive: Some("yes".into()),
         threshold: Some(Threshold::Tuned("f1".into())),
         is_nested: true,
-        formats: None,
+        ..Recipe::default()
     };
     let stage = Stage::Select { metric: Some("auc".into()), splits: vec![], candidates: vec![] };
     let own = params(r#"{"alpha":0.5}"#);
@@ -61,11 +61,12 @@ fn a_recipe_and_a_stage_keep_their_encoding() {
 
 #[test]
 fn only_known_recipes_and_stages_are_decoded() {
-    let later_survey = r#"{"dml.recipe":3,"dml.stage":"\"survey\""}"#;
+    let later_survey = r#"{"dml.recipe":4,"dml.stage":"\"survey\""}"#;
     for (stored, expected) in [
         ("{}", Ok(JobKind::Fit)),
         (r#"{"dml.recipe":2}"#, Ok(JobKind::Fit)),
-        (r#"{"dml.recipe":3}"#, Err(UnknownRecipe)),
+        (r#"{"dml.recipe":3}"#, Ok(JobKind::Fit)),
+        (r#"{"dml.recipe":4}"#, Err(UnknownRecipe)),
         (r#"{"dml.recipe":2,"dml.stage":"\"distill\""}"#, Err(UnknownRecipe)),
         (r#"{"dml.recipe":2,"dml.stage":1}"#, Err(UnknownRecipe)),
         (later_survey, Err(UnknownRecipe)),

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// See [`Learner::optional_params`](crate::Learner::optional_params).
-pub(super) const OPTIONAL: [&str; 7] = [
+pub(super) const OPTIONAL: [&str; 9] = [
     "objective",
     "alpha",
     "tweedie_variance_power",
@@ -21,6 +21,8 @@ pub(super) const OPTIONAL: [&str; 7] = [
     "random_splits",
     "max_delta_step",
     "keep_best",
+    "random_strength",
+    "linear_trend",
 ];
 
 pub(super) fn all() -> Vec<Param> {
@@ -77,7 +79,8 @@ pub(super) fn all() -> Vec<Param> {
             "Number of row shards, so that as many workers can train in parallel. The trees do not change. \
              Workers exchange histograms through a db node several times per tree, so this pays off on \
              large tables. With more than 16 classes or 1024 leaves, with thousands of columns, or with \
-             the absolute_error or quantile objective, one worker fits the model.",
+             random_strength, linear_trend or the absolute_error, absolute_percentage_error or quantile \
+             objective, one worker fits the model.",
             1,
             1,
             1024,
@@ -129,6 +132,18 @@ pub(super) fn all() -> Vec<Param> {
             about: "With early stopping, drop the iterations after the one with the lowest validation loss.",
             domain: Domain::Bool { default: false },
         },
+        float(
+            "random_strength",
+            "Noise on the split scores of the early trees, which reduces overfitting on small tables. Try 2.",
+            0.0,
+            0.0,
+            100.0,
+        ),
+        Param {
+            name: "linear_trend",
+            about: "For regression, fit the trees on top of a sparse linear model, so that predictions can extrapolate.",
+            domain: Domain::Bool { default: false },
+        },
     ]
 }
 
@@ -144,6 +159,18 @@ pub(super) fn check_combination(classes: Option<u64>, params: &Params) -> Result
     if objective == ObjectiveKind::Quantile && alpha >= 1.0 {
         let wanted = "between 0 and 1 with objective=quantile".into();
         return Err(ParamError::Value { kind: NAME, name: "alpha", wanted, given: alpha.to_string() });
+    }
+    if params.bool("linear_trend") {
+        let others = [
+            classes.is_some_and(|classes| classes > 0).then(|| "classification".to_string()),
+            objective.is_deviance().then(|| format!("objective={name}")),
+            monotone_columns(params).next().map(|(column, _)| format!("monotone.{column}")),
+        ];
+        if let Some(other) = others.into_iter().flatten().next() {
+            return Err(conflict(format!(
+                "linear_trend cannot be combined with {other}; remove linear_trend"
+            )));
+        }
     }
     let Some((column, _)) = monotone_columns(params).next() else { return Ok(()) };
     if objective.renews_leaves() {

@@ -357,3 +357,59 @@ fn hyperparameters_are_normalized_and_conflicts_are_rejected() {
         assert!(error.contains(message), "{error}");
     }
 }
+
+#[test]
+fn a_linear_trend_extrapolates_and_is_explained() {
+    let row = |row: u64| {
+        let effect = 25.0 * f64::from(noise(row, 0).abs() > 0.5);
+        (vec![noise(row, 0), row as f64], 100.0 + 0.3 * row as f64 + effect + noise(row, 1))
+    };
+    let train = block(600, row);
+    let later = block(100, |index| row(600 + index));
+    let error = |model: &TreeEnsemble| mean_distance(&predict(model, &later.x), &later.y);
+    assert!(error(&fit(&train, 0, "max_leaves=4")) > 12.0);
+    for objective in ["squared_error", "absolute_error", "huber"] {
+        let model = fit(&train, 0, &format!("max_leaves=4,linear_trend=true,objective={objective}"));
+        assert!(error(&model) < 4.0, "{objective}: {}", error(&model));
+        assert!(model.importance().unwrap()[1] > 0.9);
+        let background = model.background(&TestTable::new(&train, 1, 0)).unwrap();
+        let explainer = model.explainer(background.as_deref()).unwrap();
+        for day in [900.0, f64::NAN] {
+            let total =
+                explainer.base()[0] + explainer.contributions(&[0.9, day], &[1.0]).iter().sum::<f64>();
+            assert!((total - predict(&model, &ndarray::array![[0.9, day]])[0]).abs() < 1e-6);
+        }
+    }
+}
+
+#[test]
+fn relative_objectives_reach_the_best_value_of_each_group() {
+    let targets = [[3.0, 5.0, 7.0, 26.0], [299.0, 599.0, 799.0, 899.0]];
+    let table = block(160, |row| (vec![(row % 2) as f64], targets[row as usize % 2][row as usize / 2 % 4]));
+    let geometric = targets.map(|group| group.iter().map(|y| y + 1.0).product::<f64>().sqrt().sqrt() - 1.0);
+    for (objective, expected) in
+        [("absolute_percentage_error", [5.0, 599.0]), ("squared_log_error", geometric)]
+    {
+        let predicted =
+            predict(&fit(&table, 0, &format!("objective={objective},n_estimators=200")), &table.x);
+        for (found, expected) in predicted.iter().zip(expected) {
+            assert!((found / expected - 1.0).abs() < 1e-3, "{objective}: {found} is not {expected}");
+        }
+    }
+}
+
+#[test]
+fn split_noise_is_reproducible_and_overfits_less() {
+    let table = block(700, |row| (positive(row).0, noise(row, 30)));
+    let noisy = |threads, shards: u32| {
+        let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
+        pool.install(|| fit(&table, 0, &format!("n_estimators=20,random_strength=3,shards={shards}")))
+    };
+    let model = noisy(1, 1);
+    assert_eq!(model, noisy(3, 2));
+    let error = |model: &TreeEnsemble| mean_distance(&predict(model, &table.x), &table.y);
+    assert!(error(&model) > 1.02 * error(&fit(&table, 0, "n_estimators=20")));
+    let step = block(700, |row| (positive(row).0, f64::from(noise(row, 1) > 0.0)));
+    let predicted = predict(&fit(&step, 2, "n_estimators=40,max_leaves=4,random_strength=3"), &step.x);
+    assert!(mean_distance(&predicted, &step.y) < 0.1, "a strong effect is still found");
+}

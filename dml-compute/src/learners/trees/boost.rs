@@ -14,7 +14,8 @@ use super::{
     grow::{GrownTree, SplitSampling, TreeGrower, TreeLimits},
     interrupt::Interrupt,
     objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH, StatsLayout},
-    regression_loss::{RegressionLoss, quantile, weighted_quantile},
+    regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
+    split_noise,
     split_rules::{SplitRules, features_per_tree, sample_features},
     stats::GradientStats,
 };
@@ -31,8 +32,8 @@ pub(super) const MAX_STORED_PROBABILITIES: usize = 1 << 22;
 const ROWS_PER_CHECK: usize = 1 << 21;
 /// The leaf index of a row that the tree was not trained on.
 const NO_LEAF: u32 = u32::MAX;
-/// The default `max_delta_step` with a log link, where a Newton step overshoots if the prediction is far too low.
-const LOG_LINK_MAX_STEP: f64 = 1.0;
+/// The default `max_delta_step` of a deviance, where a Newton step overshoots if the prediction is far too low.
+const DEVIANCE_MAX_STEP: f64 = 1.0;
 
 /// Returns the number of table values from which the trees of a multiclass iteration are grown one after another,
 /// each by all threads. Growing one tree per thread needs less synchronization but more memory, and leaves
@@ -58,6 +59,8 @@ pub(crate) struct Booster<'a> {
     losses: Vec<f64>,
     trees: Vec<Tree>,
     interrupt: Interrupt<'a>,
+    /// The strength of the split noise in the current iteration.
+    noise_strength: f64,
 }
 
 /// The result of a [`Booster`].
@@ -96,6 +99,7 @@ impl<'a> Booster<'a> {
             losses,
             trees,
             interrupt,
+            noise_strength: 0.0,
         };
         if booster.losses.is_empty() {
             booster.record_loss()?;
@@ -119,6 +123,7 @@ impl<'a> Booster<'a> {
         let seed = rng::draw(self.fit.seed, iteration);
         let rows = sample_rows(self.fit, self.table, self.validation.as_ref(), seed);
         let before = self.trees.len();
+        self.noise_strength = split_noise::strength(self.fit.params, self.objective.rows, iteration);
         let observed = match (self.objective.trees_per_iteration(), self.objective.layout()) {
             (0, _) => return Ok(()),
             (_, StatsLayout::Residuals) => self.grow_single_output::<GradientStats<2>>(rows, seed)?,
@@ -136,10 +141,13 @@ impl<'a> Booster<'a> {
         rows: Vec<u32>,
         seed: u64,
     ) -> Result<Vec<GradientBounds>, WorkError> {
-        let (stats, observed) = S::compute(self.objective, 0, self.bounds[0], self.targets(), &self.scores);
+        let objective = self.objective.for_iteration(seed);
+        let (stats, observed) = S::compute(&objective, 0, self.bounds[0], self.targets(), &self.scores);
         let mut grown = self.grow(stats, rows, tree_seed(seed, 0), true)?;
         if let Some(RegressionLoss::Quantile { level, .. }) = self.objective.loss {
             grown.tree = grown.tree.with_values(self.residual_quantiles(&grown, level)?);
+        } else if let Some(RegressionLoss::Percentage { .. }) = self.objective.loss {
+            grown.tree = grown.tree.with_values(self.percentage_steps(&grown)?);
         }
         self.apply(0, vec![grown])?;
         Ok(vec![observed])
@@ -165,6 +173,19 @@ impl<'a> Booster<'a> {
                 )
             };
             Ok(rate * step.unwrap_or(0.0).clamp(-max_step, max_step))
+        })
+    }
+
+    /// Returns the leaf values that step towards the lowest percentage error of each leaf.
+    fn percentage_steps(&self, grown: &GrownTree) -> Result<Vec<f64>, WorkError> {
+        let rate = self.fit.params.float("learning_rate");
+        let max_step = max_step(self.fit, self.objective);
+        let targets = self.targets();
+        let residual = |row: usize| (libm::log(targets.y[row]) - self.scores[row], targets.weight(row));
+        self.interrupt.map(grown.leaves.len(), rayon::current_num_threads(), |leaf| {
+            let rows = grown.rows[grown.leaves[leaf].clone()].iter();
+            let mut residuals = Vec::from_iter(rows.map(|&row| residual(row as usize)));
+            Ok(rate * percentage_step(&mut residuals).unwrap_or(0.0).clamp(-max_step, max_step))
         })
     }
 
@@ -222,7 +243,8 @@ impl<'a> Booster<'a> {
         parallel: bool,
     ) -> Result<GrownTree, WorkError> {
         let Self { fit, bins, table, ref interrupt, .. } = *self;
-        let stats = &configured(fit, self.objective, stats, seed);
+        let noise = split_noise::standard_deviation(self.noise_strength, &stats, &rows);
+        let stats = &with_rules(fit, stats, SplitRules { noise, ..split_rules(fit, self.objective, seed) });
         let limits = limits(fit, self.objective);
         let sampling = split_sampling(fit, table.width, seed);
         TreeGrower { bins, table, stats, limits, sampling, parallel, interrupt }.grow(rows, false)
@@ -289,13 +311,14 @@ pub(super) fn split_rules(fit: &Fit, objective: &BoostingObjective, seed: u64) -
         random_splits: fit.params.bool("random_splits"),
         monotone: objective.monotone.clone(),
         max_step: max_step(fit, objective),
+        noise: 0.0,
     }
 }
 
 fn max_step(fit: &Fit, objective: &BoostingObjective) -> f64 {
     match fit.params.float("max_delta_step") {
         given if given > 0.0 => given,
-        _ if objective.has_log_link() => LOG_LINK_MAX_STEP,
+        _ if matches!(objective.loss, Some(RegressionLoss::Tweedie { .. })) => DEVIANCE_MAX_STEP,
         _ => f64::INFINITY,
     }
 }
@@ -307,8 +330,11 @@ pub(super) fn configured<S: BoostingStats>(
     stats: S,
     seed: u64,
 ) -> S {
-    let l2 = fit.params.float("l2_regularization");
-    stats.configured(l2, fit.params.float("learning_rate"), split_rules(fit, objective, seed))
+    with_rules(fit, stats, split_rules(fit, objective, seed))
+}
+
+fn with_rules<S: BoostingStats>(fit: &Fit, stats: S, rules: SplitRules) -> S {
+    stats.configured(fit.params.float("l2_regularization"), fit.params.float("learning_rate"), rules)
 }
 
 /// Returns the largest absolute leaf value of the trees.

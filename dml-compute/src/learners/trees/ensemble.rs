@@ -13,6 +13,7 @@ use super::{
     traversal::FlatTrees,
     tree::{Tree, plain_bytes},
     tree_codec::{COMPACT_TAG, serialize_trees},
+    trend::LinearTrend,
 };
 pub use crate::compat::learners_trees_ensemble::*;
 use crate::{
@@ -38,8 +39,34 @@ pub enum Link {
     Softmax,
 }
 
-/// A [`Link`] as it is serialized. That public enum is exhaustive, so only this one has the log link.
+/// The function of a boosted regression's predicted value that its raw score is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum ValueLink {
+    Identity,
+    Log,
+    Log1p,
+}
+
+impl ValueLink {
+    pub(super) fn raw_score(self, value: f64) -> f64 {
+        match self {
+            Self::Identity => value,
+            Self::Log => libm::log(value),
+            Self::Log1p => libm::log1p(value),
+        }
+    }
+
+    fn value(self, score: f64) -> f64 {
+        match self {
+            Self::Identity => score,
+            Self::Log => libm::exp(score),
+            Self::Log1p => libm::expm1(score),
+        }
+    }
+}
+
+/// The serialized step from the sum of the trees to a prediction. [`Link`] is exhaustive, and has only the first five.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 enum StoredLink {
     Identity,
     Mean,
@@ -48,6 +75,13 @@ enum StoredLink {
     Softmax,
     /// The raw score is the logarithm of the predicted value.
     Log,
+    /// The raw score is the logarithm of 1 plus the predicted value.
+    Log1p,
+    /// The raw score also includes a trend.
+    WithTrend {
+        link: ValueLink,
+        trend: LinearTrend,
+    },
 }
 
 impl From<Link> for StoredLink {
@@ -127,6 +161,11 @@ impl TryFrom<RawTreeEnsemble> for TreeEnsemble {
         if base.is_empty() || width > MAX_FEATURES || !trees.iter().all(is_valid) {
             return Err("a tree uses a feature or an output that the model does not have");
         }
+        if let StoredLink::WithTrend { trend, .. } = &link
+            && (base.len() != 1 || !trend.is_valid(width as usize))
+        {
+            return Err("the linear trend does not match the model's features");
+        }
         Ok(Self { link, width, base, trees: trees.into(), layout: LazyLayout::default() })
     }
 }
@@ -147,9 +186,34 @@ impl TreeEnsemble {
         }
     }
 
-    /// Makes the ensemble predict the exponential of its raw score.
-    pub(crate) fn with_log_link(self) -> Self {
-        Self { link: StoredLink::Log, ..self }
+    /// Sets the link function and the trend of a boosted regression.
+    pub(super) fn with_value_link(self, link: ValueLink, trend: Option<LinearTrend>) -> Self {
+        let link = match (link, trend) {
+            (link, Some(trend)) => StoredLink::WithTrend { link, trend },
+            (ValueLink::Identity, None) => StoredLink::Identity,
+            (ValueLink::Log, None) => StoredLink::Log,
+            (ValueLink::Log1p, None) => StoredLink::Log1p,
+        };
+        Self { link, ..self }
+    }
+
+    /// Returns the link function of a boosted regression, or the identity for any other model.
+    pub(super) fn value_link(&self) -> ValueLink {
+        match self.link {
+            StoredLink::WithTrend { link, .. } => link,
+            StoredLink::Log => ValueLink::Log,
+            StoredLink::Log1p => ValueLink::Log1p,
+            StoredLink::Identity
+            | StoredLink::Mean
+            | StoredLink::Shares
+            | StoredLink::Logistic
+            | StoredLink::Softmax => ValueLink::Identity,
+        }
+    }
+
+    pub(crate) fn trend(&self) -> Option<&LinearTrend> {
+        let StoredLink::WithTrend { trend, .. } = &self.link else { return None };
+        Some(trend)
     }
 
     /// Returns the boosted model after its first `iterations` iterations.
@@ -192,11 +256,13 @@ impl TreeEnsemble {
         &self.trees
     }
 
-    /// Returns the link function. For a model with a [log link](Self::has_log_link), this is
+    /// Returns the link function. For every boosted regression, even with a [log link](Self::has_log_link), this is
     /// [`Link::Identity`].
     pub fn link(&self) -> Link {
         match self.link {
-            StoredLink::Identity | StoredLink::Log => Link::Identity,
+            StoredLink::Identity | StoredLink::Log | StoredLink::Log1p | StoredLink::WithTrend { .. } => {
+                Link::Identity
+            }
             StoredLink::Mean => Link::Mean,
             StoredLink::Shares => Link::Shares,
             StoredLink::Logistic => Link::Logistic,
@@ -207,7 +273,7 @@ impl TreeEnsemble {
     /// Returns true if the predicted value is the exponential of the raw score, as with the Poisson and Tweedie
     /// objectives.
     pub fn has_log_link(&self) -> bool {
-        self.link == StoredLink::Log
+        self.value_link() == ValueLink::Log
     }
 
     /// Returns the base score of each output, to which the leaf values are added.
@@ -225,10 +291,10 @@ impl TreeEnsemble {
         tree * self.trees[tree].outputs() % self.base.len()
     }
 
-    /// Returns the raw scores: the base score plus every tree, in order. The result has one row per input row
-    /// and one column per output.
+    /// Returns the raw scores: the base score plus any linear trend and every tree, in order. The result has one
+    /// row per input row and one column per output.
     pub fn raw_scores(&self, x: &Array2<f64>) -> Array2<f64> {
-        let mut scores = self.initial_scores(x.nrows());
+        let mut scores = self.initial_scores(x);
         let outputs = self.base.len();
         let layout = &self.layout;
         match layout.quick_scorer.get_or_init(|| QuickScorer::new(&self.trees, outputs)) {
@@ -250,9 +316,13 @@ impl TreeEnsemble {
         scores
     }
 
-    /// Returns the base scores, repeated for each row.
-    fn initial_scores(&self, rows: usize) -> Array2<f64> {
-        Array2::from_shape_fn((rows, self.base.len()), |(_, output)| self.base[output])
+    /// Returns the raw scores before the first tree.
+    fn initial_scores(&self, x: &Array2<f64>) -> Array2<f64> {
+        let shape = (x.nrows(), self.base.len());
+        match self.trend() {
+            Some(trend) => Array2::from_shape_fn(shape, |(row, _)| self.base[0] + trend.predict(x.row(row))),
+            None => Array2::from_shape_fn(shape, |(_, output)| self.base[output]),
+        }
     }
 
     /// Adds the predictions of `add_scores` for the encoded rows `x` to `scores`, in parallel batches.
@@ -281,8 +351,7 @@ impl TreeEnsemble {
     fn apply_link(&self, mut scores: Array2<f64>, trees: usize) -> Scores {
         let trees = trees.max(1) as f64;
         match self.link() {
-            Link::Identity if self.has_log_link() => Scores::Values(scores.column(0).mapv(libm::exp)),
-            Link::Identity => Scores::Values(scores.column(0).to_owned()),
+            Link::Identity => Scores::Values(scores.column(0).mapv(|score| self.value_link().value(score))),
             Link::Mean => Scores::Values(scores.column(0).mapv(|score| score / trees)),
             Link::Shares => Scores::Probabilities(scores.mapv_into(|score| score / trees)),
             Link::Logistic => {
@@ -318,7 +387,7 @@ impl Predict for TreeEnsemble {
         if steps == 1 {
             return;
         }
-        let mut scores = self.initial_scores(x.nrows());
+        let mut scores = self.initial_scores(x);
         let mut done = 0;
         for step in (1..=steps).filter(|&step| is_curve_step(step) || step == steps) {
             let trees = &self.trees[done * trees_per_step..step * trees_per_step];
@@ -344,6 +413,9 @@ impl Predict for TreeEnsemble {
         for (&feature, gain) in self.trees.iter().flat_map(Tree::gains) {
             let total = &mut importance[feature as usize];
             *total = f64::min(*total + gain, f64::MAX);
+        }
+        if let Some(trend) = self.trend() {
+            trend.add_importance(&mut importance);
         }
         Some(importance)
     }

@@ -47,6 +47,7 @@ pub(crate) mod shortlist;
 mod softmax;
 pub(crate) mod split;
 pub(crate) mod split_finder;
+mod split_noise;
 mod split_queue;
 mod split_rules;
 pub(crate) mod stats;
@@ -55,6 +56,7 @@ mod tests;
 mod traversal;
 pub mod tree;
 mod tree_codec;
+mod trend;
 mod weighted_stats;
 
 pub use crate::compat::learners_trees::*;

@@ -5,7 +5,7 @@
 //! much that iteration's leaves can have changed it. Every worker can therefore compute it without an extra
 //! round. The bounds leave out sample weights, so the scale also takes the largest weight into account.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use dml_core::{Params, Task};
 use rayon::prelude::*;
@@ -14,11 +14,12 @@ use serde::{Deserialize, Serialize};
 use super::{
     binned_tree::SCORES_PER_CHECK,
     cart::class_index,
-    ensemble::{Link, TreeEnsemble, softmax},
+    ensemble::{Link, TreeEnsemble, ValueLink, softmax},
     interrupt::Interrupt,
     logistic::{derivatives, probability},
-    regression_loss::{RegressionLoss, quantile, weighted_quantile},
+    regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
     softmax::{self, PROBABILITY_BLOCK_ROWS, softmax_block},
+    trend::LinearTrend,
 };
 use crate::{error::WorkError, learner::Fit};
 
@@ -75,7 +76,7 @@ pub(crate) enum StatsLayout {
 }
 
 /// A loss function with its weights and monotone constraints.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct BoostingObjective {
     pub(crate) link: Link,
     pub(crate) outputs: usize,
@@ -95,7 +96,7 @@ pub(crate) struct BoostingObjective {
 }
 
 /// Statistics of a regression target.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct TargetSummary {
     mean: f64,
     min: f64,
@@ -135,6 +136,13 @@ impl BoostingObjective {
         Ok(Self { link, outputs, weights, class_rows, target, rows, loss, sample_weights, monotone })
     }
 
+    /// Returns the objective whose gradients choose the splits in the iteration with this seed.
+    pub(super) fn for_iteration(&self, seed: u64) -> Cow<'_, Self> {
+        let Some(RegressionLoss::Percentage { .. }) = self.loss else { return Cow::Borrowed(self) };
+        let loss = RegressionLoss::Percentage { is_exact: seed.is_multiple_of(2) };
+        Cow::Owned(Self { loss: Some(loss), ..self.clone() })
+    }
+
     pub(crate) fn layout(&self) -> StatsLayout {
         match (self.sample_weights, self.loss) {
             (Some(_), _) | (_, Some(RegressionLoss::Huber { .. } | RegressionLoss::Tweedie { .. })) => {
@@ -159,18 +167,31 @@ impl BoostingObjective {
         self.sample_weights.map_or(1.0, |(mean, max)| max / mean)
     }
 
-    pub(super) fn has_log_link(&self) -> bool {
-        matches!(self.loss, Some(RegressionLoss::Tweedie { .. }))
-    }
-
     /// Returns the model before the first tree.
     pub(crate) fn initial_model(&self, fit: &Fit) -> Result<TreeEnsemble, WorkError> {
-        let base = match fit.task {
-            Task::Regression => vec![self.regression_base(fit)?],
-            Task::Classification => self.class_base(fit)?,
-        };
-        let model = TreeEnsemble::new(self.link, fit.rows.width(), base);
-        Ok(if self.has_log_link() { model.with_log_link() } else { model })
+        let width = fit.rows.width();
+        if fit.task == Task::Classification {
+            return Ok(TreeEnsemble::new(self.link, width, self.class_base(fit)?));
+        }
+        let link = self.loss.map_or(ValueLink::Identity, RegressionLoss::link);
+        let has_trend = fit.params.bool("linear_trend");
+        let mut targets = self.weighted_sample(fit)?;
+        let mut trend = None;
+        if has_trend
+            || matches!(
+                self.loss,
+                Some(RegressionLoss::SquaredLog { .. } | RegressionLoss::Percentage { .. })
+            )
+        {
+            let sample = fit.rows.shared_sample()?;
+            let targets = targets.get_or_insert_with(|| sample.y.iter().map(|&y| (y, 1.0)).collect());
+            targets.iter_mut().for_each(|(y, _)| *y = link.raw_score(*y));
+            if has_trend {
+                trend = LinearTrend::fit(&sample.x, targets, fit.interrupt())?;
+            }
+        }
+        let base = self.regression_base(fit, targets)?;
+        Ok(TreeEnsemble::new(self.link, width, vec![base]).with_value_link(link, trend))
     }
 
     /// Returns the targets and weights of the row sample, or `None` if the fit has no weights.
@@ -186,9 +207,9 @@ impl BoostingObjective {
         Ok(Some(sample.y.iter().copied().zip(weights).collect()))
     }
 
-    /// Returns the best constant raw score: the mean target, its logarithm, or a quantile.
-    fn regression_base(&self, fit: &Fit) -> Result<f64, WorkError> {
-        let sample = self.weighted_sample(fit)?;
+    /// Returns the best constant raw score: the mean target, its logarithm, or a quantile. `sample` has the targets and
+    /// weights of the row sample if they are weighted, transformed or detrended.
+    fn regression_base(&self, fit: &Fit, sample: Option<Vec<(f64, f64)>>) -> Result<f64, WorkError> {
         let level = match self.loss {
             Some(RegressionLoss::Quantile { level, .. }) => level,
             Some(RegressionLoss::Huber { .. }) => 0.5,
@@ -196,7 +217,12 @@ impl BoostingObjective {
                 let mean = sample.and_then(|sample| weighted_mean(&sample)).filter(|&mean| mean > 0.0);
                 return Ok(libm::log(mean.unwrap_or(self.target.mean)));
             }
-            None => return Ok(sample.and_then(|sample| weighted_mean(&sample)).unwrap_or(self.target.mean)),
+            Some(RegressionLoss::Percentage { .. }) => {
+                return Ok(sample.and_then(|mut sample| percentage_step(&mut sample)).unwrap_or(0.0));
+            }
+            Some(RegressionLoss::SquaredLog { .. }) | None => {
+                return Ok(sample.and_then(|sample| weighted_mean(&sample)).unwrap_or(self.target.mean));
+            }
         };
         let base = match sample {
             Some(mut sample) => weighted_quantile(&mut sample, level),
@@ -275,6 +301,12 @@ impl BoostingObjective {
                 (0..self.outputs).map(output_bounds).collect()
             }
         }
+    }
+
+    /// Returns the derivative bounds of a regression at these raw scores.
+    pub(crate) fn bounds_at(&self, y: &[f64], scores: &[f64]) -> Vec<GradientBounds> {
+        let rows = y.iter().zip(scores).map(|(&y, &score)| GradientBounds::of(self.derivatives(0, y, score)));
+        self.next_bounds(&[rows.fold(GradientBounds::default(), GradientBounds::max)], 0.0)
     }
 
     /// Returns the derivative bounds of each output after an iteration, given the bounds before it and the

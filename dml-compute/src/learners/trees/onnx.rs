@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     compact::CompactTree,
-    ensemble::{Link, TreeEnsemble},
+    ensemble::{Link, TreeEnsemble, ValueLink},
     tree::{Tree, TreeNode, plain_nodes},
 };
 use crate::onnx::{
@@ -34,9 +34,18 @@ impl Graph {
             return None;
         };
         let base = self.doubles(&[1, outputs], model.base());
-        let scores = self.node("Add", &[scores, base], &[]);
+        let mut scores = self.node("Add", &[scores, base], &[]);
+        if let Some(trend) = model.trend() {
+            let trend = trend.onnx(self, x);
+            scores = self.node("Add", &[scores, trend], &[]);
+        }
         Some(match model.link() {
             Link::Identity if model.has_log_link() => self.node("Exp", &[scores], &[]),
+            Link::Identity if model.value_link() == ValueLink::Log1p => {
+                let shifted = self.node("Exp", &[scores], &[]);
+                let one = self.doubles(&[1], &[1.0]);
+                self.node("Sub", &[shifted, one], &[])
+            }
             Link::Identity => scores,
             Link::Mean | Link::Shares => {
                 let count = self.doubles(&[1], &[model.trees().len().max(1) as f64]);

@@ -2,13 +2,15 @@
 
 use dml_core::{Digest, Params};
 
-use super::objective::GradientBounds;
+use super::{ensemble::ValueLink, objective::GradientBounds};
 use crate::{error::WorkError, learner::Fit, prepare::Moments};
 
 /// The default `alpha` of the quantile loss.
 pub(crate) const DEFAULT_QUANTILE: f64 = 0.9;
 /// The default `tweedie_variance_power`.
 pub(crate) const DEFAULT_VARIANCE_POWER: f64 = 1.5;
+/// The cap on the gradient of the percentage error, which keeps a few tiny targets from choosing every split.
+const MAX_PERCENTAGE_GRADIENT: f64 = 8.0;
 
 /// A value of the `objective` hyperparameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,12 +21,24 @@ pub(crate) enum ObjectiveKind {
     Quantile,
     Poisson,
     Tweedie,
+    SquaredLogError,
+    AbsolutePercentageError,
 }
 
 impl ObjectiveKind {
     /// The accepted names. The last two are aliases of `absolute_error`.
-    pub(crate) const NAMES: [&'static str; 8] =
-        ["squared_error", "absolute_error", "huber", "quantile", "poisson", "tweedie", "l1", "mae"];
+    pub(crate) const NAMES: [&'static str; 10] = [
+        "squared_error",
+        "absolute_error",
+        "huber",
+        "quantile",
+        "poisson",
+        "tweedie",
+        "squared_log_error",
+        "absolute_percentage_error",
+        "l1",
+        "mae",
+    ];
 
     pub(crate) fn from_params(params: &Params) -> Self {
         match params.text("objective") {
@@ -33,7 +47,19 @@ impl ObjectiveKind {
             "quantile" => Self::Quantile,
             "poisson" => Self::Poisson,
             "tweedie" => Self::Tweedie,
+            "squared_log_error" => Self::SquaredLogError,
+            "absolute_percentage_error" => Self::AbsolutePercentageError,
             _ => Self::SquaredError,
+        }
+    }
+
+    /// Returns the objective that minimizes a metric, unless that is the default or needs a hyperparameter.
+    pub(crate) fn for_metric(metric: &str) -> Option<Self> {
+        match metric {
+            "mae" => Some(Self::AbsoluteError),
+            "mape" => Some(Self::AbsolutePercentageError),
+            "rmsle" => Some(Self::SquaredLogError),
+            _ => None,
         }
     }
 
@@ -43,27 +69,41 @@ impl ObjectiveKind {
 
     /// Returns true if leaf values are quantiles of the residuals, which histograms cannot provide.
     pub(crate) fn renews_leaves(self) -> bool {
-        matches!(self, Self::AbsoluteError | Self::Quantile)
+        matches!(self, Self::AbsoluteError | Self::Quantile | Self::AbsolutePercentageError)
     }
 
-    /// Returns true if the raw score is the logarithm of the prediction.
-    pub(crate) fn has_log_link(self) -> bool {
+    /// Returns true if the trees are fitted to a logarithm of the target.
+    pub(crate) fn is_relative(self) -> bool {
+        matches!(self, Self::SquaredLogError | Self::AbsolutePercentageError)
+    }
+
+    /// Returns the condition on the target that its minimum violates, if any.
+    pub(crate) fn violated_domain(self, min: f64) -> Option<&'static str> {
+        match self {
+            Self::AbsolutePercentageError => (min <= 0.0).then_some("always positive"),
+            Self::Poisson | Self::Tweedie | Self::SquaredLogError => (min < 0.0).then_some("never negative"),
+            Self::SquaredError | Self::AbsoluteError | Self::Huber | Self::Quantile => None,
+        }
+    }
+
+    /// Returns true if the loss is a Tweedie deviance.
+    pub(crate) fn is_deviance(self) -> bool {
         matches!(self, Self::Poisson | Self::Tweedie)
     }
 
     /// Returns the reason why this objective cannot fit a target with these extremes, if there is one.
     pub(crate) fn target_conflict(self, min: f64, max: f64) -> Option<String> {
         let name = self.name();
-        match self.has_log_link() {
-            true if min < 0.0 => Some(format!(
-                "objective={name} needs a target that is never negative, but its minimum is {min}; remove \
+        match self.violated_domain(min) {
+            Some(wanted) => Some(format!(
+                "objective={name} needs a target that is {wanted}, but its minimum is {min}; remove \
                  those rows or choose another objective"
             )),
-            true if max == 0.0 => Some(format!(
+            None if self.is_deviance() && max == 0.0 => Some(format!(
                 "objective={name} needs a positive target in at least one training row; add such rows or \
                  choose another objective"
             )),
-            true | false => None,
+            None => None,
         }
     }
 }
@@ -83,6 +123,12 @@ pub(crate) enum RegressionLoss {
     Huber { delta: f64, factor: f64, range: f64 },
     /// The Tweedie deviance of the target divided by its mean, with a log link. Power 1 is Poisson.
     Tweedie { power: f64, mean: f64, log_mean: f64 },
+    /// The squared error of `log(1 + y)`, whose range is `range`.
+    SquaredLog { range: f64 },
+    /// The absolute percentage error, with a log link. Each leaf value is a [`percentage_step`]. The exact gradient
+    /// vanishes where the prediction is far too low, and the residuals of `log(y)` vanish at another optimum. Either
+    /// can stall alone, so each chooses the splits of half of the trees.
+    Percentage { is_exact: bool },
 }
 
 impl RegressionLoss {
@@ -106,11 +152,23 @@ impl RegressionLoss {
                 let delta = given("alpha").unwrap_or(spread);
                 Self::Huber { delta, factor: (spread / delta).clamp(1.0, f64::MAX), range }
             }
+            ObjectiveKind::SquaredLogError => Self::SquaredLog {
+                range: (libm::log1p(target.max) - libm::log1p(target.min)).max(f64::MIN_POSITIVE),
+            },
+            ObjectiveKind::AbsolutePercentageError => Self::Percentage { is_exact: false },
             ObjectiveKind::Poisson => tweedie(1.0),
             ObjectiveKind::Tweedie => {
                 tweedie(given("tweedie_variance_power").unwrap_or(DEFAULT_VARIANCE_POWER))
             }
         }))
+    }
+
+    pub(super) fn link(self) -> ValueLink {
+        match self {
+            Self::Quantile { .. } | Self::Huber { .. } => ValueLink::Identity,
+            Self::Tweedie { .. } | Self::Percentage { .. } => ValueLink::Log,
+            Self::SquaredLog { .. } => ValueLink::Log1p,
+        }
     }
 
     /// Returns the negative gradient and the Hessian for one row.
@@ -120,6 +178,12 @@ impl RegressionLoss {
             Self::Quantile { level, .. } if y > score => (level, 1.0),
             Self::Quantile { level, .. } if y < score => (level - 1.0, 1.0),
             Self::Quantile { .. } => (0.0, 1.0),
+            Self::SquaredLog { .. } => (libm::log1p(y) - score, 1.0),
+            Self::Percentage { is_exact } => {
+                let residual = libm::log(y) - score;
+                let gradient = if is_exact { libm::exp(-residual).copysign(residual) } else { residual };
+                (gradient.clamp(-MAX_PERCENTAGE_GRADIENT, MAX_PERCENTAGE_GRADIENT), 1.0)
+            }
             Self::Huber { delta, factor, .. } => {
                 let residual = y - score;
                 (factor * residual.clamp(-delta, delta), factor * (delta / residual.abs()).min(1.0))
@@ -136,6 +200,11 @@ impl RegressionLoss {
         let residual = y - score;
         match self {
             Self::Quantile { level, range } => f64::max(level * residual, (level - 1.0) * residual) / range,
+            Self::SquaredLog { range } => {
+                let error = (libm::log1p(y) - score) / range;
+                error * error / 2.0
+            }
+            Self::Percentage { .. } => (libm::exp(score) / y - 1.0).abs(),
             Self::Huber { delta, range, .. } => {
                 let clipped = residual.abs().min(delta);
                 clipped / delta.min(range) * ((residual.abs() - clipped / 2.0) / range)
@@ -167,6 +236,8 @@ impl RegressionLoss {
     pub(super) fn next_bounds(self, before: GradientBounds, max_leaf: f64) -> GradientBounds {
         match self {
             Self::Quantile { .. } => GradientBounds { gradient: 1.0, hessian: 1.0 },
+            Self::Percentage { .. } => GradientBounds { gradient: MAX_PERCENTAGE_GRADIENT, hessian: 1.0 },
+            Self::SquaredLog { .. } => GradientBounds { gradient: before.gradient + max_leaf, hessian: 1.0 },
             Self::Huber { delta, factor, .. } => GradientBounds {
                 gradient: (before.gradient + factor * max_leaf).min(factor * delta),
                 hessian: factor,
@@ -214,7 +285,7 @@ pub(super) fn quantile(values: &mut [f64], level: f64) -> Option<f64> {
 }
 
 /// Returns the [`quantile`] of `(value, weight)` pairs. Reorders them.
-pub(super) fn weighted_quantile(values: &mut [(f64, f64)], level: f64) -> Option<f64> {
+pub(crate) fn weighted_quantile(values: &mut [(f64, f64)], level: f64) -> Option<f64> {
     // A total order makes the sums independent of the order in which the pairs are given.
     values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.total_cmp(&b.1)));
     let rank = level * values.iter().map(|&(_, weight)| weight).sum::<f64>();
@@ -226,6 +297,14 @@ pub(super) fn weighted_quantile(values: &mut [(f64, f64)], level: f64) -> Option
         }
     }
     values.last().map(|&(value, _)| value)
+}
+
+/// Returns the change in the raw score that minimizes the percentage error, given each row's `log(y) - score` and
+/// weight. It is their median, weighted also by the ratio of prediction to target. Overwrites the pairs.
+pub(super) fn percentage_step(residuals: &mut [(f64, f64)]) -> Option<f64> {
+    let lowest = residuals.iter().map(|&(residual, _)| residual).fold(f64::INFINITY, f64::min);
+    residuals.iter_mut().for_each(|(residual, weight)| *weight *= libm::exp(lowest - *residual));
+    weighted_quantile(residuals, 0.5)
 }
 
 #[cfg(test)]

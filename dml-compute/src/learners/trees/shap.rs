@@ -22,7 +22,10 @@ use std::{array, sync::LazyLock};
 pub(super) use covers::background;
 
 use self::covers::{CoveredTree, NodeView, node};
-use super::ensemble::{Link, TreeEnsemble};
+use super::{
+    ensemble::{Link, TreeEnsemble, ValueLink},
+    trend::LinearTrend,
+};
 use crate::explain::{ExplainError, Explainer, Scale, quadrature::Quadrature};
 
 static RULE_4: LazyLock<Quadrature<4>> = LazyLock::new(Quadrature::new);
@@ -45,6 +48,7 @@ pub(super) struct TreeExplainer {
     scale: Scale,
     width: usize,
     trees: Vec<CoveredTree>,
+    trend: Option<LinearTrend>,
     /// The raw scores before any tree is added.
     initial: Vec<f64>,
     /// The factor of every leaf value: 1 for boosting, and the inverse of the number of trees for a forest.
@@ -57,6 +61,7 @@ impl TreeExplainer {
         let averaging_weight = 1.0 / model.trees().len().max(1) as f64;
         let (scale, tree_weight) = match model.link() {
             Link::Identity if model.has_log_link() => (Scale::LogValue, 1.0),
+            Link::Identity if model.value_link() == ValueLink::Log1p => (Scale::Log1pValue, 1.0),
             Link::Identity => (Scale::Value, 1.0),
             Link::Mean => (Scale::Value, averaging_weight),
             Link::Shares => (Scale::Probability, averaging_weight),
@@ -69,7 +74,15 @@ impl TreeExplainer {
         for tree in &trees {
             tree.add_mean(tree_weight, &mut base);
         }
-        Ok(Self { scale, width: model.width(), trees, initial, tree_weight, base })
+        Ok(Self {
+            scale,
+            width: model.width(),
+            trees,
+            trend: model.trend().cloned(),
+            initial,
+            tree_weight,
+            base,
+        })
     }
 }
 
@@ -88,6 +101,9 @@ impl Explainer for TreeExplainer {
 
     fn raw_scores(&self, row: &[f64]) -> Vec<f64> {
         let mut scores = self.initial.clone();
+        if let Some(trend) = &self.trend {
+            scores[0] += trend.predict(ndarray::aview1(row));
+        }
         for tree in &self.trees {
             tree.for_each_value(tree.leaf_of(row), |output, value| {
                 scores[output] += self.tree_weight * value
@@ -114,6 +130,11 @@ impl Explainer for TreeExplainer {
                 16 => walk.add(tree, &RULE_16),
                 _ => walk.add(tree, &RULE_64),
             }
+        }
+        if let Some(trend) = &self.trend {
+            trend.for_each_term(ndarray::aview1(row), |feature, value| {
+                walk.contributions[feature] += coefficients[0] * value;
+            });
         }
         walk.contributions
     }

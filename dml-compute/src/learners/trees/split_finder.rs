@@ -161,7 +161,9 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         };
         // A node with a histogram has no words.
         let values = words.len() * features.len();
-        if let Some(bounds) = bounds {
+        if search.stats.rules().noise > 0.0 {
+            self.noisy_split(search, features, words, bounds, evaluate)
+        } else if let Some(bounds) = bounds {
             best_within_bounds(features, &bounds, evaluate)
         } else if self.grower.parallel && values >= PARALLEL_VALUES && features.len() > 1 {
             let make = || FeatureHistogram::new(search.total.as_ref().len());

@@ -17,11 +17,18 @@ pub(crate) struct SplitRules {
     pub(super) monotone: Vec<i8>,
     /// The maximum magnitude of a leaf's Newton step, before the learning rate is applied.
     pub(super) max_step: f64,
+    /// The standard deviation of the [noise](super::split_noise) on split scores. It is 0 in a sharded fit.
+    pub(super) noise: f64,
 }
 
 /// No restrictions.
-pub(super) static NO_RULES: SplitRules =
-    SplitRules { features: None, random_splits: false, monotone: Vec::new(), max_step: f64::INFINITY };
+pub(super) static NO_RULES: SplitRules = SplitRules {
+    features: None,
+    random_splits: false,
+    monotone: Vec::new(),
+    max_step: f64::INFINITY,
+    noise: 0.0,
+};
 
 /// Returns the number of features that each tree of a fit may use.
 pub(super) fn features_per_tree(fit: &Fit, width: usize) -> usize {
