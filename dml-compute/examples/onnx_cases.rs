@@ -93,11 +93,48 @@ fn main() -> ExampleResult<()> {
             }
         }
     }
+    write_generated_features(&engine, &out)?;
     let kinds = engine.registry().algorithms();
     let missed =
         kinds.iter().filter(|kind| kind.exportable.contains(&"onnx") && !covered.contains(kind.name));
     let missed: Vec<_> = missed.map(|kind| kind.name).collect();
     if missed.is_empty() { Ok(()) } else { Err(format!("no test case covers {}", missed.join(", ")).into()) }
+}
+
+/// Writes boosted models with every kind of generated feature. Some rows divide by zero.
+fn write_generated_features(engine: &Engine, out: &Path) -> ExampleResult<()> {
+    let mut text = String::from("a,b,flag,region,price,code,debt,income,y,label\n");
+    for row in 0..800 {
+        let draw = |column: u64, n: u64| rng::below(rng::draw(7, row), column, n);
+        let [a, b, flag, region] = [draw(0, 3), draw(1, 4), draw(2, 2), draw(3, 25)];
+        let [markup, code, debt, income] = [draw(4, 20), draw(5, 80), draw(6, 40), draw(7, 40)];
+        let y = 12 * ((a + b + flag) % 2) + markup + rng::below(1, code, 20) + debt.abs_diff(income);
+        let price = 1000 * region + markup;
+        let flag = flag == 1;
+        let label = (y / 15).clamp(1, 3);
+        text.push_str(&format!("a{a},b{b},{flag},{region}.5,{price},{code},{debt},{income},{y},c{label}\n"));
+    }
+    let names = [
+        "arithmetic_features",
+        "category_crosses",
+        "group_statistics",
+        "integer_categories",
+        "one_hot_max_size",
+    ];
+    let params = Params(names.map(|name| (name.to_string(), Value::Int(16))).into());
+    for (target, task) in [("y", Task::Regression), ("label", Task::Classification)] {
+        let recipe = Recipe::current(dml_core::Effort::Fast);
+        let fixture = Fixture::new(engine, text.as_bytes(), task, target, Some(recipe))?;
+        let model = fixture.fit("gradient_boosting", &params)?;
+        let columns = model.pipeline.names().join(" ");
+        for kind in ["difference(", "ratio(", "target(", "deviation(", "code_0("] {
+            if task == Task::Regression && !columns.contains(kind) {
+                return Err(format!("no generated column starts with {kind}: {columns}").into());
+            }
+        }
+        fixture.write(&model, &out.join(format!("generated-{target}")))?;
+    }
+    Ok(())
 }
 
 #[expect(clippy::print_stdout, reason = "the example reports skipped cases on stdout")]

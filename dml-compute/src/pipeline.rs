@@ -23,9 +23,12 @@
 //!
 //! The table describes [`Pipeline::new`]. In a training with a [`Recipe`](dml_core::Recipe), a date or a text with
 //! many values also gets *derived columns*, which follow those of its [`FeatureEncoding`]: calendar parts, target and
-//! frequency encodings, and word features.
+//! frequency encodings, and word features. A boosted model may also have *generated columns*, such as the ratio of two
+//! features, which follow the columns of all features.
 
 mod choose;
+mod generated;
+mod sections;
 mod stored;
 mod union;
 
@@ -44,6 +47,7 @@ use crate::{
     table::is_missing,
 };
 pub(crate) use choose::{basic_columns, presence};
+use sections::Sections;
 
 /// Maximum number of one-hot categories of an uninformative feature.
 pub const MAX_ONE_HOT: usize = 64;
@@ -69,6 +73,8 @@ pub struct Pipeline {
     columns: Vec<EncodedFeature>,
     /// The derived columns of each feature. An unused feature has none.
     derived: Vec<Vec<Derived>>,
+    /// The optional steps before and after the learner.
+    pub(crate) sections: Sections,
 }
 
 /// The encoding of one feature.
@@ -133,7 +139,7 @@ impl Pipeline {
         columns: Vec<EncodedFeature>,
         derived: Vec<Vec<Derived>>,
     ) -> Result<Self, WorkError> {
-        let pipeline = Self { columns, derived };
+        let pipeline = Self { columns, derived, sections: Sections::default() };
         if pipeline.width() > 0 {
             return Ok(pipeline);
         }
@@ -154,7 +160,7 @@ impl Pipeline {
 
     /// Returns the number of encoded columns.
     pub fn width(&self) -> usize {
-        (0..self.columns.len()).map(|feature| self.feature_width(feature)).sum()
+        self.base_width() + self.generated().len()
     }
 
     /// Returns the number of encoded columns of the feature at this index, including its derived columns. They are
@@ -206,7 +212,9 @@ impl Pipeline {
             }
             sum
         };
-        self.columns.iter().zip(&self.derived).map(of_feature).collect()
+        let mut sums: Vec<f64> = self.columns.iter().zip(&self.derived).map(of_feature).collect();
+        self.share_importance(importance, &mut sums);
+        sums
     }
 
     /// Returns the number of one-hot columns.
@@ -216,6 +224,7 @@ impl Pipeline {
     }
 
     /// Returns the minimum and maximum of each encoded column over the profiled rows, or bounds for a derived column.
+    /// Generated columns are omitted.
     pub(crate) fn ranges(&self, profile: &Profile) -> Vec<(f64, f64)> {
         let features = self.columns.iter().zip(&self.derived).zip(&profile.features);
         let ranges = features.flat_map(|((column, derived), feature)| {
@@ -244,12 +253,18 @@ impl Pipeline {
                 derived.iter().flat_map(Derived::names).map(|name| format!("{}:{name}", column.name)),
             );
         }
+        let generated: Vec<String> = self.generated().iter().map(|column| column.name(&names)).collect();
+        names.extend(generated);
         names
     }
 
     /// Returns the index of the feature that an encoded column comes from, or the number of features if
-    /// `encoded` is out of range.
+    /// `encoded` is out of range. For a generated column, it is the first of its features.
     pub fn source(&self, encoded: usize) -> usize {
+        self.sources(encoded)[0]
+    }
+
+    fn base_source(&self, encoded: usize) -> usize {
         let mut end = 0;
         let ends = (0..self.columns.len()).map(|feature| {
             end += self.feature_width(feature);
@@ -326,7 +341,9 @@ impl Pipeline {
                     self.write_feature(feature, values, rows, folds, encoded);
                 }
             }
+            let first = cells.len();
             transpose(&panel[..rows.len() * width], rows.len(), &mut cells);
+            self.write_generated(&mut cells[first..], width, folds);
         }
         Array2::from_shape_vec((rows.len(), width), cells).expect("every row has one cell per column")
     }

@@ -20,7 +20,7 @@ mod table;
 use super::{Engine, assess::HOLDOUT_PARTS, evaluation_budget::MAX_PERMUTATIONS, shape};
 use crate::{
     algorithm::Encoding,
-    features::INNER_FOLDS,
+    features::{INNER_FOLDS, generated::GenerationOptions},
     learner::{CHUNKS_PER_THREAD, Shape, SizeError},
     memory::{FitMemory, FitSize, GROWTH, LeafBounds},
     metrics::MAX_AUC_CLASSES,
@@ -379,7 +379,8 @@ impl MemoryEstimator<'_> {
     fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {
         let learner = self.engine.registry.get(kind).ok();
         let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
-        let width = table.width(encoding);
+        let generated = GenerationOptions::new(kind, params, table.named_codes);
+        let width = table.width(encoding) + generated.max_width();
         let size = FitSize {
             shape: table.shape,
             width,
@@ -389,14 +390,18 @@ impl MemoryEstimator<'_> {
             leaves: table.leaves,
         };
         let memory = self.learner_memory(learner, params, &size);
-        let metadata = table.metadata_bytes(encoding);
+        let metadata = table.metadata_bytes(encoding) + generated.model_bytes(self.dataset.rows);
         let model = memory.parameters as f64 + metadata;
 
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         // Tree learners choose their bins from the encoded sample, which then stays with the profile.
         let sample = if encoding == Encoding::Codes { size.sample_bytes() as f64 } else { 0.0 };
         let out_of_fold = table.derived.pipeline_bytes(INNER_FOLDS);
-        let preprocessing = profile.serialized + profile.loaded + metadata + out_of_fold + sample;
+        // A fit with generated features has its own copy of the preprocessing.
+        let copy = if generated.max_width() > 0 { profile.loaded + metadata + out_of_fold } else { 0.0 };
+        let generating = copy + generated.search_bytes(self.dataset.rows, table.width(encoding));
+        let preprocessing =
+            profile.serialized + profile.loaded + metadata + out_of_fold + sample + generating;
         let readers = self.threads.min(table.shape.chunks);
         // Each reader opens its chunk a second time for the sample weights.
         let is_weighted = Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some());

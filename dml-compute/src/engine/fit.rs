@@ -62,11 +62,13 @@ impl Engine {
         let learner = self.registry.get(kind).map_err(|error| WorkError::Unavailable(error.to_string()))?;
         let encoding = learner.kind().encoding;
         let recipe = Recipe::from_params(params).unwrap_or_default();
-        let row_options = (&recipe.weight, &recipe.time, recipe.is_nested);
+        let trial_share = params.trial_share();
+        let row_options = (trial_share, &recipe.weight, &recipe.time, recipe.is_nested);
         let key = Digest::of_value(&(problem, split, prepared, encoding_name(encoding), bag, row_options));
         let prepared =
             self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
         let mut params = params.clone();
+        params.unmark_trial();
         if let Some(window) = prepared.window {
             window.store(&mut params);
         }
@@ -75,16 +77,18 @@ impl Engine {
             problem,
             rule: SplitRule::new(*split, &params),
             bag: *bag,
+            trial_share,
             prepared: prepared.clone(),
             key,
             inputs,
             cache: &self.cache,
             recent_weights: Default::default(),
         };
+        let rows = rows.with_generated(kind, &params)?;
         let classes = prepared.classes.len();
         let fit =
             Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };
-        step(learner, &fit, &prepared)
+        step(learner, &fit, &rows.prepared)
     }
 }
 

@@ -69,6 +69,7 @@ impl Permuter {
                 for (column, cells) in (first_column..).zip(cells.chunks(from.len())) {
                     to.iter().zip(cells).for_each(|(row, cell)| x[[*row, column]] = *cell);
                 }
+                pipeline.regenerate(x);
             })?);
         }
         tally.record(rows as u64, baseline, losses);

@@ -161,7 +161,7 @@ impl<'a> Scan<'a> {
         }
         let limits = FeatureLimits::new(dataset, problem);
         let target = dataset.column(&problem.target).expect("the profile has found the target");
-        let reader = StatisticsReader::new(&plan, &limits, target);
+        let reader = StatisticsReader::new(&plan, &limits, target).for_recipe(&self.recipe(), dataset);
         let profile_chunk = |chunk| {
             let mut part = empty.clone();
             let batch = read_chunk(dataset, chunk, inputs)?;
@@ -238,8 +238,22 @@ pub(super) struct Prepared {
 /// Starts the result of a profile stage. A bare [`Profile`] cannot start with this byte.
 const MARKER: [u8; 5] = *b"\xffDML2";
 
+/// Starts the weights of the sampled rows, which precede the rest of a weighted result.
+const WEIGHTS_MARKER: [u8; 5] = *b"\xffDMLW";
+
 impl Prepared {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let Some(weighted) = bytes.strip_prefix(&WEIGHTS_MARKER) else {
+            return Self::from_unweighted_bytes(bytes);
+        };
+        let (weights, rest) =
+            postcard::take_from_bytes(weighted).map_err(|error| corrupt(PROFILE, &error))?;
+        let mut prepared = Self::from_unweighted_bytes(rest)?;
+        prepared.statistics.sample_weights = weights;
+        Ok(prepared)
+    }
+
+    fn from_unweighted_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let ((window, plan, statistics), rest) = match bytes.strip_prefix(&MARKER) {
             Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
             None => (Default::default(), bytes),
@@ -248,6 +262,12 @@ impl Prepared {
     }
 
     fn to_bytes(&self) -> Vec<u8> {
+        let weights = &self.statistics.sample_weights;
+        let rest = self.to_unweighted_bytes();
+        if weights.is_empty() { rest } else { [serialize(&(WEIGHTS_MARKER, weights)), rest].concat() }
+    }
+
+    fn to_unweighted_bytes(&self) -> Vec<u8> {
         serialize(&(MARKER, self.window, &self.plan, &self.statistics, &self.profile))
     }
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Task, job::LearningProblem};
+use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, rng};
 use ndarray::Array1;
 
 use super::{
@@ -23,14 +23,22 @@ use crate::{
     algorithm::Encoding,
     error::WorkError,
     explain,
-    features::{Derived, fit_pipelines, inner_fold},
+    features::{
+        Derived, fit_pipelines,
+        generated::{Generated, GenerationOptions, generate},
+        inner_fold,
+    },
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
     pipeline::Pipeline,
     prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
     table,
 };
 
+/// The seed of the row sample that all trials of a race share.
+const TRIAL_SEED: u64 = u64::from_be_bytes(*b"racerows");
+
 /// A profile and the pipeline derived from it.
+#[derive(Clone)]
 pub(super) struct Preprocessing {
     pub(super) profile: Profile,
     pub(super) pipeline: Pipeline,
@@ -65,6 +73,25 @@ impl Preprocessing {
         })
     }
 
+    /// Returns a copy with generated features, which are selected from the `rows` that this one encodes.
+    fn with_generated(&self, options: &GenerationOptions, rows: &dyn Rows) -> Result<Self, WorkError> {
+        // The selection is small and costly, so it is cached apart from the large copy, which may be evicted.
+        let key = Digest::of_value(&("generated", options));
+        let cached = rows.recall(key).and_then(|cached| cached.downcast().ok());
+        let (generated, out_of_fold): (Vec<Generated>, Vec<Generated>) = match cached {
+            Some(cached) => Arc::unwrap_or_clone(cached),
+            None => generate(options, &self.pipeline, rows)?,
+        };
+        let bytes = generated.iter().chain(&out_of_fold).map(Generated::bytes).sum();
+        rows.keep(key, bytes, Arc::new((generated.clone(), out_of_fold.clone())));
+        Ok(Self {
+            pipeline: self.pipeline.with_generated(generated),
+            out_of_fold: Some(self.training_pipeline().with_generated(out_of_fold)),
+            sample: OnceLock::new(),
+            ..self.clone()
+        })
+    }
+
     fn training_pipeline(&self) -> &Pipeline {
         self.out_of_fold.as_ref().unwrap_or(&self.pipeline)
     }
@@ -89,7 +116,8 @@ impl Preprocessing {
     pub(super) fn bytes(&self) -> usize {
         let derived = self.out_of_fold.iter().chain([&self.pipeline]).flat_map(Pipeline::derived).flatten();
         let sample = 3 * self.profile.sample().rows().len() * (self.pipeline.width() + 2) * size_of::<f64>();
-        sample + derived.map(Derived::bytes).sum::<usize>()
+        let generated = self.out_of_fold.iter().chain([&self.pipeline]).flat_map(Pipeline::generated);
+        sample + derived.map(Derived::bytes).chain(generated.map(Generated::bytes)).sum::<usize>()
     }
 }
 
@@ -100,6 +128,8 @@ pub(super) struct TrainingRows<'a> {
     pub(super) rule: SplitRule,
     /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
+    /// The share of the training rows that a trial samples, or `None` for all.
+    pub(super) trial_share: Option<f64>,
     pub(super) prepared: Arc<Preprocessing>,
     /// Digest of the inputs, other than the chunk, that determine an encoded block.
     pub(super) key: Digest,
@@ -116,6 +146,20 @@ struct TrainingChunk {
 }
 
 impl TrainingRows<'_> {
+    /// Adds the generated features that a fit's hyperparameters request.
+    pub(super) fn with_generated(self, kind: &str, params: &Params) -> Result<Self, WorkError> {
+        let used = self.prepared.pipeline.columns().iter().filter(|column| column.code.width() > 0);
+        let named_codes = used.filter(|column| GenerationOptions::is_named_code(&column.name, column.r#type));
+        let options = GenerationOptions::new(kind, params, named_codes.count());
+        if options.max_width() == 0 {
+            return Ok(self);
+        }
+        let key = Digest::of_value(&(self.key, "generated", &options));
+        let prepared = self.cache.get_or_prepare(key, || self.prepared.with_generated(&options, &self))?;
+        // Without new columns, the fit shares its cached rows with other fits.
+        Ok(if prepared.pipeline.generated().is_empty() { self } else { Self { prepared, key, ..self } })
+    }
+
     fn open(&self, chunk: usize) -> Result<TrainingChunk, WorkError> {
         let problem = self.problem;
         let column = self.dataset.column(&problem.target);
@@ -127,6 +171,9 @@ impl TrainingRows<'_> {
         let is_in_bag = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
         let is_training = |row: &usize| splitter.side(*row) == Side::Training && is_in_bag(*row);
         let mut indices: Vec<usize> = (0..batch.num_rows()).collect();
+        if let Some(share) = self.trial_share {
+            indices.retain(|row| rng::uniform(TRIAL_SEED, first + *row as u64) < share);
+        }
         indices.retain(is_training);
         let mut y = vec![0.0; indices.len()];
         match problem.task {

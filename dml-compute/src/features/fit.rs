@@ -13,6 +13,7 @@ use super::{
     Vocabulary,
     calendar::{Calendar, Form, Part},
     plan::{Grouping, Role},
+    reweight::reweight,
     statistics::SumTable,
     words::WordFeatures,
 };
@@ -27,7 +28,7 @@ use crate::{
 };
 
 /// The weight, in occurrences, of the overall mean in the mean of a category and of a word.
-const CATEGORY_SMOOTHING: f64 = 10.0;
+pub(super) const CATEGORY_SMOOTHING: f64 = 10.0;
 const WORD_SMOOTHING: f64 = 3.0;
 
 /// Word scores are multiples of the inverse of this, so that their sum is exact in any order.
@@ -37,6 +38,9 @@ const WORD_SCORE_STEPS: f64 = 65_536.0;
 const MIN_CODE_ROWS: f64 = 50.0;
 pub(crate) const MIN_ONE_HOT_ROWS: f64 = 3.0;
 const MAX_CODES: usize = 253;
+
+/// The least count of a value that occurs at all. A weighted row may count as less than 1.
+const ANY_ROWS: f64 = f64::MIN_POSITIVE;
 
 /// The least number of occurrences of a word with its own column.
 const MIN_COUNTED_OCCURRENCES: f64 = 10.0;
@@ -86,7 +90,7 @@ impl<'a> Totals<'a> {
         totals.counts = (0..slots).map(|slot| totals.sums(slot, None)[0]).collect();
         let mut all = vec![0.0; stride];
         (0..slots).for_each(|slot| table.add_to(slot, None, &mut all));
-        totals.means = all[1..].iter().map(|sum| sum / all[0].max(1.0)).collect();
+        totals.means = all[1..].iter().map(|sum| sum / all[0].max(ANY_ROWS)).collect();
         totals
     }
 
@@ -113,6 +117,8 @@ impl<'a> Totals<'a> {
 impl Fitter<'_> {
     fn pipeline(&self) -> Result<Pipeline, WorkError> {
         let mut columns = basic_columns(self.profile, self.encoding)?;
+        let weights: Vec<f64> = self.statistics.sample_weights.values().copied().collect();
+        reweight(&mut columns, self.profile, &weights, self.encoding);
         let mut derived = vec![Vec::new(); columns.len()];
         for (feature, (_, role)) in &self.plan.roles {
             let column = &mut columns[*feature];
@@ -189,7 +195,7 @@ impl Fitter<'_> {
         // More columns are worth their cost only if they make the target encoding all but unnecessary.
         let limit = if frequent.len() <= higher_limit { higher_limit } else { MAX_ONE_HOT };
         let mut kept = totals.most_frequent(frequent, limit);
-        let other = kept.is_empty() || totals.occurring(known + 1, 1.0).len() > kept.len();
+        let other = kept.is_empty() || totals.occurring(known + 1, ANY_ROWS).len() > kept.len();
         let blank = totals.counts[known + 1] > 0.0;
         let code = FeatureEncoding::OneHot { categories: names(&kept), other, blank };
         kept.push(known + 1);
@@ -207,7 +213,7 @@ impl Fitter<'_> {
         one_hot: &[usize],
     ) -> Option<Derived> {
         let other = vocabulary.known();
-        let kept = totals.occurring(other, 1.0);
+        let kept = totals.occurring(other, ANY_ROWS);
         let has_frequency = self.encoding == Encoding::Codes;
         let mut names = self.output_names("target");
         names.extend(has_frequency.then(|| "frequency".into()));
@@ -241,7 +247,7 @@ impl Fitter<'_> {
     }
 
     fn word_features(&self, words: &[String], totals: &Totals) -> Derived {
-        let kept = totals.occurring(words.len(), 1.0);
+        let kept = totals.occurring(words.len(), ANY_ROWS);
         let names = self.output_names("score");
         let mut values = Vec::with_capacity(self.excluded.len() * (kept.len() + 1) * names.len());
         for excluded in self.excluded {

@@ -12,8 +12,10 @@
 pub(crate) mod calendar;
 mod derived;
 mod fit;
+pub(crate) mod generated;
 mod limits;
 mod plan;
+mod reweight;
 mod sketch;
 mod statistics;
 mod survey;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use arrow_array::RecordBatch;
-use dml_core::{Column, rng};
+use dml_core::{Column, Dataset, Recipe, Summary, rng};
 use serde::{Deserialize, Serialize};
 
 use super::{FeatureLimits, FeaturePlan, INNER_FOLDS, plan::Grouping, words::word_slots};
@@ -30,10 +30,14 @@ pub(crate) struct FoldStatistics {
     pub(super) tables: Vec<SumTable>,
     /// The inner fold of each row in the profile's sample.
     sample_folds: BTreeMap<u64, u8>,
+    /// The relative weight of each row in the profile's sample, or nothing if the sums are not weighted. It is
+    /// serialized separately, because the profiles of recipe 2 lack it.
+    #[serde(skip)]
+    pub(crate) sample_weights: BTreeMap<u64, f64>,
 }
 
 /// For each slot and inner fold: the number of occurrences, and then the sum of each output. An output is a numeric
-/// target, or the indicator of a class.
+/// target, or the indicator of a class. From recipe 3, an occurrence counts as its row's weight over the mean weight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct SumTable(#[serde(deserialize_with = "exact::vec")] Vec<Sum>);
 
@@ -71,10 +75,12 @@ pub(crate) struct ChunkSlots {
     /// For each grouping, the index in `rows` and the slot of each occurrence.
     occurrences: Vec<Vec<(u32, u32)>>,
     sample_folds: Vec<(u64, u8)>,
+    sample_weights: Vec<(u64, f64)>,
 }
 
 struct RowTarget {
     fold: u8,
+    weight: f64,
     /// The index and value of the row's only output that is not zero, if any.
     output: Option<(usize, f64)>,
 }
@@ -84,11 +90,28 @@ pub(crate) struct StatisticsReader<'a> {
     groupings: Vec<(usize, Grouping<'a>)>,
     limits: &'a FeatureLimits<'a>,
     target: &'a Column,
+    /// The column of sample weights, and its mean.
+    weight: Option<(&'a Column, f64)>,
+    /// `true` if the sample needs its folds and weights even without groupings.
+    always_samples: bool,
 }
 
 impl<'a> StatisticsReader<'a> {
     pub(crate) fn new(plan: &'a FeaturePlan, limits: &'a FeatureLimits<'a>, target: &'a Column) -> Self {
-        Self { groupings: plan.groupings(), limits, target }
+        Self { groupings: plan.groupings(), limits, target, weight: None, always_samples: false }
+    }
+
+    /// Adds what recipe 3 needs: sample weights, and the folds for generated features.
+    pub(crate) fn for_recipe(mut self, recipe: &Recipe, dataset: &'a Dataset) -> Self {
+        self.always_samples = recipe.is_v3();
+        if recipe.is_v3()
+            && let Some(column) = recipe.weight.as_ref().and_then(|name| dataset.column(name))
+            && let Summary::Numeric { min, max, mean, .. } = column.summary
+            && min < max
+        {
+            self.weight = Some((column, mean));
+        }
+        self
     }
 
     /// Returns the statistics of no rows.
@@ -99,6 +122,7 @@ impl<'a> StatisticsReader<'a> {
             classes: self.limits.classes.clone(),
             tables: tables.collect(),
             sample_folds: BTreeMap::new(),
+            sample_weights: BTreeMap::new(),
         }
     }
 
@@ -113,6 +137,18 @@ impl<'a> StatisticsReader<'a> {
         profile: &mut Profile,
     ) -> Result<ChunkSlots, WorkError> {
         let mut chunk = ChunkSlots::default();
+        let weights = match self.weight {
+            Some((column, mean)) => Some((ColumnValues::by_name(batch, &column.name, column.r#type)?, mean)),
+            None => None,
+        };
+        let weight = |row: usize| weights.map(|(values, mean)| values.number(row).unwrap_or(0.0) / mean);
+        if self.always_samples || !self.groupings.is_empty() {
+            for row in profile.sample().rows() {
+                let at = (row - first) as usize;
+                chunk.sample_folds.extend(fold(at).map(|fold| (*row, fold)));
+                chunk.sample_weights.extend(weight(at).map(|weight| (*row, weight)));
+            }
+        }
         if self.groupings.is_empty() {
             return Ok(chunk);
         }
@@ -129,7 +165,7 @@ impl<'a> StatisticsReader<'a> {
             };
             let Some(output) = output else { continue };
             indices.push(row);
-            chunk.rows.push(RowTarget { fold, output });
+            chunk.rows.push(RowTarget { fold, weight: weight(row).unwrap_or(1.0), output });
         }
         for (feature, grouping) in &self.groupings {
             let column = self.limits.columns.get(*feature).ok_or_else(mismatch)?;
@@ -148,8 +184,6 @@ impl<'a> StatisticsReader<'a> {
                 profile.sample_long_texts(*feature, first, &values, FeatureLimits::SAMPLED_TEXT_BYTES);
             }
         }
-        let sampled = profile.sample().rows().iter();
-        chunk.sample_folds = sampled.filter_map(|row| Some((*row, fold((row - first) as usize)?))).collect();
         Ok(chunk)
     }
 }
@@ -165,15 +199,16 @@ impl FoldStatistics {
         let stride = self.stride();
         for (table, occurrences) in self.tables.iter_mut().zip(chunk.occurrences) {
             for (row, slot) in occurrences {
-                let RowTarget { fold, output } = chunk.rows[row as usize];
+                let RowTarget { fold, weight, output } = chunk.rows[row as usize];
                 let cells = &mut table.0[(slot as usize * INNER_FOLDS + usize::from(fold)) * stride..];
-                cells[0].0 += 1.0;
+                cells[0].0 += weight;
                 if let Some((output, value)) = output {
-                    cells[1 + output].0 += value;
+                    cells[1 + output].0 += weight * value;
                 }
             }
         }
         self.sample_folds.extend(chunk.sample_folds);
+        self.sample_weights.extend(chunk.sample_weights);
     }
 
     /// Merges the statistics of subsequent rows into these.
@@ -185,15 +220,17 @@ impl FoldStatistics {
             mine.0.iter_mut().zip(theirs.0).for_each(|(mine, theirs)| mine.0 += theirs.0);
         }
         self.sample_folds.extend(other.sample_folds);
+        self.sample_weights.extend(other.sample_weights);
         Ok(())
     }
 
     /// Forgets the folds of the rows that are no longer in the profile's sample.
     pub(crate) fn retain_sample(&mut self, profile: &Profile) {
         self.sample_folds.retain(|row, _| profile.sample().rows().binary_search(row).is_ok());
+        self.sample_weights.retain(|row, _| self.sample_folds.contains_key(row));
     }
 
-    /// Returns the inner fold of each row in the profile's sample, or nothing if there are no tables.
+    /// Returns the inner fold of each row in the profile's sample. Before recipe 3, there are none without tables.
     pub(crate) fn sample_folds(&self) -> Vec<u8> {
         self.sample_folds.values().copied().collect()
     }
@@ -205,6 +242,7 @@ impl FoldStatistics {
         let has_sample = self.tables.is_empty() || self.sample_folds.keys().eq(profile.sample().rows());
         let is_valid = self.lengths().eq(expected)
             && has_sample
+            && (self.sample_weights.is_empty() || self.sample_weights.keys().eq(profile.sample().rows()))
             && self.sample_folds.values().all(|fold| usize::from(*fold) < INNER_FOLDS)
             && plan.roles.keys().all(|feature| *feature < profile.features.len());
         if is_valid { Ok(()) } else { Err(mismatch()) }

@@ -102,7 +102,7 @@ impl Ensemble<Model> {
         let borrowed: Vec<_> = members.iter().map(|(member, weight)| (member, *weight)).collect();
         let pipeline = check_members(&borrowed)?;
         let differing = differing_field(model, &members[0].0)
-            .or_else(|| (model.pipeline != pipeline).then_some("preprocessing"));
+            .or_else(|| (!model.pipeline.has_same_encoding(&pipeline)).then_some("preprocessing"));
         match differing {
             Some(field) => Err(format!("it differs from its members in its {field}")),
             None => Ok(Self { method, members }),

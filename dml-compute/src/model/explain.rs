@@ -44,10 +44,10 @@ impl LazyExplainer {
     }
 }
 
-/// An explainer, with the index of the input column behind each encoded feature.
+/// An explainer, with the indices of the input columns behind each encoded feature.
 struct ColumnExplainer {
     encoded: Box<dyn Explainer>,
-    sources: Vec<usize>,
+    sources: Vec<Vec<usize>>,
 }
 
 /// The sums that become an [`Explanation`]. Each row has a cell for every feature, and then the base value.
@@ -176,10 +176,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 for ((row, features), cells) in rows.iter().zip(x.rows()).zip(cells.chunks_mut(row_len)) {
                     let features = features.to_vec();
                     let LinearOutput { base, coefficients } = output(&**explainer, &features, classes[*row]);
-                    for (source, value) in
+                    for (inputs, value) in
                         sources.iter().zip(explainer.contributions(&features, &coefficients))
                     {
-                        cells[*source] += weight * value;
+                        inputs.iter().for_each(|input| cells[*input] += weight * value / inputs.len() as f64);
                     }
                     cells[row_len - 1] += weight * base;
                 }
@@ -204,7 +204,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         if !has_matching_scores || encoded.width() != pipeline.width() {
             return Err(ExplainError::Corrupt);
         }
-        let sources = (0..encoded.width()).map(|feature| pipeline.source(feature)).collect();
+        let sources = (0..encoded.width()).map(|feature| pipeline.sources(feature)).collect();
         Ok(ColumnExplainer { encoded, sources })
     }
 

@@ -13,6 +13,7 @@
 //! [ensemble](Model::ensemble), whose members are in `learner`. Version 4 is any model or ensemble that was
 //! trained with a [`Recipe`]: its pipeline may have derived columns, and its `params` and `learner` may hold what
 //! earlier versions would ignore. Version 5 also has [input formats](Model::formats) in `params`.
+//! Version 6 is any model or ensemble of recipe 3, or with optional named sections in `pipeline`.
 //! Any other model is written as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
@@ -80,6 +81,8 @@ const ENSEMBLE_VERSION: u16 = 3;
 const RECIPE_VERSION: u16 = 4;
 /// The version of a model or ensemble with input formats.
 const FORMATS_VERSION: u16 = 5;
+/// The version of a model or ensemble with recipe 3 or optional sections.
+const SECTIONS_VERSION: u16 = 6;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 const HEADER_LEN: usize = MAGIC.len() + 2;
@@ -157,7 +160,10 @@ impl Model {
             Recipe::from_params(&model.params).is_some()
                 || model.pipeline.derived().iter().any(|all| !all.is_empty())
         };
-        if self.params.formats().is_some() {
+        let is_extended = |model: &Self| model.params.is_v3() || !model.pipeline.sections.is_empty();
+        if members.clone().chain([self]).any(is_extended) {
+            SECTIONS_VERSION
+        } else if self.params.formats().is_some() {
             FORMATS_VERSION
         } else if members.chain([self]).any(has_recipe) {
             RECIPE_VERSION
@@ -186,9 +192,9 @@ impl Model {
             return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
-        if !(VERSION..=FORMATS_VERSION).contains(&version) {
+        if !(VERSION..=SECTIONS_VERSION).contains(&version) {
             return Err(corrupt(format!(
-                "it has format version {version}, but this program supports versions {VERSION} to {FORMATS_VERSION}"
+                "it has format version {version}, but this program supports versions {VERSION} to {SECTIONS_VERSION}"
             )));
         }
         let Some((content, checksum)) =
@@ -203,6 +209,11 @@ impl Model {
             Ok((model, [])) if model.pipeline_matches_features() => Ok(model),
             Ok((_, [])) => Err(corrupt("its features do not match its preprocessing pipeline".into())),
             Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
+            // Postcard drops the message of a failed check.
+            Err(postcard::Error::SerdeDeCustom) if version == SECTIONS_VERSION => Err(corrupt(
+                "it has an invalid or unknown section: if a later release wrote it, upgrade this program"
+                    .into(),
+            )),
             Err(error) => Err(corrupt(error.to_string())),
         }?;
         if model.params.formats().is_some_and(|json| InputFormats::from_json(json).is_none()) {

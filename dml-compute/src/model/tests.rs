@@ -117,11 +117,11 @@ fn truncation_and_newer_versions_are_rejected() {
     }
     assert!(Model::from_bytes(&[bytes.as_slice(), b"x"].concat()).is_err());
     let mut newer = bytes.clone();
-    newer[MAGIC.len()] = 6;
+    newer[MAGIC.len()] = 7;
     let error = |bytes: &[u8]| Model::from_bytes(bytes).unwrap_err().to_string();
     assert_eq!(
         error(&newer),
-        "a model cannot be read: it has format version 6, but this program supports versions 1 to 5"
+        "a model cannot be read: it has format version 7, but this program supports versions 1 to 6"
     );
     assert_eq!(error(b"PK\x03\x04"), "a model cannot be read: it does not start with DMLMODEL");
     assert!(error(&bytes[..bytes.len() - 1]).contains("checksum"));
@@ -409,6 +409,42 @@ fn an_ignored_feature_is_not_needed_and_kept_columns_keep_their_spelling() {
         serde_json::json!([row["id"], row["phone"], row["n"]]),
         serde_json::json!(["1.10", "+4915", 7])
     );
+}
+
+/// [`model`] with one generated column of each kind. With z for the standardized x, it adds 10 * z * z, 100 unless red,
+/// 1000 * (0.5 if red, else -0.25), and 10000 * (z - (1 if red, else 3)).
+const WITH_SECTIONS: &[u8] = include_bytes!("../../tests/fixtures/sections-v6.dml");
+
+#[test]
+fn the_format_with_sections_is_golden() {
+    let read = Model::from_bytes(WITH_SECTIONS).unwrap();
+    assert_eq!(read.to_bytes(), WITH_SECTIONS);
+    let ensemble = Model::ensemble(dml_core::Method::Averaging, &[(&read, 1.0)]).unwrap().to_bytes();
+    assert_eq!(ensemble[MAGIC.len()], 6);
+    for model in [read, Model::from_bytes(&ensemble).unwrap()] {
+        assert_eq!(predict_file(&model, "x,colour\n4,red\n5,blue\n"), [10_549.0, 10_019.0]);
+    }
+}
+
+#[test]
+fn corrupt_sections_are_errors_and_not_panics() {
+    let x: ArrayRef = Arc::new(Float64Array::from(vec![4.0, 5.0]));
+    let rows = batch(vec![("x", x), ("colour", Arc::new(StringArray::from(vec!["red", "blue"])))]);
+    let mut rejected = 0;
+    for at in HEADER_LEN..WITH_SECTIONS.len() - CHECKSUM_LEN {
+        let mut bytes = WITH_SECTIONS[..WITH_SECTIONS.len() - CHECKSUM_LEN].to_vec();
+        bytes[at] ^= 2;
+        let checksum = Digest::of(&bytes);
+        bytes.extend(checksum.as_bytes());
+        match Model::from_bytes(&bytes) {
+            Ok(model) => {
+                assert_eq!(model.pipeline.encode(&rows).unwrap().ncols(), model.pipeline.names().len())
+            }
+            Err(error) => rejected += usize::from(error.to_string().contains("unknown section")),
+        }
+    }
+    // The section's name has 9 bytes, and it has 6 column indices.
+    assert!(rejected >= 15, "{rejected}");
 }
 
 #[test]

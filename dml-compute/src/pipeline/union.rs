@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{EncodedFeature, FeatureEncoding, Pipeline};
+use super::{EncodedFeature, FeatureEncoding, Pipeline, Sections};
 
 impl Pipeline {
     /// Returns a pipeline that uses every feature, and knows every category, that one of `pipelines` does. They must
@@ -18,7 +18,14 @@ impl Pipeline {
             EncodedFeature { name: feature.name.clone(), r#type: feature.r#type, code }
         });
         let columns: Vec<_> = columns.collect();
-        Self { derived: vec![Vec::new(); columns.len()], columns }
+        Self { derived: vec![Vec::new(); columns.len()], columns, sections: Sections::default() }
+    }
+
+    /// Returns `true` if both pipelines produce the same columns, whatever steps follow the learner.
+    pub(crate) fn has_same_encoding(&self, other: &Self) -> bool {
+        self.columns == other.columns
+            && self.derived == other.derived
+            && self.generated() == other.generated()
     }
 }
 

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 mod moments;
 mod sample;
 mod values;
+mod weighted;
 
 use crate::{error::WorkError, memory::exact};
 pub(crate) use moments::TargetValue;
@@ -26,6 +27,7 @@ use sample::RowSample;
 pub use crate::compat::prepare::*;
 pub(crate) use sample::sample_capacity;
 pub(crate) use values::{ColumnValues, is_number};
+pub(crate) use weighted::WeightedMoments;
 
 /// The maximum number of classes.
 pub const MAX_CLASSES: usize = 1000;

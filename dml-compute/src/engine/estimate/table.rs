@@ -12,6 +12,7 @@ use super::derived::DerivedBounds;
 use crate::{
     algorithm::Encoding,
     engine::shape,
+    features::generated::GenerationOptions,
     learner::Shape,
     memory::LeafBounds,
     pipeline::{MAX_CODES, MAX_INFORMATIVE_ONE_HOT, MAX_ONE_HOT, MIN_IDENTIFIERS, ONE_HOT_BUDGET},
@@ -36,6 +37,8 @@ pub(in crate::engine) struct TableBounds {
     pub(in crate::engine) shape: Shape,
     /// Number of numeric features.
     numbers: usize,
+    /// Number of integer features with the name of a code.
+    pub(super) named_codes: usize,
     texts: Vec<TextBounds>,
     /// Total length of the feature names.
     name_bytes: f64,
@@ -82,6 +85,10 @@ impl TableBounds {
             shape,
             leaves: LeafBounds::new(&features, labels, dataset.rows),
             numbers: features.len() - texts.len(),
+            named_codes: features
+                .iter()
+                .filter(|column| GenerationOptions::is_named_code(&column.name, column.r#type))
+                .count(),
             texts,
             name_bytes: features.iter().map(|column| column.name.len() as f64).sum(),
             label_bytes: shape.classes as f64 * (STRING_BYTES + label_length),

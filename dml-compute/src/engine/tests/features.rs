@@ -9,6 +9,8 @@ use crate::{
     pipeline::Pipeline,
 };
 
+mod generated;
+
 const HOLDOUT: Split = Split::Holdout { seed: 3, fraction: 0.2 };
 
 fn noise(stream: u64, index: u64) -> f64 {

@@ -5,6 +5,7 @@ use dml_core::{Dataset, Params, Summary, Task, Value, job::LearningProblem};
 use super::NAME;
 use crate::{
     algorithm::{Domain, Param, ParamError},
+    features::generated::generation_params,
     learners::trees::{
         objective::monotone_columns,
         regression_loss::{DEFAULT_QUANTILE, DEFAULT_VARIANCE_POWER, ObjectiveKind},
@@ -13,7 +14,7 @@ use crate::{
 };
 
 /// See [`Learner::optional_params`](crate::Learner::optional_params).
-pub(super) const OPTIONAL: [&str; 9] = [
+pub(super) const OPTIONAL: [&str; 14] = [
     "objective",
     "alpha",
     "tweedie_variance_power",
@@ -23,6 +24,11 @@ pub(super) const OPTIONAL: [&str; 9] = [
     "keep_best",
     "random_strength",
     "linear_trend",
+    "arithmetic_features",
+    "category_crosses",
+    "group_statistics",
+    "integer_categories",
+    "one_hot_max_size",
 ];
 
 pub(super) fn all() -> Vec<Param> {
@@ -30,7 +36,7 @@ pub(super) fn all() -> Vec<Param> {
         |name, about, default, min, max| Param { name, about, domain: Domain::Float { default, min, max } };
     let int =
         |name, about, default, min, max| Param { name, about, domain: Domain::Int { default, min, max } };
-    vec![
+    let mut all = vec![
         int(
             "n_estimators",
             "Number of boosting iterations. Each adds one tree, or one per class if there are more than two.",
@@ -144,7 +150,9 @@ pub(super) fn all() -> Vec<Param> {
             about: "For regression, fit the trees on top of a sparse linear model, so that predictions can extrapolate.",
             domain: Domain::Bool { default: false },
         },
-    ]
+    ];
+    all.extend(generation_params());
+    all
 }
 
 fn conflict(why: String) -> ParamError {

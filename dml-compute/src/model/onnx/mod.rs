@@ -8,6 +8,7 @@
 //! The members of an ensemble share the inputs. Each has its own preprocessing and operators.
 
 mod derived;
+mod generated;
 mod pipeline;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use dml_core::ColumnType;
 
-use super::derived;
+use super::{derived, generated};
 use crate::{
     features::Derived,
     onnx::{
@@ -56,7 +56,8 @@ pub(super) fn encode(
             all.iter().for_each(|columns| parts.extend(derived::encode(graph, columns, *input)));
         }
     }
-    join(graph, &parts)
+    let x = join(graph, &parts);
+    generated::append(graph, pipeline.generated(), x)
 }
 
 /// Encodes a run of features that have the same encoding.

@@ -1,0 +1,75 @@
+//! Exports [`Generated`] columns as ONNX operators.
+
+use crate::{
+    features::generated::{Generated, Lookup, Operator},
+    onnx::{
+        Attribute::{Doubles, Int, Ints},
+        Graph, Type, Value,
+    },
+};
+
+/// Returns the encoded matrix `x` followed by the generated columns.
+pub(super) fn append(graph: &mut Graph, generated: &[Generated], x: Value) -> Value {
+    if generated.is_empty() {
+        return x;
+    }
+    let mut parts = vec![x];
+    parts.extend(generated.iter().map(|column| encode(graph, column, x)));
+    let all = graph.node("Concat", &parts, &[("axis", Int(1))]);
+    let infinite = graph.node("IsInf", &[all], &[]);
+    let nan = graph.doubles(&[1], &[f64::NAN]);
+    graph.node("Where", &[infinite, nan, all], &[])
+}
+
+fn encode(graph: &mut Graph, generated: &Generated, x: Value) -> Value {
+    match generated {
+        Generated::Arithmetic { operator, left, right } => {
+            let operands = [select(graph, x, *left), select(graph, x, *right)];
+            let name = match operator {
+                Operator::Add => "Add",
+                Operator::Subtract => "Sub",
+                Operator::Multiply => "Mul",
+                Operator::Divide => "Div",
+            };
+            graph.node(name, &operands, &[])
+        }
+        Generated::Indicator { column, code } => {
+            let operands = [select(graph, x, *column), graph.doubles(&[1], &[f64::from(*code)])];
+            let is_equal = graph.node("Equal", &operands, &[]);
+            graph.node("Cast", &[is_equal], &[("to", Int(Type::Double as i64))])
+        }
+        Generated::Target { effects, .. } => look_up(graph, effects, x),
+        Generated::Deviation { column, means } => {
+            let operands = [select(graph, x, *column), look_up(graph, means, x)];
+            graph.node("Sub", &operands, &[])
+        }
+    }
+}
+
+/// Returns one column of `x`, with the shape `[N, 1]`.
+fn select(graph: &mut Graph, x: Value, column: usize) -> Value {
+    let index = graph.integers(&[1], &[column as i64]);
+    graph.node("Gather", &[x, index], &[("axis", Int(1))])
+}
+
+fn look_up(graph: &mut Graph, lookup: &Lookup, x: Value) -> Value {
+    let mut shape = Vec::new();
+    let mut slots = Vec::new();
+    for key in &lookup.keys {
+        let other = key.levels.len() as i64;
+        let known: Vec<i64> = (0..other).collect();
+        let attributes = [
+            ("keys_tensor", Doubles(&key.levels)),
+            ("values_int64s", Ints(&known)),
+            ("default_int64", Int(other)),
+        ];
+        let column = select(graph, x, key.column);
+        slots.push(graph.ml_node("LabelEncoder", &[column], &attributes));
+        shape.push(key.slots());
+    }
+    shape.push(1);
+    let values: Vec<f64> = lookup.values.iter().copied().map(f64::from).collect();
+    let table = graph.doubles(&shape, &values);
+    let indices = graph.node("Concat", &slots, &[("axis", Int(1))]);
+    graph.node("GatherND", &[table, indices], &[])
+}

@@ -1,0 +1,69 @@
+//! The optional sections of a model file: fitted steps that run before or after the learner.
+//!
+//! A section is stored under its name, so adding one leaves the bytes of other models unchanged. Any section may
+//! affect predictions, so a reader rejects one that it does not know.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::features::generated::Generated;
+
+/// The postcard encoding of each section, by name.
+pub(super) type Entries = BTreeMap<String, Vec<u8>>;
+
+/// The sections of one model. An ensemble and each of its members have their own.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Sections {
+    /// The columns that follow those of all features.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) generated: Option<Vec<Generated>>,
+}
+
+impl Sections {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn to_entries(&self) -> Entries {
+        let mut entries = Entries::new();
+        put(&mut entries, "generated", self.generated.as_ref());
+        entries
+    }
+
+    pub(super) fn from_entries(mut entries: Entries) -> Result<Self, String> {
+        let sections = Self { generated: take(&mut entries, "generated")? };
+        match entries.keys().next() {
+            Some(name) => Err(format!("the section '{name}' is unknown: upgrade this program")),
+            None => Ok(sections),
+        }
+    }
+}
+
+fn put<T: Serialize>(entries: &mut Entries, name: &str, section: Option<&T>) {
+    if let Some(section) = section {
+        entries.insert(name.into(), postcard::to_allocvec(section).expect("a section is plain data"));
+    }
+}
+
+fn take<T: DeserializeOwned>(entries: &mut Entries, name: &str) -> Result<Option<T>, String> {
+    let Some(bytes) = entries.remove(name) else { return Ok(None) };
+    match postcard::take_from_bytes(&bytes) {
+        Ok((section, [])) => Ok(Some(section)),
+        Ok(_) | Err(_) => Err(format!("the section '{name}' is invalid")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_and_malformed_sections_are_rejected() {
+        let read = |name: &str, bytes: &[u8]| Sections::from_entries([(name.into(), bytes.to_vec())].into());
+        assert_eq!(read("generated", &[0]).unwrap().generated, Some(Vec::new()));
+        assert!(read("generated", &[0, 0]).unwrap_err().contains("invalid"));
+        assert!(read("later", &[0]).unwrap_err().contains("'later' is unknown"));
+    }
+}
