@@ -187,8 +187,8 @@ error_codes! {
         BadFolds "bad-folds" [422]
             "`folds` must be from 2 to 100, and at most the number of rows or groups. Effort `best` allows 20."
         BadRecipe "bad-recipe" [422]
-            "`recipe` is not 1 or 2, recipe 1 is combined with a newer option, a study has an `effort`, or `params` has \
-             an invalid name that starts with `dml.`."
+            "`recipe` is not 1, 2 or 3, a recipe is combined with a newer option, a study has an `effort`, `budget` is \
+             out of range or does not apply, or `params` has an invalid name that starts with `dml.`."
         BadWeight "bad-weight" [422]
             "The `weight` column does not exist, is the target, is not numeric, has missing or negative values or only \
              zeros, or an algorithm does not support weights."

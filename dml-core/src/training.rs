@@ -83,7 +83,7 @@ impl TrainingSpec {
     pub fn bytes(&self, models: usize) -> u64 {
         let features = self.problem.features.iter().map(|name| name.len() as u64 + 1).sum::<u64>();
         let jobs = (models as u64 + 1).saturating_mul(self.splits().len() as u64 + 1);
-        features.saturating_mul(jobs)
+        features.saturating_mul(jobs).saturating_mul(if self.is_race() { 2 } else { 1 })
     }
 
     /// Returns `true` if a db node can create and schedule the jobs, whose number grows with models times folds.
@@ -180,11 +180,12 @@ impl TrainingSpec {
         let splits = 0..self.splits().len();
         let prepare = splits.clone().map(|split| training.child(&Self::prepare_role(split)));
         let prepare = self.survey_id(training).into_iter().chain(prepare).collect();
-        let selection = self.selection_id(training);
+        let selection = self.shortlist_id(training).into_iter().chain(self.selection_id(training));
         if self.ensemble_index() == Some(model) {
-            return [prepare, alloc::vec![self.model_id(training, model)], selection.into_iter().collect()];
+            return [prepare, alloc::vec![self.model_id(training, model)], selection.collect()];
         }
         let fit = splits.map(|split| training.child(&Self::fit_role(model, split)));
+        let fit = self.trial_ids(training, model).into_iter().chain(fit);
         let evaluate = [self.evaluation_id(training, model)].into_iter().chain(selection);
         [prepare, fit.collect(), evaluate.collect()]
     }
@@ -271,6 +272,10 @@ pub fn reconcile<'a>(
     let final_stage = recipe.as_ref().filter(|recipe| recipe.has_final_stage());
     let candidates = &spec.models[..spec.candidate_count()];
     missing.survey(spec, recipe.as_ref());
+    if let Some(recipe) = final_stage.filter(|recipe| recipe.race.is_some()) {
+        missing.race(spec, recipe);
+        return missing.jobs;
+    }
     for (s, &split) in spec.splits().iter().enumerate() {
         let Some(prepared) = missing.prepare(spec, recipe.as_ref(), s, split) else { continue };
         if split == Split::All && final_stage.is_some() {

@@ -9,7 +9,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Candidate, ENSEMBLE, Effort, Recipe, Stage};
+use super::{Candidate, ENSEMBLE, Effort, Recipe, Stage, race::SHORTLIST};
 use crate::{
     id::Digest,
     job::{Job, Plan, Work},
@@ -30,7 +30,7 @@ impl TrainingSpec {
 
     /// Returns the index of the weighted ensemble among the models, if there is one.
     pub fn ensemble_index(&self) -> Option<usize> {
-        let is_ensemble = self.models.last()?.kind == ENSEMBLE && self.recipe()?.effort == Effort::Best;
+        let is_ensemble = self.models.last()?.kind == ENSEMBLE && self.recipe()?.has_ensemble();
         is_ensemble.then(|| self.models.len() - 1)
     }
 
@@ -50,7 +50,7 @@ impl TrainingSpec {
     }
 
     /// Returns the work of a stage that fits no model.
-    fn stage_work(&self, recipe: &Recipe, stage: &Stage, split: Split) -> Work {
+    pub(super) fn stage_work(&self, recipe: &Recipe, stage: &Stage, split: Split) -> Work {
         let params = stage.to_params(recipe, &Params::default());
         let problem = self.problem.clone();
         let seed = self.sample_seed();
@@ -150,7 +150,13 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
 
     /// Returns `true` if a job that validates a model on `splits` splits has failed.
     fn has_failed_validation(&self, model: usize, splits: usize) -> bool {
-        let of_split = |split| [TrainingSpec::prepare_role(split), TrainingSpec::fit_role(model, split)];
+        let of_split = |split| {
+            [
+                TrainingSpec::prepare_role(split),
+                TrainingSpec::trial_role(model, split),
+                TrainingSpec::fit_role(model, split),
+            ]
+        };
         let mut roles = (0..splits).flat_map(of_split).chain([TrainingSpec::evaluate_role(model)]);
         roles.any(|role| self.has_failed(&role))
     }
@@ -159,12 +165,17 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
     fn candidate(&self, model: usize, splits: usize) -> Option<Candidate> {
         let report = self.result(&TrainingSpec::evaluate_role(model))?;
         let models = (0..splits).map(|split| self.result(&TrainingSpec::fit_role(model, split)));
-        Some(Candidate { index: model as u32, models: models.collect::<Option<_>>()?, report })
+        Some(Candidate {
+            index: model as u32,
+            models: models.collect::<Option<_>>()?,
+            report,
+            shortlist: self.result(SHORTLIST),
+        })
     }
 
     fn select(&mut self, spec: &TrainingSpec, recipe: &Recipe, candidates: &[Candidate]) {
         // For an ensemble, each unit computes the out-of-fold predictions of one candidate.
-        let units = if recipe.effort == Effort::Best { candidates.len() as u32 } else { 1 };
+        let units = if recipe.has_ensemble() { candidates.len() as u32 } else { 1 };
         self.require(SELECT.into(), Plan { rounds: 1, units, fold: true }, || {
             let metric = spec.metric.clone();
             let stage =

@@ -41,6 +41,36 @@ pub enum Stage {
         /// The final models, each with its index in the training.
         models: Vec<(u32, Digest)>,
     },
+    /// Fits a cheap version of a model for a [`Race`](super::Race).
+    Trial,
+    /// Chooses the finalists of a race.
+    #[non_exhaustive]
+    Shortlist {
+        /// The metric that ranks the candidates.
+        metric: Option<String>,
+        /// The validation splits.
+        splits: Vec<Split>,
+        /// The index of each model whose trials have succeeded, with its trial on each split.
+        trials: Vec<(u32, Vec<Digest>)>,
+    },
+    /// Fits a finalist at full strength. Any other model keeps its trial.
+    #[non_exhaustive]
+    Advance {
+        /// The model's index in the training.
+        index: u32,
+        /// Its trial on the same split.
+        trial: Digest,
+        /// The finalists.
+        shortlist: Digest,
+    },
+    /// Evaluates a model of a race, like [`Work::Evaluate`](crate::Work::Evaluate).
+    #[non_exhaustive]
+    Evaluate {
+        /// Each fitted model with the split that it was trained on.
+        models: Vec<(Digest, Split)>,
+        /// The finalists.
+        shortlist: Digest,
+    },
 }
 
 /// The results of validating one model of a training.
@@ -53,19 +83,26 @@ pub struct Candidate {
     pub models: Vec<Digest>,
     /// The evaluation report.
     pub report: Digest,
+    /// The finalists, if the training is a race.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortlist: Option<Digest>,
 }
 
 impl Stage {
     /// Returns `true` if the result is a model.
     pub fn produces_model(&self) -> bool {
-        matches!(self, Self::Finish { .. } | Self::Assemble { .. })
+        matches!(self, Self::Finish { .. } | Self::Assemble { .. } | Self::Trial | Self::Advance { .. })
     }
 
-    /// Returns the blobs that the stage reads. `prepared` is the field of its `Work::Fit`, which only a refit uses.
+    /// Returns the blobs that the stage reads. `prepared` is the field of its `Work::Fit`, which only a fit uses.
     pub(crate) fn blobs(&self, prepared: Digest) -> Vec<Digest> {
         match self {
             Self::Survey => Vec::new(),
             Self::Profile { survey } => alloc::vec![*survey],
+            Self::Trial => alloc::vec![prepared],
+            Self::Shortlist { trials, .. } => trials.iter().flat_map(|(_, models)| models).copied().collect(),
+            Self::Advance { trial, shortlist, .. } => alloc::vec![*trial, *shortlist, prepared],
+            Self::Evaluate { models, .. } => models.iter().map(|(model, _)| *model).collect(),
             Self::Select { candidates, .. } => candidates.iter().flat_map(Candidate::blobs).collect(),
             Self::Finish { candidate, selection } => {
                 candidate.blobs().chain(*selection).chain([prepared]).collect()
@@ -79,6 +116,6 @@ impl Stage {
 
 impl Candidate {
     fn blobs(&self) -> impl Iterator<Item = Digest> {
-        self.models.iter().copied().chain([self.report])
+        self.models.iter().copied().chain([self.report]).chain(self.shortlist)
     }
 }

@@ -17,6 +17,7 @@ use crate::{
 /// [`Work`] is exhaustive, so it stores a stage as a [`Work::Fit`] whose hyperparameters hold the recipe and the stage.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
+#[allow(clippy::large_enum_variant, reason = "it is decoded for one match and never stored")]
 pub enum JobKind<'a> {
     /// Computes statistics of the training rows for recipe version 1.
     Prepare,

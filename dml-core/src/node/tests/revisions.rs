@@ -1,16 +1,20 @@
 //! Trainings in which a model fails on only one side of a partition.
 
 use super::{net::*, *};
-use crate::{Effort, Recipe, recipe::ENSEMBLE};
+use crate::{
+    Effort, Recipe,
+    recipe::{ENSEMBLE, Race},
+};
 
 fn start(seed: u64) -> (TestCluster, Digest) {
+    start_recipe(seed, &Recipe::new(Effort::Best))
+}
+
+fn start_recipe(seed: u64, recipe: &Recipe) -> (TestCluster, Digest) {
     let mut net = TestCluster::new(2);
     let mut best = training(&[SINGLE_UNIT; 4], seed);
     best.spec.models[3].kind = ENSEMBLE.into();
-    best.spec
-        .models
-        .iter_mut()
-        .for_each(|model| model.params = Recipe::new(Effort::Best).apply(&model.params));
+    best.spec.models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
     net.create(1, Body::Dataset(sample_dataset(0)));
     let (id, _) = net.create(1, Body::Training(best));
     (net, id)
@@ -70,6 +74,26 @@ fn the_sides_converge_on_the_result_without_failures() {
             undisturbed = start(seed).0;
             run(&mut undisturbed, 1, failing[0]);
         }
+        assert_eq!(results(&net, id), results(&undisturbed, id), "{failing:?}");
+    }
+}
+
+#[test]
+fn the_sides_of_a_race_converge_on_the_result_without_failures() {
+    let recipe = Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(Effort::Default) };
+    let failures = [["", "fit/0/trial-0"], ["fit/0/trial-0", "fit/1/trial-0"], ["fit/0/0", "evaluate/1"]];
+    for (seed, failing) in (0..6).zip(failures.iter().cycle()) {
+        let (mut undisturbed, id) = start_recipe(seed, &recipe);
+        assert!(run(&mut undisturbed, 1, "") > 0);
+        let (mut net, _) = start_recipe(seed, &recipe);
+        net.partition(&[2]);
+        run(&mut net, 1, failing[0]);
+        run(&mut net, 2, failing[1]);
+        net.partition(&[]);
+        net.advance(30);
+        run(&mut net, 1, "");
+        net.assert_converged(2);
+        assert!(net.nodes.values().all(|node| node.divergences() == 0), "{failing:?}");
         assert_eq!(results(&net, id), results(&undisturbed, id), "{failing:?}");
     }
 }
