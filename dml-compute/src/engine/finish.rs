@@ -2,7 +2,7 @@
 
 use dml_core::{Digest, Method, Params, Recipe, Threshold, Value, recipe::Candidate};
 
-use super::{Assessment, Inputs, Selection};
+use super::{Assessment, Inputs, Selection, race::slow_down};
 use crate::{error::WorkError, model::Model};
 
 /// The factor by which a refit exceeds the boosting iterations that early stopping chose, because more rows support
@@ -49,7 +49,12 @@ impl Finish {
             assessment.iterations.filter(|_| selection.is_some() && params.bool("early_stopping"))
         {
             // Early stopping would hold out rows again. The job's plan has rounds for no more than `n_estimators`.
-            let iterations = (f64::from(iterations) * REFIT_ITERATIONS).round() as i64;
+            let is_member =
+                selection.as_ref().is_some_and(|selection| selection.weight(candidate.index).is_some());
+            let iterations = match recipe.race {
+                Some(_) if is_member => slow_down(&mut params, iterations),
+                Some(_) | None => (f64::from(iterations) * REFIT_ITERATIONS).round() as i64,
+            };
             params
                 .0
                 .insert("n_estimators".into(), Value::Int(iterations.min(params.int("n_estimators")).max(1)));
@@ -60,6 +65,11 @@ impl Finish {
 }
 
 impl ValidationModels {
+    /// Keeps one model as it is.
+    pub(super) fn unchanged(model: Digest) -> Self {
+        Self { digests: vec![model], recipe: Recipe::default() }
+    }
+
     /// Returns the only model, or the mean of several, as a model file.
     pub(super) fn to_model(&self, inputs: &dyn Inputs) -> Result<Vec<u8>, WorkError> {
         if let ([only], None) = (&self.digests[..], &self.recipe.threshold) {

@@ -35,6 +35,7 @@ mod permutation;
 mod portfolio;
 mod prepare;
 mod problem;
+mod race;
 mod rounds;
 mod row_split;
 mod rows;
@@ -71,6 +72,7 @@ pub use problem::{
     MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
     suggested_task, target_notes, with_group_column,
 };
+pub(crate) use race::Shortlist;
 pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
 pub use select::Selection;

@@ -3,12 +3,15 @@
 //! Budgets are functions of the table's shape, never of time, so a portfolio is the same on any cluster. The chosen
 //! hyperparameters become part of the training's specification, so changing them here needs no new recipe version.
 
+mod lineup;
+pub(super) mod tuning;
+
 use dml_core::{Dataset, Effort, Params, Recipe, Task, Value, job::LearningProblem};
 
 use super::{Engine, max_folds, problem::FEW_GROUPS, shape};
 use crate::learner::Shape;
 
-const BOOSTING: &str = "gradient_boosting";
+pub(super) const BOOSTING: &str = "gradient_boosting";
 const FOREST: &str = "random_forest";
 const EXTRA_TREES: &str = "extra_trees";
 
@@ -66,7 +69,8 @@ const BOOSTED: [Boosting; 4] = [
 impl Engine {
     /// Returns the algorithms to train with this recipe, each with the hyperparameters that differ from its defaults.
     /// They are based on the [default algorithms](crate::Registry::defaults). If the rows are weighted, algorithms
-    /// that do not support weights are left out.
+    /// that do not support weights are left out. Recipe 3 starts from these models, and replaces the boosted ones if it
+    /// holds a race.
     pub fn portfolio(
         &self,
         recipe: &Recipe,

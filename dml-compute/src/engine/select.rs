@@ -4,7 +4,7 @@
 //! one candidate, and the reduce step fits the weights.
 
 use dml_core::{
-    Dataset, Effort, JobSpec, Method, Params, Recipe, Split, Task, Work,
+    Dataset, JobSpec, Method, Params, Recipe, Split, Work,
     job::LearningProblem,
     recipe::{Candidate, Stage},
 };
@@ -17,6 +17,7 @@ use super::{
     evaluate::Evaluator,
     finish::load_models,
     out_of_fold::OutOfFold,
+    race::contenders,
     shape,
     stage::unknown_stage,
     winner,
@@ -25,16 +26,13 @@ use crate::{
     ensemble::{combine, mean_importance},
     error::WorkError,
     learner::Scores,
-    metrics::{self, ObjectiveLoss},
+    metrics::{self, SelectionLoss},
     registry::Registry,
 };
 
 /// Maximum numbers of rows, and of rows times classes, on which the weights of an ensemble are fitted.
-const MAX_ROWS: usize = 30_000;
+pub(super) const MAX_ROWS: usize = 30_000;
 pub(super) const MAX_SCORES: usize = 1 << 19;
-
-/// Lower bound on the probability of the true class, which keeps one row from deciding the weights.
-const MIN_PROBABILITY: f64 = 1e-6;
 
 /// The result of a selection job. For an ensemble, its JSON form also has the fields of [`Selection::assessment`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -99,7 +97,8 @@ pub(super) struct Selector<'a> {
     recipe: Recipe,
     metric: &'a str,
     splits: &'a [Split],
-    candidates: &'a [Candidate],
+    /// The candidates that may be selected. In a race, the units beyond them have no work.
+    candidates: Vec<Candidate>,
     inputs: &'a dyn Inputs,
 }
 
@@ -117,12 +116,12 @@ impl<'a> Selector<'a> {
             return Err(unknown_stage());
         };
         let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
+        let candidates = contenders(candidates, inputs)?;
         Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, inputs })
     }
 
     pub(super) fn unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
-        let Some(candidate) =
-            self.candidates.get(index as usize).filter(|_| self.recipe.effort == Effort::Best)
+        let Some(candidate) = self.candidates.get(index as usize).filter(|_| self.recipe.has_ensemble())
         else {
             return Ok(Vec::new());
         };
@@ -143,15 +142,19 @@ impl<'a> Selector<'a> {
         let reports = self.candidates.iter().map(read_report).collect::<Result<Vec<_>, _>>()?;
         let best =
             winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
-        if self.recipe.effort != Effort::Best {
+        if !self.recipe.has_ensemble() {
             return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
                 .to_json(None));
         }
 
-        let partials = partials.iter().map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
+        let partials = partials
+            .iter()
+            .take(self.candidates.len())
+            .map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
         let partials = partials.collect::<Result<Vec<CandidatePredictions>, _>>()?;
         // The models of an expanding window lack the latest rows, so they are refitted instead.
         let is_bagged = self.splits.len() > 1
+            && self.recipe.race.is_none()
             && self.recipe.time.is_none()
             && partials.iter().all(|partial| partial.has_equal_classes);
         // They hold the objective, which defines metrics such as the pinball loss.
@@ -191,7 +194,7 @@ impl<'a> Selector<'a> {
             let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
             rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (index, *truth, weight(row))));
         }
-        let loss = self.row_loss(params);
+        let loss = SelectionLoss::new(self.problem.task, self.metric, params);
         let folds = self.splits.len();
         let footprint = |partial: &CandidatePredictions| match is_bagged {
             true => Footprint { models: folds, bytes: partial.bytes },
@@ -202,7 +205,7 @@ impl<'a> Selector<'a> {
             footprints: partials.iter().map(footprint).collect(),
             loss: |row: usize, prediction: f64| {
                 let (_, truth, weight) = rows[row];
-                weight * loss(prediction, truth)
+                weight * loss.of(prediction, truth)
             },
         };
 
@@ -217,23 +220,10 @@ impl<'a> Selector<'a> {
         }
         Ok((library.select(&Vec::from_iter(0..rows.len())), combined))
     }
-
-    /// Returns the loss of one of [`decisive_scores`], given the target. Metrics such as accuracy change in steps and
-    /// would overfit the weights, so classifiers always use the log loss.
-    fn row_loss(&self, params: &Params) -> impl Fn(f64, f64) -> f64 + Sync {
-        let task = self.problem.task;
-        let mut objectives = ObjectiveLoss::from_params(params).into_iter().chain([ObjectiveLoss::Absolute]);
-        let objective = objectives.find(|objective| objective.metric() == self.metric);
-        move |prediction, truth| match (task, objective) {
-            (Task::Classification, _) => -libm::log(prediction.clamp(MIN_PROBABILITY, 1.0)),
-            (Task::Regression, Some(objective)) => objective.of(prediction, truth),
-            (Task::Regression, None) => (prediction - truth) * (prediction - truth),
-        }
-    }
 }
 
 /// Returns each row's predicted value, or the probability of its true class.
-fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
+pub(super) fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
     let of_parts = predictions.parts.iter().flat_map(|part| {
         part.truth.iter().enumerate().map(|(row, truth)| match &part.scores {
             Scores::Values(values) => values.get(row).copied().unwrap_or(f64::NAN),

@@ -7,7 +7,7 @@ use dml_core::{Digest, ErrorCode, Job, Training, TrainingSpec, training::reconci
 use super::{
     PlanError, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
-    notes::{dataset_notes, result_notes, warnings_first},
+    notes::{dataset_notes, race_note, result_notes, warnings_first},
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model, WorkError,
@@ -77,7 +77,10 @@ impl LocalTraining {
         };
         let metrics = leaderboard.report(index).cloned().unwrap_or_default();
         let survey = training.spec.survey_id(id).and_then(|survey| jobs.get(&survey)?.result());
-        let notes = collect_notes(&training.spec, &leaderboard, survey, inputs)?;
+        let mut notes = collect_notes(&training.spec, &leaderboard, survey, inputs)?;
+        if let Some(shortlist) = training.spec.shortlist_id(id).and_then(|job| jobs.get(&job)?.result()) {
+            notes.extend(race_note(&training.spec, &inputs.blob(shortlist)?)?);
+        }
         Ok(Self { id, model: Model::from_bytes(&inputs.blob(digest)?)?, metrics, notes })
     }
 }

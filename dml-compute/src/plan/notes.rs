@@ -7,7 +7,8 @@ use super::{
     options::is_usable_date,
 };
 use crate::{
-    engine::target_notes,
+    WorkError,
+    engine::{Shortlist, target_notes},
     metrics::{baseline_warning, leakage_warning},
     table::{Note, counted},
 };
@@ -56,6 +57,22 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         Note::warning("no-validation-rows", message)
     });
     leakage.into_iter().chain(no_gain).chain(untested).collect()
+}
+
+/// Returns a note that names the models which a race has eliminated, given the result of its shortlist job.
+pub fn race_note(spec: &TrainingSpec, shortlist: &[u8]) -> Result<Option<Note>, WorkError> {
+    let finalists = Shortlist::from_json(shortlist)?.finalists;
+    let names = (0..spec.candidate_count() as u32).zip(spec.model_names());
+    let eliminated: Vec<String> =
+        names.filter(|(index, _)| !finalists.contains(index)).map(|(_, name)| name).collect();
+    let share = spec.recipe().and_then(|recipe| recipe.race?.trial_share());
+    let rows =
+        share.map_or_else(String::new, |share| format!(" on {:.1}% of the training rows", 100.0 * share));
+    let message = format!(
+        "eliminated after a short trial{rows}, and not trained at full strength: {}",
+        eliminated.join(", ")
+    );
+    Ok((!eliminated.is_empty()).then(|| Note::info("models-eliminated", message)))
 }
 
 /// Moves the warnings to the front.

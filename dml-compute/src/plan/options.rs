@@ -52,6 +52,10 @@ pub struct FitOptions {
     /// or `ensemble`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub effort: Option<Effort>,
+    /// The factor on the work of the portfolio of effort `default` or `best`, from 0.01 to 100. Defaults to 1.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    #[cfg_attr(feature = "schema", schemars(range(min = 0.01, max = 100)))]
+    pub budget: Option<f64>,
     /// The column of sample weights, which must be non-negative numbers. It is not a feature.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub weight: Option<String>,
@@ -65,10 +69,10 @@ pub struct FitOptions {
     /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub positive: Option<String>,
-    /// The version of the training procedure. Defaults to 2. Version 1 is that of release 0.1.0, and has none of the
+    /// The version of the training procedure. Defaults to 3. Version 1 is that of release 0.1.0, and has none of the
     /// options `effort`, `weight`, `time`, `threshold` and `positive`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 2)))]
+    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 3)))]
     pub recipe: Option<u32>,
     /// The formats of the training file, as its upload reports them. The models read their input in these formats.
     /// Defaults to those of the dataset's latest upload. Recipe 1 stores none.
@@ -100,7 +104,7 @@ macro_rules! with_recipe_fields {
             threshold: Option<dml_core::Threshold>,
             /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
             positive: Option<String>,
-            /// The version of the training procedure. Defaults to 2.
+            /// The version of the training procedure. Defaults to 3.
             recipe: Option<u32>,
             /// The formats of the training file. Defaults to those of the dataset's latest upload.
             formats: Option<$crate::table::InputFormats>,
@@ -137,14 +141,16 @@ const CONVENTIONAL_CLASSES: [[&str; 2]; 4] = [["0", "1"], ["-1", "1"], ["false",
 pub enum RequestedRecipe {
     /// Version 1.
     First,
-    /// The current version.
+    /// A later version, which the request states.
     Current(Recipe),
-    /// The request is also valid in release 0.1.0, so version 1 may take the place of this recipe.
+    /// The request states no version, so an earlier one may take the place of this recipe.
     Unspecified {
         recipe: Recipe,
-        /// Set if the request names its models. It then means the same in both versions, and refers to an existing
+        /// Set if the request names its models. It then means the same in all versions, and refers to an existing
         /// resource of version 1.
         names_models: bool,
+        /// Set if the request has only options of version 1.
+        allows_first: bool,
     },
 }
 
@@ -183,9 +189,9 @@ impl RecipeRequest<'_> {
             (Some(1), Some(option)) => {
                 return Err(bad_recipe(format!("recipe 1 has no option {option}: remove one of them")));
             }
-            (None | Some(VERSION), _) => {}
+            (None | Some(2..=VERSION), _) => {}
             (Some(other), _) => {
-                return Err(bad_recipe(format!("recipe must be 1 or {VERSION}, not {other}")));
+                return Err(bad_recipe(format!("recipe must be from 1 to {VERSION}, not {other}")));
             }
         }
         let mut merged = carried.into_iter().map(|recipe| self.merge(recipe, target));
@@ -199,15 +205,19 @@ impl RecipeRequest<'_> {
             }
             return Ok(RequestedRecipe::Current(recipe));
         }
-        let mut recipe = Recipe::new(self.default_effort);
+        let mut recipe = Recipe::current(self.default_effort);
         recipe.formats = stored_formats(&self.options.default_formats);
         let recipe = self.merge(recipe, target);
-        Ok(if self.options.recipe.is_some() || new_option.is_some() {
+        Ok(if self.options.recipe.is_some() {
             RequestedRecipe::Current(recipe)
-        } else if self.is_complete {
+        } else if self.is_complete && new_option.is_none() {
             RequestedRecipe::First
         } else {
-            RequestedRecipe::Unspecified { recipe, names_models: !self.params.is_empty() }
+            RequestedRecipe::Unspecified {
+                recipe,
+                names_models: !self.params.is_empty(),
+                allows_first: new_option.is_none(),
+            }
         })
     }
 
@@ -219,6 +229,9 @@ impl RecipeRequest<'_> {
         recipe.positive = options.positive.or(recipe.positive.filter(is_class));
         recipe.effort =
             options.effort.unwrap_or(if self.inherits_effort { recipe.effort } else { self.default_effort });
+        recipe.version = options.recipe.unwrap_or(recipe.version);
+        let can_race = self.inherits_effort && recipe.is_v3() && recipe.effort != Effort::Fast;
+        recipe.race = recipe.race.filter(|_| can_race);
         recipe.weight = options.weight.or(recipe.weight);
         recipe.time = options.time.or(recipe.time);
         recipe.threshold = options.threshold.or(recipe.threshold);
@@ -261,6 +274,7 @@ fn bad_recipe(detail: String) -> PlanError {
 fn first_new_option(options: &FitOptions) -> Option<&'static str> {
     let all = [
         ("effort", options.effort.is_some()),
+        ("budget", options.budget.is_some()),
         ("weight", options.weight.is_some()),
         ("time", options.time.is_some()),
         ("threshold", options.threshold.is_some()),

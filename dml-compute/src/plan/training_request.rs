@@ -51,7 +51,7 @@ crate::with_recipe_fields! {
     /// The JSON object of a request. Error messages list the fields in this order.
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct TrainingFields { effort: Option<Effort>, } .. {
+    struct TrainingFields { effort: Option<Effort>, budget: Option<f64>, } .. {
         requires: Option<NewRequirements>,
         task: Option<Task>,
         dataset: String,
@@ -73,9 +73,10 @@ impl<'de> Deserialize<'de> for TrainingRequest {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         object_or_array::<NewTraining, _, _, _>(deserializer, "NewTraining", |fields: TrainingFields| {
             let options = fields.fit_options();
-            let TrainingFields { effort, features, requires, .. } = fields;
+            let TrainingFields { effort, budget, features, requires, .. } = fields;
             let TrainingFields { dataset, target, models, ensemble, name, .. } = fields;
-            let options = FitOptions { effort, features, requires: requires.unwrap_or_default(), ..options };
+            let options =
+                FitOptions { effort, budget, features, requires: requires.unwrap_or_default(), ..options };
             Self { dataset, target, models, ensemble, name, options }
         })
     }

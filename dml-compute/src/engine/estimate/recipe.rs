@@ -31,7 +31,8 @@ impl MemoryEstimator<'_> {
     /// Returns the estimate for the job that produces the final model with this index.
     pub fn finish(&self, training: &TrainingSpec, index: usize) -> u64 {
         let table = self.table(training);
-        let is_bagged = training.recipe().is_some_and(|recipe| recipe.effort == Effort::Best);
+        let is_bagged =
+            training.recipe().is_some_and(|recipe| recipe.effort == Effort::Best && recipe.race.is_none());
         let models_per_bag = if is_bagged { training.validation_splits().len() as f64 } else { 1.0 };
         let bytes = |model: &ModelSpec| {
             models_per_bag * self.fit_estimate(&table, &model.kind, &model.params, model.plan).model

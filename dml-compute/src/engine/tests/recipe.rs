@@ -1,6 +1,10 @@
 //! Whole trainings with a recipe: selection, refits, bags and the ensemble.
 
-use dml_core::{Effort, Job, Recipe, Threshold, recipe::ENSEMBLE, training::reconcile};
+use dml_core::{
+    Effort, Job, Recipe, Threshold,
+    recipe::{ENSEMBLE, Race},
+    training::reconcile,
+};
 
 use super::*;
 
@@ -12,7 +16,7 @@ struct Finished {
 }
 
 impl Finished {
-    fn run(mut fixture: Fixture, recipe: &Recipe, validation: Validation, kinds: &[&str]) -> Self {
+    fn run(fixture: Fixture, recipe: &Recipe, validation: Validation, kinds: &[&str]) -> Self {
         let early_stopping = [("early_stopping", Value::Bool(true)), ("keep_best", Value::Bool(true))];
         let mut spec = fixture.training(kinds[0], &[], validation);
         let model = |kind: &&str| {
@@ -20,7 +24,7 @@ impl Finished {
             fixture.training(kind, given, validation).models.remove(0)
         };
         spec.models = kinds.iter().map(model).collect();
-        if recipe.effort == Effort::Best {
+        if recipe.has_ensemble() {
             spec.models.push(ModelSpec {
                 kind: ENSEMBLE.into(),
                 params: Params::default(),
@@ -29,6 +33,10 @@ impl Finished {
         }
         spec.models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
         spec.metric = (spec.problem.task == Task::Classification).then(|| "log_loss".into());
+        Self::of(fixture, spec)
+    }
+
+    fn of(mut fixture: Fixture, spec: TrainingSpec) -> Self {
         let mut jobs = BTreeMap::new();
         while let Some(next) = reconcile(&spec, spec.id(), |id| jobs.get(id)).pop() {
             let result = fixture.engine.run(&next, &fixture.inputs).unwrap();
@@ -229,4 +237,80 @@ fn the_results_of_recipe_2_are_golden() {
         Digest::of(&results).to_string()[..16].to_string()
     });
     assert_eq!(digests, ["48516370294fdd16", "9ba5b099503c4abc", "33836fa244d04020", "ef7fc241e715dc19"]);
+}
+
+fn race(finalists: u32, trial_permille: u32) -> Recipe {
+    let mut recipe = Recipe::current(Effort::Default);
+    recipe.race = Some(Race::new(finalists, trial_permille));
+    recipe
+}
+
+#[test]
+fn only_a_finalist_is_trained_beyond_its_trial() {
+    let run = |permille| {
+        let kinds = ["decision_tree", "gradient_boosting"];
+        Finished::run(line_and_step(), &race(1, permille), Validation::Holdout(0.2), &kinds)
+    };
+    let result = |training: &Finished, role: &str| training.result(training.spec.id().child(role));
+    let model = |training: &Finished, role: &str| Model::from_bytes(&result(training, role)).unwrap();
+    let sampled = run(500);
+    assert_eq!(sampled.selection(), Selection { weights: vec![(1, 1.0)], is_bagged: false });
+    assert_eq!(result(&sampled, "fit/0/0"), result(&sampled, "fit/0/trial-0"));
+    let rates = ["fit/1/trial-0", "fit/1/0", "fit/1/1"]
+        .map(|role| model(&sampled, role).params.float("learning_rate"));
+    assert!(rates[0] > rates[1] && rates[1] >= rates[2], "{rates:?}");
+    assert_eq!(sampled.model(2).rows, 600);
+
+    let whole = run(1000);
+    assert_ne!(model(&sampled, "fit/1/trial-0").learner, model(&whole, "fit/1/trial-0").learner);
+    assert_eq!(model(&sampled, "fit/1/0").learner, model(&whole, "fit/1/0").learner);
+}
+
+#[test]
+fn the_default_race_beats_recipe_2_and_keeps_its_model_names() {
+    let [old, new] = [2, 3].map(|version| {
+        let fixture = line_and_step();
+        let mut request = crate::plan::TrainingRequest::new("table", "y");
+        request.options.recipe = Some(version);
+        request.options.validation = Some(crate::plan::NewValidation::Folds(2));
+        let spec = request.plan(&fixture.engine, &fixture.dataset).unwrap();
+        Finished::of(fixture, spec)
+    });
+    assert!(old.spec.model_names().iter().all(|name| new.spec.model_names().contains(name)));
+    let rmse = |training: &Finished, index| training.assessment(index).report().get("rmse").unwrap();
+    let before = rmse(&old, old.selection().weights[0].0 as usize);
+    let after = rmse(&new, new.spec.ensemble_index().unwrap());
+    assert!(after < before, "{after} >= {before}");
+}
+
+/// The models are named, so that a change to the portfolio leaves these digests alone.
+#[test]
+fn the_results_of_recipe_3_are_golden() {
+    let classifiers = ["logistic", "random_forest", "gradient_boosting"];
+    let regressors = ["ridge", "extra_trees", "gradient_boosting"];
+    let mut tuned = race(2, 600);
+    tuned.weight = Some("weight".into());
+    tuned.threshold = Some(Threshold::Tuned("f1".into()));
+    let mut timed = race(1, 1000);
+    timed.time = Some("day".into());
+    let cases = [
+        (
+            Task::Classification,
+            "returned",
+            classifiers,
+            Recipe::current(Effort::Default),
+            Validation::Holdout(0.2),
+        ),
+        (Task::Classification, "returned", classifiers, tuned, Validation::Folds(2)),
+        (Task::Regression, "total", regressors, timed, Validation::Holdout(0.2)),
+        (Task::Regression, "total", regressors, Recipe::current(Effort::Best), Validation::Folds(2)),
+    ];
+    let digests = cases.map(|(task, target, kinds, recipe, validation)| {
+        let mut fixture = Fixture::new(&orders(), task, target);
+        fixture.problem.features.retain(|name| name != "weight");
+        let training = Finished::run(fixture, &recipe, validation, &kinds);
+        let results: Vec<u8> = training.jobs.keys().flat_map(|job| training.result(*job)).collect();
+        Digest::of(&results).to_string()[..16].to_string()
+    });
+    assert_eq!(digests, ["", "", "", ""]);
 }
