@@ -203,13 +203,13 @@ fn is_validated(model: &TrainedView) -> bool {
 
 /// Describes what a training is doing.
 fn phase(training: &TrainingDetails) -> String {
-    // The ensemble of effort `best` has no validation of its own.
+    // The weighted ensemble has no validation of its own.
     let candidates = training.models.iter().filter(|model| model.kind != dml_core::recipe::ENSEMBLE);
     let validated = candidates.clone().filter(|model| is_validated(model)).count();
     let total = candidates.count();
     match &training.selection {
         _ if validated < total => format!("validated {validated} of {total} models"),
-        None if training.effort == Effort::Best => "weighting the models of the ensemble".into(),
+        None if total < training.models.len() => "weighting the models of the ensemble".into(),
         Some(selection) if !selection.weights.is_empty() => "building the ensemble".into(),
         Some(selection) if selection.refitted => format!("refitting {} on all rows", selection.model),
         Some(_) | None => "finishing".into(),

@@ -17,14 +17,19 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
-    let training = session.client.create_training(&request).await?;
+    let training = match options.time_limit {
+        Some(limit) => training::train_within(session, &request, limit).await?,
+        None => session.client.create_training(&request).await?,
+    };
     let mut notes = NotePrinter::new(session.console, options.fit.columns.lists_features());
     notes.print(&training.notes);
     if let Some(note) = task_note(&dataset, &request, training.task) {
         session.console.eprint(&format!("note: {note}"));
     }
     let name = name_or_id(training.name.as_ref(), &training.id);
-    let training = if training.state.is_final() {
+    let training = if options.time_limit.is_some() {
+        training
+    } else if training.state.is_final() {
         let created = ago(training.created_ms);
         session.console.eprint(&format!(
             "already trained {created} with the same data, models and seed; showing the stored result"
@@ -111,6 +116,7 @@ fn training_request(options: &TrainArgs, dataset: &DatasetDetails) -> Result<Tra
     request.name.clone_from(&options.name);
     request.options = options.fit.fit_options(dataset)?;
     request.options.effort = options.effort.map(Into::into);
+    request.options.budget = options.budget;
     Ok(request)
 }
 

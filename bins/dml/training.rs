@@ -1,8 +1,10 @@
 //! `dml training`: lists, watches, cancels and removes trainings.
 
+use std::time::Duration;
+
 use comfy_table::Cell;
 use dml_core::{record::RecordKind, training::State};
-use dml_net::view::{Collection, ModelDetails, TrainingDetails, TrainingView};
+use dml_net::view::{Collection, ModelDetails, TrainingDetails, TrainingRequest, TrainingView};
 
 use crate::{
     args::TrainingCommand,
@@ -112,6 +114,35 @@ pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingD
             }))
         }
     }
+}
+
+/// Trains within a time limit, and shows the progress.
+pub(crate) async fn train_within(
+    session: &Session<'_>,
+    request: &TrainingRequest,
+    limit: Duration,
+) -> Result<TrainingDetails, CliError> {
+    let mut progress = TrainingProgress::new(session.console);
+    let mut running = None;
+    let show = |training: &TrainingDetails| {
+        if running.replace(training.id).is_some_and(|previous| previous != training.id) {
+            std::mem::replace(&mut progress, TrainingProgress::new(session.console)).clear();
+        }
+        progress.show(training);
+    };
+    let ended = tokio::select! {
+        ended = session.client.train_within(request, limit, show) => Some(ended),
+        () = program::signal::interrupted() => None,
+    };
+    progress.clear();
+    if let Some(ended) = ended {
+        return Ok(ended?.training);
+    }
+    // Nothing else would enforce the limit. This fails only if the training has ended or the cluster is unreachable.
+    if let Some(id) = running {
+        drop(session.client.cancel(&id.to_string()).await);
+    }
+    Err(CliError::interrupted("stopped. Finished work is kept; repeat the command to resume"))
 }
 
 /// Returns an error if the training failed or was cancelled.

@@ -158,7 +158,8 @@ where
     }
     // The wrappers report positions in a rewritten body, and do not list later fields among the expected ones.
     let comparable = |problem: Problem| {
-        let detail = problem.detail.replace(", `formats`", "").replace(", `max_failed`", "");
+        let detail =
+            problem.detail.replace(", `budget`", "").replace(", `formats`", "").replace(", `max_failed`", "");
         detail.split(" at line ").next().map(String::from)
     };
     for body in bodies {

@@ -1,8 +1,11 @@
 //! Arguments of `dml train`.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 use dml_core::{Effort, Method};
 use dml_net::{protocol::model_spec, view::NewModel};
+use program::drain::parse_duration;
 
 use super::FitArgs;
 
@@ -13,6 +16,18 @@ pub(crate) struct TrainArgs {
     /// How much work to spend on finding a good model [default: default, or fast with --model or --ensemble]
     #[arg(long, value_enum, value_name = "LEVEL", help_heading = MODEL)]
     pub(crate) effort: Option<EffortArg>,
+    /// Scale the work of the effort by this factor, from 0.01 to 100 [default: 1]
+    ///
+    /// A larger budget tries more models, and trains more of them for longer. It counts work, not time, so the result is
+    /// the same on any cluster.
+    #[arg(long, value_name = "FACTOR", value_parser = parse_budget, conflicts_with_all = ["models", "ensemble"], help_heading = MODEL)]
+    pub(crate) budget: Option<f64>,
+    /// Stop after this time, such as 90s or 10m, and deliver the best model so far
+    ///
+    /// Trains with 1/16, 1/4 and all of the budget in turn, and keeps the last training that finishes. The first always
+    /// runs to its end. A note states the --budget that reproduces the result.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with_all = ["models", "ensemble"], help_heading = MODEL)]
+    pub(crate) time_limit: Option<Duration>,
     /// Train this algorithm, with optional hyperparameters (repeatable)
     ///
     /// For example, `--model ridge`, `--model ridge:alpha=2.5` or `--model gradient_boosting:monotone.age=1`.
@@ -36,6 +51,11 @@ pub(crate) struct TrainArgs {
     /// Name the training [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,
+}
+
+/// Parses a finite number. JSON would turn any other into null, which means the default.
+fn parse_budget(text: &str) -> Result<f64, &'static str> {
+    text.parse::<f64>().ok().filter(|budget| budget.is_finite()).ok_or("expected a number from 0.01 to 100")
 }
 
 /// A value of `--effort`.

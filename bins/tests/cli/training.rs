@@ -48,9 +48,13 @@ fn assert_contains(text: &str, fragments: &[&str]) {
 fn the_default_effort_selects_and_refits_a_model() {
     let directory = tables();
     let here = directory.path();
+    // A larger table would end in an ensemble.
+    let houses = std::fs::read_to_string(HOUSES).unwrap();
+    std::fs::write(here.join("houses.csv"), String::from_iter(houses.split_inclusive('\n').take(400)))
+        .unwrap();
     let trained = run(here, "train houses.csv -t price --features lotsize,bathrooms --holdout 0.3");
     let training = run(here, "training show houses-price --json").json();
-    assert_eq!((&training["recipe"], &training["effort"]), (&json!(2), &json!("default")));
+    assert_eq!((&training["recipe"], &training["effort"]), (&json!(3), &json!("default")));
     for model in training["models"].as_array().unwrap() {
         line(&trained.err, &format!("{}: rmse ", model["name"].as_str().unwrap()));
     }
@@ -67,6 +71,16 @@ fn the_default_effort_selects_and_refits_a_model() {
         !run(here, "model show houses-price").done().contains("dml."),
         "the recipe is not a hyperparameter"
     );
+}
+
+#[test]
+fn a_time_limit_names_the_budget_that_reproduces_its_result() {
+    let directory = tables();
+    let here = directory.path();
+    let train = "train houses.csv -t price --holdout 0.3 --budget 0.01";
+    let limited = run(here, &format!("{train} --time-limit 1h"));
+    assert_contains(&limited.err, &["reproduce", "0.01"]);
+    assert_eq!(limited.done(), run(here, &format!("--data other {train}")).done());
 }
 
 #[test]
@@ -147,7 +161,8 @@ fn options_reach_the_training_and_mistakes_are_explained() {
         ("--threshold rmse", 4, "f1"),
         ("--positive ugly", 4, "'bad'"),
         ("--weight amuont", 4, "amount"),
-        ("--recipe 3", 4, "1 or 2"),
+        ("--recipe 4", 4, "1 to 3"),
+        ("--budget nan", 2, "0.01"),
         ("--recipe 1 --effort best", 4, "effort"),
     ] {
         assert_contains(&run(here, &format!("{train} {options}")).failed(code), &[fragment]);
@@ -199,7 +214,7 @@ fn snapshots_restore_both_recipes_with_the_same_ids() {
     for (kind, name, _) in resources {
         let [before, after] = [".dml", "other"]
             .map(|data| run(here, &format!("--data {data} {kind} show {name} --json")).json());
-        assert_eq!(before["recipe"], if name.starts_with("first") { 1 } else { 2 }, "{name}");
+        assert_eq!(before["recipe"], if name.starts_with("first") { 1 } else { 3 }, "{name}");
         for field in ["id", "recipe", "best", "selection", "training", "test_score"] {
             assert_eq!(before[field], after[field], "{field} of {name}");
         }

@@ -225,7 +225,7 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
     let selected: Value =
         serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
             .unwrap();
-    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(2)));
+    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(3)));
     acknowledged.verify(new_api);
     (0..done.into_inner()).for_each(|number| read_back(new_api, number).unwrap());
     let _: Value = http::post(new_api, "/v1/registry/class/versions", br#"{"model": "m0"}"#).unwrap();

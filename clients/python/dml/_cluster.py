@@ -27,6 +27,7 @@ from ._progress import Progress
 from ._registry import Registry
 from ._runs import Runs, Workflows
 from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
+from ._time_limit import train_within
 from ._training_request import read_options, recipe_options, with_task
 from ._upload import Table, encode_frame, encode_table, json_rows, tracked
 
@@ -133,6 +134,8 @@ class Cluster:
         ensemble: str | None = None,
         min_members: int | None = None,
         effort: str | None = None,
+        budget: float | None = None,
+        time_limit: float | None = None,
         weight: str | None = None,
         time: str | None = None,
         threshold: float | str | None = None,
@@ -150,7 +153,10 @@ class Cluster:
         column ``time``, models are validated on later rows. ``weight`` is a column of sample weights. ``threshold`` is the
         probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see Training.predict.
-        ``recipe=1`` selects the procedure of release 0.1.0."""
+        ``recipe=1`` selects the procedure of release 0.1.0, and ``recipe=2`` that of 0.2.0.
+
+        ``budget`` scales the work of the portfolio, from 0.01 to 100. With ``time_limit`` in seconds, the call waits, and
+        returns the best training so far. Its attribute ``budget`` reproduces it without a limit."""
         features = None if features is None else list(features)
         dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
         dataset, task = with_task(dataset, target, task)
@@ -158,9 +164,13 @@ class Cluster:
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
-        training = Training(self, self._workers.json("POST", "/v1/trainings", _given(new)))
-        warn_once(training, training.notes)
-        return training
+
+        def start(budget: float | None) -> Training:
+            training = Training(self, self._workers.json("POST", "/v1/trainings", _given({**new, "budget": budget})))
+            warn_once(training, training.notes)
+            return training
+
+        return start(budget) if time_limit is None else train_within(start, 1 if budget is None else budget, time_limit)
 
     def training(self, id: str) -> Training:
         """A training by id or name."""
@@ -385,6 +395,9 @@ class Training(_Thing):
     """Models that are trained together, best first."""
 
     _kind = "trainings"
+
+    budget: float | None = None
+    """For the result of a call with ``time_limit``, the budget that reproduces it."""
 
     @property
     def models(self) -> list[dict[str, Any]]:

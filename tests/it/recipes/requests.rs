@@ -15,12 +15,12 @@ async fn defaults_depend_on_the_rest_of_the_request() {
     for (request, expected) in [
         (
             json!({}),
-            json!({"recipe": 2, "effort": "default", "metric": "log_loss", "validation": {"folds": 5}}),
+            json!({"recipe": 3, "effort": "default", "metric": "log_loss", "validation": {"folds": 5}}),
         ),
         (json!({"effort": "fast"}), json!({"metric": "log_loss", "validation": holdout})),
         (
             json!({"models": named}),
-            json!({"recipe": 2, "effort": "fast", "metric": null, "validation": holdout}),
+            json!({"recipe": 3, "effort": "fast", "metric": null, "validation": holdout}),
         ),
         (json!({"models": named, "effort": "default"}), json!({"metric": "log_loss"})),
         (json!({"models": named, "threshold": "f1"}), json!({"metric": "log_loss", "threshold": "f1"})),
@@ -62,10 +62,10 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"wieght": "amount"}), "bad-field", "`weight`"),
         (json!({"weight": "amount", "holdout": 0.2}), "bad-field", "unknown field `holdout`"),
         (json!({"threshold": [0.5]}), "bad-field", "a probability or the name of a metric"),
-        (json!({"recipe": 3}), "bad-recipe", "1 or 2"),
+        (json!({"recipe": 4}), "bad-recipe", "1 to 3"),
         (json!({"recipe": 1, "weight": "amount"}), "bad-recipe", "no option weight"),
         (json!({"models": logistic(json!({"dml.weight": "amount"}))}), "bad-recipe", "'dml.weight'"),
-        (json!({"models": logistic(json!({"dml.recipe": 3}))}), "bad-recipe", "'dml.recipe'"),
+        (json!({"models": logistic(json!({"dml.recipe": 4}))}), "bad-recipe", "'dml.recipe'"),
         (
             json!({"models": logistic(json!({"dml.recipe": 2, "dml.stage": "\"survey\""}))}),
             "bad-recipe",

@@ -1,4 +1,4 @@
-//! The models, scores and notes that recipe 2 delivers.
+//! The models, scores and notes that the current recipe delivers.
 
 use std::time::Duration;
 
@@ -163,7 +163,7 @@ async fn leakage_and_unused_columns_are_noted() {
         );
         assert_eq!(
             training.notes.iter().any(|note| note.columns == ["id"]),
-            training.recipe == 2,
+            training.recipe > 1,
             "{options}"
         );
         assert!(!has_note(&training, "no-better-than-baseline"));

@@ -72,11 +72,15 @@ async fn a_request_that_names_its_models_finds_its_resource_of_recipe_1() {
         assert_eq!((&repeated["id"], note_codes(&repeated)), (&old["id"], vec!["recipe-1-reused"]));
         let new = submit(json!({"models": named, "recipe": 2})).await;
         assert_ne!(new["id"], old["id"]);
-        assert_eq!(submit(json!({"models": named})).await["id"], new["id"]);
+        let repeated = submit(json!({"models": named})).await;
+        assert_eq!(repeated["id"], new["id"]);
+        assert!(note_codes(&repeated).contains(&"recipe-2-reused"));
+        let latest = submit(json!({"models": named, "recipe": 3})).await;
+        assert_eq!(submit(json!({"models": named})).await["id"], latest["id"]);
 
         // Without models, a request asks for whatever is best now.
         submit(json!({"recipe": 1})).await;
-        assert_eq!(submit(json!({})).await["recipe"], 2);
+        assert_eq!(submit(json!({})).await["recipe"], 3);
     }
 }
 

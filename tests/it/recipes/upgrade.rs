@@ -47,6 +47,18 @@ async fn an_outdated_db_node_forces_recipe_1() {
 }
 
 #[tokio::test]
+async fn a_db_node_of_level_2_forces_recipe_2() {
+    let cluster = with_loans(0).await;
+    let without_route = Router::new().route("/v1/level", get(async || StatusCode::NOT_FOUND));
+    let api = worker_beside(&cluster, without_route.fallback_service(cluster.db.router()));
+    let created = submit(&api, "trainings", json!({"effort": "best"})).await;
+    assert_eq!((&created["recipe"], note_codes(&created)[0]), (&json!(2), "recipe-2-fallback"));
+    for request in [json!({"recipe": 3}), json!({"budget": 2})] {
+        assert_eq!(post(&api, "trainings", request).await.1["code"], "upgrade-incomplete");
+    }
+}
+
+#[tokio::test]
 async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     let cluster = with_loans(0).await;
     let link = Link::new([Peer::router(cluster.db.router())]);
@@ -55,7 +67,7 @@ async fn an_outdated_worker_forces_recipe_1_until_it_leaves() {
     link.ask(&Request::Claim(claim)).await.unwrap();
     assert_falls_back(&cluster.api, "worker old").await;
     link.ask(&Request::Leave { worker: "old".into(), dead: false }).await.unwrap();
-    assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 2);
+    assert_eq!(submit(&cluster.api, "trainings", json!({})).await["recipe"], 3);
 }
 
 #[tokio::test]
@@ -64,6 +76,6 @@ async fn a_silent_or_failing_db_node_does_not_change_the_recipe() {
     let silent = Router::new().fallback(std::future::pending::<()>);
     let failing = Router::new().fallback(async || StatusCode::SERVICE_UNAVAILABLE);
     for other in [silent, failing] {
-        assert_eq!(submit(&worker_beside(&cluster, other), "trainings", json!({})).await["recipe"], 2);
+        assert_eq!(submit(&worker_beside(&cluster, other), "trainings", json!({})).await["recipe"], 3);
     }
 }

@@ -27,6 +27,7 @@ mod scheduling;
 mod sources;
 mod space;
 mod tables;
+mod time_limit;
 mod trainings;
 mod workflows;
 
@@ -65,7 +66,9 @@ use self::{
 
 #[doc(hidden)]
 pub use self::batches::{BatchSink, upload_batches};
-pub use self::{files::FileDownload, log_search::LogFollower, sources::UrlUploadError};
+pub use self::{
+    files::FileDownload, log_search::LogFollower, sources::UrlUploadError, time_limit::LimitedTraining,
+};
 pub use crate::compat::client::*;
 pub use axum::body::Body;
 pub use dml_net_protocol::routes::{FILE_PREFIX, escape};

@@ -191,7 +191,8 @@ impl TrainingForm<'_> {
 
     fn run_fieldset(&self) -> Markup {
         let current = recipe::VERSION.to_string();
-        let recipes = [("1", "1, as in DML 0.1.0"), (current.as_str(), current.as_str())];
+        let recipes =
+            [("1", "1, as in DML 0.1.0"), ("2", "2, as in DML 0.2.0"), (current.as_str(), current.as_str())];
         html! {
             fieldset {
                 legend { "Options" }
@@ -237,6 +238,7 @@ impl TrainingForm<'_> {
                     label { input type="radio" name="effort" value=(effort) checked[checked]; " " strong { (name) } " " span.muted { (about) } }
                 }
                 div.fields {
+                    (field("Budget", "--budget", self.text("budget", "1"), "Scales the work of the portfolio, from 0.01 to 100."))
                     (field("Ensemble", "--ensemble", self.select("ensemble", "None", methods.map(|method| (method.name(), method.name()))),
                         "Also combines the models into an ensemble that still predicts if some are unavailable. It needs a holdout."))
                 }

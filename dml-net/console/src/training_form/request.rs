@@ -100,6 +100,10 @@ impl<'a> FormFields<'a> {
             |text| parse_threshold(text).map_err(|_| Self::invalid("threshold", "a probability or a metric"));
         let mut options = FitOptions::default();
         options.effort = self.get("effort").map(effort).transpose()?;
+        options.budget = self.read("budget", "a number")?;
+        if options.budget.is_some_and(|budget| !budget.is_finite()) {
+            return Err(Self::invalid("budget", "a number"));
+        }
         options.weight = self.column("weight");
         options.time = self.column("time");
         options.threshold = self.get("threshold").map(threshold).transpose()?;

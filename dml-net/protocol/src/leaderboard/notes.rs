@@ -55,7 +55,9 @@ fn parse(note: &Note) -> Option<(&str, &'static str, Remedy<'_>)> {
         ("time-suggested", Some(column)) => {
             (finding, "to validate on the latest rows", Remedy::ValidateByTime(column))
         }
-        ("recipe-1-reused", _) => (finding, "for the current procedure", Remedy::UseCurrentRecipe),
+        ("recipe-1-reused" | "recipe-2-reused", _) => {
+            (finding, "for the current procedure", Remedy::UseCurrentRecipe)
+        }
         ("untested-class", _) => {
             (message.strip_suffix(FOLDS_REMEDY)?, "to evaluate on all rows", Remedy::CrossValidate)
         }

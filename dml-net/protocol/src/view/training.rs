@@ -182,7 +182,7 @@ pub struct SelectionView {
     pub model: String,
     /// The winner's metrics on the rows that selected it. They rank the models, but tend to be optimistic.
     pub validation: Report,
-    /// The weight of each model in the ensemble, by name. Absent unless the effort is `best`.
+    /// The weight of each model in the ensemble, by name. Absent unless the winner is an ensemble.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     pub weights: BTreeMap<String, f64>,
     /// True if the winner is refitted on all rows after validation.

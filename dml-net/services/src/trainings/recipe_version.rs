@@ -1,7 +1,7 @@
 //! Chooses the recipe version of a new training or study.
 
 use dml_compute::plan::internal::RequestedRecipe;
-use dml_core::{Body, Feature, Recipe};
+use dml_core::{Body, Feature, Recipe, recipe::VERSION};
 use dml_net_protocol::{ledger::level_too_low, problem::Problem, view::Note};
 
 use super::admission::exists;
@@ -14,70 +14,113 @@ pub(super) async fn build_with_recipe(
     requested: RequestedRecipe,
     build: impl Fn(Option<&Recipe>) -> Result<Body, Problem> + Sync,
 ) -> Result<(Body, Option<Note>), Problem> {
-    let recipe = match &requested {
-        RequestedRecipe::First => None,
-        RequestedRecipe::Current(recipe) | RequestedRecipe::Unspecified { recipe, .. } => {
-            Some(recipe.clone())
-        }
-    };
-    let (body, note) = choose_version(cx, requested, &build).await?;
-    if let Some(mut recipe) = recipe
+    let Choice { recipe, body, note } = choose_version(cx, requested, &build).await?;
+    if let Some(mut recipe) = recipe.filter(|recipe| !recipe.is_v3())
         && body.feature_level() >= Feature::InputFormats.level()
         && recipe.formats.take().is_some()
         && let Some(node) = cx.worker.link.node_without(Feature::InputFormats).await
     {
         let message = format!(
-            "the models will not remember the formats and missing markers of this table, because {node} runs an \
-             earlier version; upgrade every node and train again"
+            "the models use recipe 2 and will not remember the formats and missing markers of this table, because \
+             {node} runs an earlier version; upgrade every node and train again"
         );
         return Ok((build(Some(&recipe))?, Some(Note::warning("formats-not-stored", message))));
     }
     Ok((body, note))
 }
 
+/// A training or study, built with one version of the recipe.
+struct Choice {
+    recipe: Option<Recipe>,
+    body: Body,
+    note: Option<Note>,
+}
+
+impl Choice {
+    fn version(&self) -> u32 {
+        self.recipe.as_ref().map_or(1, |recipe| recipe.version)
+    }
+
+    /// Returns an active node that cannot run it.
+    async fn outdated_node(&self, cx: &Context) -> Option<String> {
+        let feature = match self.version() {
+            1 if runs_on_earlier_nodes(cx, &self.body) => return None,
+            1 | 2 => Feature::Recipe2,
+            _ => Feature::Recipe3,
+        };
+        cx.worker.link.node_without(feature).await
+    }
+}
+
 async fn choose_version(
     cx: &Context,
     requested: RequestedRecipe,
-    build: impl Fn(Option<&Recipe>) -> Result<Body, Problem>,
-) -> Result<(Body, Option<Note>), Problem> {
-    let (current, first, names_models) = match requested {
-        RequestedRecipe::First => match build(None)? {
-            first if runs_on_earlier_nodes(cx, &first) => return Ok((first, None)),
-            first => (first, None, false),
-        },
-        RequestedRecipe::Current(recipe) => (build(Some(&recipe))?, None, false),
-        RequestedRecipe::Unspecified { recipe, names_models } => {
-            let first = build(None).ok().filter(|first| runs_on_earlier_nodes(cx, first));
-            (build(Some(&recipe))?, first, names_models)
+    build: impl Fn(Option<&Recipe>) -> Result<Body, Problem> + Sync,
+) -> Result<Choice, Problem> {
+    let choice = |recipe: Option<Recipe>| {
+        let body = build(recipe.as_ref())?;
+        Ok::<_, Problem>(Choice { recipe, body, note: None })
+    };
+    // The other versions that the request allows, latest first.
+    let mut earlier: Vec<Choice> = Vec::new();
+    let (preferred, names_models) = match requested {
+        RequestedRecipe::First => (choice(None)?, false),
+        RequestedRecipe::Current(recipe) => (choice(Some(recipe))?, false),
+        RequestedRecipe::Unspecified { mut recipe, names_models, allows_first } => {
+            let preferred = choice(Some(recipe.clone()))?;
+            recipe.version = 2;
+            earlier.extend(choice(Some(recipe)).ok());
+            if allows_first {
+                earlier.extend(choice(None).ok().filter(|first| runs_on_earlier_nodes(cx, &first.body)));
+            }
+            (preferred, names_models)
         }
     };
-    let link = &cx.worker.link;
-    let is_repeated = async {
-        let Some(first) = first.as_ref().filter(|_| names_models) else { return Ok(false) };
-        // If both exist, the request has resolved to the current one before, and must keep doing so.
-        Ok::<_, Problem>(exists(cx, first).await? && !exists(cx, &current).await?)
-    };
-    let (outdated, is_repeated) = tokio::join!(link.node_without(Feature::Recipe2), is_repeated);
-    match (outdated, first) {
-        (Some(node), Some(first)) => {
+    // Recipe 1 has no model selection, so it cannot stand in for a request that leaves the models open.
+    let count = earlier.iter().filter(|choice| names_models || choice.recipe.is_some()).count();
+    let repeatable = &earlier[..count];
+    let (outdated, repeated) = tokio::join!(preferred.outdated_node(cx), first_existing(cx, repeatable));
+    // If several exist, the request has resolved to the latest before, and must keep doing so.
+    if let Some(index) = repeated?
+        && (outdated.is_some() || !exists(cx, &preferred.body).await?)
+    {
+        earlier.drain(..index);
+        if outdated.is_none() {
+            let reused = earlier.remove(0);
+            let version = reused.version();
+            let code = if version == 1 { "recipe-1-reused" } else { "recipe-2-reused" };
             let message = format!(
-                "recipe 1 is used because {node} runs an earlier version; upgrade every node to use recipe 2"
+                "this request was already submitted with recipe {version}; ask for recipe {VERSION} to train it anew"
             );
-            Ok((first, Some(Note::warning("recipe-1-fallback", message))))
+            return Ok(Choice { note: Some(Note::info(code, message)), ..reused });
         }
-        (Some(node), None) => {
-            let detail = format!(
-                "this request uses new options, but {node} runs an earlier version: upgrade every node first"
-            );
-            Err(level_too_low(detail))
-        }
-        (None, Some(first)) if is_repeated? => {
-            let message =
-                "this request was already submitted with recipe 1; ask for recipe 2 to train it anew";
-            Ok((first, Some(Note::info("recipe-1-reused", message))))
-        }
-        (None, _) => Ok((current, None)),
     }
+    let Some(mut node) = outdated else { return Ok(preferred) };
+    for fallback in earlier {
+        if let Some(other) = fallback.outdated_node(cx).await {
+            node = other;
+            continue;
+        }
+        let version = fallback.version();
+        let code = if version == 1 { "recipe-1-fallback" } else { "recipe-2-fallback" };
+        let message = format!(
+            "recipe {version} is used because {node} runs an earlier version; upgrade every node to use recipe {VERSION}"
+        );
+        return Ok(Choice { note: Some(Note::warning(code, message)), ..fallback });
+    }
+    Err(level_too_low(format!(
+        "this request uses new options, but {node} runs an earlier version: upgrade every node first"
+    )))
+}
+
+/// Returns the index of the first choice whose resource exists.
+async fn first_existing(cx: &Context, choices: &[Choice]) -> Result<Option<usize>, Problem> {
+    for (index, choice) in choices.iter().enumerate() {
+        if exists(cx, &choice.body).await? {
+            return Ok(Some(index));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns `false` if a training or study has boosting hyperparameters that release 0.1.0 would silently ignore.

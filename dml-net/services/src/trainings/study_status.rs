@@ -6,7 +6,7 @@ use dml_compute::{
     plan::internal::warnings_first,
     search::{self, History, Trial},
 };
-use dml_core::{Digest, Job, Recipe, Strategy, Study, recipe::VERSION, record::RecordKind, training::State};
+use dml_core::{Digest, Job, Recipe, Strategy, Study, record::RecordKind, training::State};
 use dml_net_client::link::LinkError;
 use dml_net_protocol::{
     literal,
@@ -163,7 +163,7 @@ impl LongRunning for StudySnapshot {
         let notes = warnings_first(
             column_notes(&cx.worker, &cx.reports, &spec.training, recipe.as_ref(), survey).await?,
         );
-        let version = if recipe.is_some() { VERSION } else { 1 };
+        let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
         let Recipe { weight, time, positive, threshold, is_nested, .. } = recipe.unwrap_or_default();
         let test_score = match training.filter(|training| is_nested && training.state() == State::Succeeded) {
             Some(training) => {

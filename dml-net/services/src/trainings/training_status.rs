@@ -5,11 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use dml_compute::{
     engine::Selection,
     metrics::primary,
-    plan::internal::{Leaderboard, default_metric, result_notes, warnings_first},
+    plan::internal::{Leaderboard, default_metric, race_note, result_notes, warnings_first},
 };
 use dml_core::{
     Digest, Effort, Job, Recipe, Training, Validation,
-    recipe::VERSION,
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
@@ -266,7 +265,7 @@ impl LongRunning for TrainingSnapshot {
         let recipe = spec.recipe();
         let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
         let column_notes = column_notes(&cx.worker, &cx.reports, spec, recipe.as_ref(), survey).await?;
-        let version = if recipe.is_some() { VERSION } else { 1 };
+        let version = recipe.as_ref().map_or(1, |recipe| recipe.version);
         let Recipe { effort, weight, time, positive, threshold, .. } = recipe.unwrap_or_default();
         let mut details = literal!(TrainingDetails {
             training: self.training_view(cx, leaderboard).await?,
@@ -281,7 +280,11 @@ impl LongRunning for TrainingSnapshot {
             notes: Vec::new(),
         });
         let notes = [result_notes(spec, leaderboard), column_notes, metric_notes(&details)];
-        details.notes = warnings_first(notes.into_iter().flatten());
+        let eliminated = match spec.shortlist_id(self.id).and_then(|id| self.job(&id)?.result()) {
+            Some(shortlist) => race_note(spec, &cx.worker.blob(shortlist).await?).map_err(internal_error)?,
+            None => None,
+        };
+        details.notes = warnings_first(notes.into_iter().flatten().chain(eliminated));
         Ok(details)
     }
 }

@@ -32,7 +32,7 @@ use crate::api::{
     responses::{JsonResult, PageResponse},
 };
 
-/// The body of a request for a study, which has every option of a recipe except the effort.
+/// The body of a request for a study, which has every option of a recipe except the effort and the budget.
 struct StudySchema;
 
 impl JsonSchema for StudySchema {
@@ -44,6 +44,7 @@ impl JsonSchema for StudySchema {
         let mut schema = StudyRequest::json_schema(generator);
         if let Some(fields) = schema.get_mut("properties").and_then(|fields| fields.as_object_mut()) {
             fields.remove("effort");
+            fields.remove("budget");
         }
         schema
     }

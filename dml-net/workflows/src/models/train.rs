@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use dml_compute::metrics::Report;
 use dml_core::{Effort, Params, RecordKind, Task, ledger::Reference, training::State};
 use dml_net_protocol::{
-    format::{counted, metric},
+    format::{counted, metric, parse_duration},
     routes::FILE_PREFIX,
     view::{
         NewEnsemble, NewModel, NewRequirements, NewValidation, TrainingDetails, TrainingRequest,
@@ -35,6 +35,10 @@ dml_compute::with_recipe_fields! {
         models: Vec<NewModel>,
         /// The amount of model selection. Defaults to `default`, or to `fast` with `models` or `ensemble`.
         effort: Option<Effort>,
+        /// The factor on the work of the portfolio, from 0.01 to 100. Defaults to 1.
+        budget: Option<f64>,
+        /// The time after which the best model so far is delivered, such as `10m`.
+        time_limit: Option<String>,
         /// The ensemble settings, to combine the models into an ensemble.
         ensemble: Option<NewEnsemble>,
         /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
@@ -137,15 +141,51 @@ impl Step for Train {
         let data = TrainingData::prepare(context, arguments.dataset, arguments.features).await?;
         options.features = data.columns;
         options.effort = arguments.effort;
+        options.budget = arguments.budget;
         options.requires = arguments.requires;
         let mut request = TrainingRequest::new(data.dataset, arguments.target);
         request.models = arguments.models;
         request.ensemble = arguments.ensemble;
         request.name = Some(arguments.name.unwrap_or_else(|| context.default_name()));
         request.options = options;
+        if let Some(limit) = &arguments.time_limit {
+            request = affordable_request(context, &request, limit).await?;
+        }
         let training = submit(context, &request).await?;
         finish(context, &training, data.feature_set).await
     }
+}
+
+/// Trains within a time limit, and returns the request of the result.
+async fn affordable_request(
+    context: &StepContext,
+    request: &TrainingRequest,
+    limit: &str,
+) -> Result<TrainingRequest, StepError> {
+    let Some(limit) = parse_duration(limit) else {
+        return Err(StepError::permanent(format!(
+            "time_limit must be a duration such as 10m, not {limit:?}"
+        )));
+    };
+    context.release_slot();
+    let mut running = None;
+    let show = |training: &TrainingDetails| {
+        if running.replace(training.id) != Some(training.id) {
+            let client = context.client().clone();
+            let id = training.id.to_string();
+            context.on_cancel(async move { drop(client.cancel(&id).await) });
+        }
+        context.progress(format!("training: {:.0}%", training.progress * 100.0));
+    };
+    let result = context.client().train_within(request, limit, show).await?;
+    if result.training.state == State::Cancelled {
+        return Err(StepError::new(format!(
+            "the training {} was cancelled: a retry resumes it",
+            result.training.id
+        )));
+    }
+    context.add_notes(&result.training.notes);
+    Ok(result.request)
 }
 
 /// Starts a training, or joins or resumes an identical one.
