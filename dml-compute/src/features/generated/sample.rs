@@ -72,10 +72,18 @@ impl SearchSample {
         let class_rows = rows.class_rows();
         let training_rows: u64 =
             rows.target().map_or_else(|| class_rows.iter().sum(), |moments| moments.count);
-        let share = (capacity(rows.width()) * chunk_step(rows)) as f64 / training_rows.max(1) as f64;
+        let capacity = capacity(rows.width()) as f64;
+        let share = capacity * chunk_step(rows) as f64 / training_rows.max(1) as f64;
+        let sample = Self::read_share(rows, share)?;
+        // A bag or a trial has only some of the profiled rows.
+        let shortfall = capacity / sample.y.len().max(1) as f64;
+        if share < 1.0 && shortfall > 2.0 { Self::read_share(rows, share * shortfall) } else { Ok(sample) }
+    }
+
+    fn read_share(rows: &dyn Rows, share: f64) -> Result<Self, WorkError> {
         let mut sample = Self {
             columns: vec![Vec::new(); rows.width()],
-            classes: output_classes(&class_rows),
+            classes: output_classes(&rows.class_rows()),
             ..Self::default()
         };
         scan(rows, |row| {
