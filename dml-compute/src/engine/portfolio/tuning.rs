@@ -52,7 +52,9 @@ pub(super) const PORTFOLIO: &[Entry] = {
         entry(BOOSTING, 0..1_000_000, Forecast, "max_leaves=16 min_samples_leaf=10 linear_trend=true"),
         entry(BOOSTING, 0..ANY, Always, "max_leaves=16 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 random_splits=true"),
         entry(BOOSTING, 1000..ANY, SpareBudget, "max_leaves=31 min_samples_leaf=10 colsample_bytree=0.4 subsample=0.8 \
-            arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
+            arithmetic_features=24"),
+        entry(BOOSTING, 1000..ANY, SpareBudget, "max_leaves=24 min_samples_leaf=20 colsample_bytree=0.4 subsample=0.8 \
+            category_crosses=12 group_statistics=4 integer_categories=4"),
         entry(BOOSTING, 0..100_000, SpareBudget, "max_leaves=24 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 \
             random_strength=2.0"),
         entry(BOOSTING, 5000..ANY, SpareBudget, "max_leaves=127 min_samples_leaf=5 colsample_bytree=0.7 subsample=0.8"),
@@ -97,7 +99,7 @@ pub(super) struct Level {
 }
 
 pub(super) const DEFAULT: Level = Level {
-    entrants: 5.0,
+    entrants: 6.0,
     finalists: 3.0,
     finalist_cells: 16e6,
     trial_cells: 2e6,
