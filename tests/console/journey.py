@@ -11,6 +11,7 @@ import urllib.parse
 import urllib.request
 
 from browser import Browser
+from explore import explore
 from selenium.webdriver import ActionChains, Keys
 from selenium.webdriver.support.ui import Select
 
@@ -235,6 +236,10 @@ def main(screen, url, table, screenshots):
         add_long_names(browser)
         check_every_page(browser)
         check_menu_without_javascript(browser)
+        browser.driver.execute_cdp_cmd("Emulation.setScriptExecutionDisabled", {"value": False})
+        # Discards the errors of the pages that are meant to be missing.
+        browser.driver.get_log("browser")
+        explore(browser)
 
 
 if __name__ == "__main__":

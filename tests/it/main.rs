@@ -11,6 +11,7 @@ mod common;
 mod compressed_downloads;
 mod console;
 mod console_deployments;
+mod console_exploration;
 mod console_lists;
 mod console_names;
 mod console_pages;

@@ -8,13 +8,13 @@ use super::Evaluation;
 use crate::{
     error::WorkError,
     metrics::{
-        CalibrationCurve, Curves, Metrics, PrecisionRecallCurve, Report, Scoring, ValidationSummary, compare,
-        rank,
+        CalibrationCurve, Curves, Metrics, PrecisionRecallCurve, Report, Scoring, ThresholdCurve,
+        ValidationSummary, compare, rank,
     },
 };
 
 /// The result of an evaluation job for models with a [`Recipe`](dml_core::Recipe). Its JSON form is that of
-/// [`Evaluation`] plus [`Self::EXTRA_KEYS`].
+/// [`Evaluation`] plus [`Self::EXTRA_KEYS`] and `thresholds`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Assessment {
@@ -43,6 +43,9 @@ pub struct Assessment {
     /// One precision-recall curve for each ROC curve.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub precision_recall: Vec<PrecisionRecallCurve>,
+    /// The confusion matrix of a binary classifier at other thresholds. From recipe 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub thresholds: Option<ThresholdCurve>,
 }
 
 impl Assessment {
@@ -67,6 +70,7 @@ impl Assessment {
             threshold: summary.threshold,
             calibration: summary.calibration,
             precision_recall: summary.precision_recall,
+            thresholds: summary.thresholds,
         }
     }
 

@@ -28,6 +28,7 @@ mod sample;
 mod scoring;
 mod selection_loss;
 mod threshold;
+mod threshold_curve;
 mod warnings;
 mod weights;
 
@@ -58,6 +59,7 @@ pub(crate) use scoring::{Scoring, ValidationSummary};
 pub(crate) use selection_loss::SelectionLoss;
 pub use threshold::{DecisionThreshold, THRESHOLD_METRICS};
 pub(crate) use threshold::{decide, positive_class};
+pub use threshold_curve::ThresholdCurve;
 pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use weights::{Weight, WeightScale};
 

@@ -9,7 +9,7 @@ use dml_core::{Params, Recipe, Task, recipe::Threshold};
 
 use super::{
     CalibrationCurve, DecisionThreshold, MAX_AUC_CLASSES, Metrics, PartTally, PrecisionRecallCurve, Report,
-    RocCurve, THRESHOLD_METRICS, Weight,
+    RocCurve, THRESHOLD_METRICS, ThresholdCurve, Weight,
     auc::ScoreHistogram,
     objective::ObjectiveLoss,
     threshold::{positive_class, tune},
@@ -27,6 +27,7 @@ pub(crate) struct Scoring {
     pub(super) positive: Option<usize>,
     pub(super) threshold: Option<Threshold>,
     pub(super) objective: Option<ObjectiveLoss>,
+    has_threshold_curve: bool,
 }
 
 /// The metrics and curves of all validation rows.
@@ -39,6 +40,7 @@ pub(crate) struct ValidationSummary {
     pub(crate) roc: Vec<RocCurve>,
     pub(crate) precision_recall: Vec<PrecisionRecallCurve>,
     pub(crate) calibration: Option<CalibrationCurve>,
+    pub(crate) thresholds: Option<ThresholdCurve>,
 }
 
 impl Scoring {
@@ -50,6 +52,7 @@ impl Scoring {
             classes: classes.len(),
             labels: classes.to_vec(),
             positive: positive_class(classes, recipe.positive.as_deref()),
+            has_threshold_curve: recipe.is_v3() && !recipe.is_nested,
             threshold: recipe.threshold,
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }
@@ -111,7 +114,10 @@ impl Scoring {
         };
         let threshold = tuned.or(self.fixed_threshold().map(|threshold| threshold.probability));
         let mut summary = ValidationSummary { report, parts, threshold, ..ValidationSummary::default() };
+        let rows = pooled.weight().rows;
         if let Some(statistics) = pooled.class_statistics() {
+            let histogram = statistics.binary_histogram().filter(|_| self.has_threshold_curve);
+            summary.thresholds = histogram.and_then(|scores| ThresholdCurve::new(scores, rows, threshold));
             summary.roc = statistics.roc_curves(self);
             summary.precision_recall = statistics.precision_recall_curves(self);
             summary.calibration = statistics.calibration(self);

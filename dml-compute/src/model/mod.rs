@@ -21,6 +21,7 @@
 
 pub(crate) mod batches;
 mod categories;
+mod dependence;
 pub mod drift;
 mod ensemble;
 mod evaluate;
@@ -33,6 +34,7 @@ mod signature;
 mod threshold;
 
 pub use categories::CategoryReport;
+pub use dependence::PartialDependence;
 pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 pub use explain::OutputOptions;

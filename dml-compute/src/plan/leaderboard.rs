@@ -132,6 +132,7 @@ impl StoredReport {
         fields.retain(|key, _| !Selection::KEYS.contains(&key.as_str()));
         let assessment = serde_json::from_value(fields.clone().into()).ok();
         fields.retain(|key, _| !Assessment::EXTRA_KEYS.contains(&key.as_str()));
+        fields.remove("thresholds");
         Ok(Self { metrics: fields.into(), importance, permutation, curves, assessment })
     }
 

@@ -25,6 +25,7 @@ mod notes;
 mod options;
 mod planner;
 mod request_body;
+mod simplify;
 mod space;
 mod study;
 mod study_request;

@@ -39,7 +39,9 @@ pub(super) async fn page(
     selection.retain(|(name, _)| name == "id" || name == "model");
     let shown = &selection[..selection.len().min(MAX_COMPARED)];
     let mut by_target = BTreeMap::<_, Vec<TrainingDetails>>::new();
-    for training in read(&client, shown).await.map_err(layout.error_page())? {
+    let mut trainings = read(&client, shown).await.map_err(layout.error_page())?;
+    distinguish_names(&mut trainings);
+    for training in trainings {
         by_target.entry((task_name(training.task), training.target.clone())).or_default().push(training);
     }
     let main = html! {
@@ -81,6 +83,19 @@ async fn read(client: &Client, selection: &[(String, String)]) -> Result<Vec<Tra
         details.training.models.retain(|model| selected_models.contains(&model.id));
     }
     Ok(trainings)
+}
+
+/// Adds the ID and the age to the names that several trainings have.
+fn distinguish_names(trainings: &mut [TrainingDetails]) {
+    let names: Vec<String> = trainings.iter().filter_map(|training| training.name.clone()).collect();
+    for TrainingDetails { training, .. } in trainings {
+        if let Some(name) = &training.name
+            && names.iter().filter(|other| *other == name).count() > 1
+        {
+            training.name =
+                Some(format!("{name} ({}, {})", training.id.short(), format::ago(training.created_ms)));
+        }
+    }
 }
 
 /// Returns the settings that determine the held-out rows.

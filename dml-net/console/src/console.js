@@ -1,4 +1,4 @@
-// Progressive enhancement for the web console: live page updates, row selection, menus and upload progress.
+// Progressive enhancement for the web console: live page updates, row selection, menus, sliders and upload progress.
 "use strict";
 
 // Replaces each live section with the section of the same ID in `page`. Skips sections that the user is interacting
@@ -87,6 +87,21 @@ function setUpDropdowns() {
     openMenu()?.querySelector("summary").focus();
     openMenu()?.removeAttribute("open");
   });
+}
+
+// Shows the confusion matrix and the metrics for the position of the threshold's slider.
+function setUpThreshold() {
+  const section = document.getElementById("threshold");
+  if (!section) return;
+  const points = section.dataset.points.split(";").map((point) => point.split("|"));
+  const slider = section.querySelector("input");
+  const show = () => {
+    const point = points[slider.value];
+    for (const cell of section.querySelectorAll("[data-cell]")) cell.textContent = point[cell.dataset.cell];
+    slider.setAttribute("aria-valuetext", point[0]);
+  };
+  slider.addEventListener("input", show);
+  show();
 }
 
 // Derives a dataset name from a file name by removing extensions and characters that names cannot contain.
@@ -187,5 +202,6 @@ document.documentElement.classList.add("scripted");
 startLiveUpdates();
 setUpSelection();
 setUpDropdowns();
+setUpThreshold();
 setUpUploadForm();
 setUpFileForm();

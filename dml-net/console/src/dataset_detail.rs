@@ -16,7 +16,7 @@ use crate::{
     layout::{self, Layout, PageResult},
     list::ListQuery,
     pager::Pager,
-    upload,
+    retype, upload,
 };
 
 /// Number of leading rows from which histograms are computed.
@@ -76,6 +76,7 @@ pub(super) async fn page(
             p.muted { "Select a target column to train models. Histograms of numeric columns are based on the first " (format::counted(rows.len() as u64, "row")) "." }
             (column_table(&dataset, &columns, &rows))
             (pager.render(&path, "Columns"))
+            (retype::form(&dataset, &columns))
             h2 { "Preview" }
             (preview(&columns, &rows))
         }

@@ -12,6 +12,7 @@ mod compare;
 mod contributions;
 mod dataset_detail;
 mod datasets;
+mod dependence;
 mod deployments;
 mod extract;
 mod file_upload;
@@ -37,10 +38,12 @@ mod predictions;
 mod reference;
 mod registration;
 mod registry;
+mod retype;
 mod sharing;
 mod space;
 mod studies;
 mod tasks;
+mod threshold;
 mod training_form;
 mod trainings;
 mod try_it;
@@ -77,6 +80,7 @@ fn pages() -> Router {
         .route("/datasets", get(datasets::list).post(upload::submit))
         .route("/datasets/{id}", get(dataset_detail::page))
         .route("/datasets/{id}/delete", post(datasets::delete))
+        .route("/datasets/{id}/retype", post(retype::submit))
         .route("/train", get(training_form::page).post(training_form::submit_training))
         .route("/train/features", post(training_form::apply_feature_set))
         .route("/tune", get(training_form::tuning_page).post(training_form::submit_study))
@@ -91,7 +95,9 @@ fn pages() -> Router {
         .route("/trainings/{id}", get(trainings::page))
         .route("/trainings/{id}/cancel", post(trainings::cancel))
         .route("/trainings/{id}/delete", post(trainings::delete))
+        .route("/trainings/{id}/rerun", get(training_form::rerun_page))
         .route("/models", get(models::list))
+        .route("/models/{id}/dependence", get(dependence::page))
         .route("/models/{id}/inputs", post(predictions::create_from_file))
         .route("/models/{id}/plot.svg", get(models::plot))
         .route("/predictions", get(predictions::list).post(predictions::create))

@@ -27,7 +27,7 @@ use crate::{
     format,
     layout::{Layout, PageResult},
     list::{List, ListQuery, Row},
-    names, registration, trainings,
+    names, registration, threshold, trainings,
     try_it::{TryIt, Values},
 };
 
@@ -55,20 +55,22 @@ fn row(model: &ModelView) -> Row {
         .optional(|row| row.id(&model.id).cell("Digest", model.digest.to_string(), format::id(&model.digest)))
 }
 
-/// The row of the training dataset that the prediction form starts from, counted from 1.
 #[derive(Default, Deserialize)]
-pub(super) struct RowQuery {
+pub(super) struct PageQuery {
+    /// The row of the training dataset that the prediction form starts from, counted from 1.
     #[serde(default)]
     row: u64,
+    /// The position of the threshold's slider.
+    cut: Option<usize>,
 }
 
 pub(super) async fn page(
     Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
-    LenientQuery(query): LenientQuery<RowQuery>,
+    LenientQuery(query): LenientQuery<PageQuery>,
 ) -> PageResult {
-    let (name, main) = render(&client, &id, query.row, None).await.map_err(layout.error_page())?;
+    let (name, main) = render(&client, &id, &query, None).await.map_err(layout.error_page())?;
     Ok(layout.page(&name, main))
 }
 
@@ -77,10 +79,10 @@ pub(super) async fn predict_row(
     Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
-    LenientQuery(query): LenientQuery<RowQuery>,
+    LenientQuery(query): LenientQuery<PageQuery>,
     Form(fields): Form<Values>,
 ) -> PageResult {
-    let (name, main) = render(&client, &id, query.row, Some(fields)).await.map_err(layout.error_page())?;
+    let (name, main) = render(&client, &id, &query, Some(fields)).await.map_err(layout.error_page())?;
     Ok(layout.page(&name, main))
 }
 
@@ -111,13 +113,13 @@ fn reference(model: &ModelView) -> String {
 async fn render(
     client: &Client,
     id: &str,
-    row: u64,
+    query: &PageQuery,
     submitted: Option<Values>,
 ) -> Result<(String, Markup), ClientError> {
     let model = client.get_model(id).await?;
     let reference = reference(&model);
     let (try_it, datasets) = tokio::try_join!(
-        TryIt::new(client, &model, &reference, row, submitted),
+        TryIt::new(client, &model, &reference, query.row, submitted),
         compatible_datasets(client, &model)
     )?;
     let report = report(model.metrics.as_ref());
@@ -149,7 +151,11 @@ async fn render(
             (metrics(report))
             (plots(&model))
         }
+        (threshold::section(&model, &reference, query.cut))
         (feature_importance(&model))
+        @if model.features.is_some() {
+            div.actions { a.button.secondary href={ "models/" (escape(&reference)) "/dependence" } { "Partial dependence" } }
+        }
         (unused_features(&model))
         (hyperparameters(&model.params))
     };

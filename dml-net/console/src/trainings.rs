@@ -140,6 +140,7 @@ fn render(
             }
         }
         div.actions {
+            a.button.secondary href={ "trainings/" (id) "/rerun" } { "Edit and rerun" }
             a.button.secondary href={ "jobs/" (id) } { "Timeline" }
             (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
         }

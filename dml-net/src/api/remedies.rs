@@ -94,6 +94,7 @@ fn route_options(path: &str) -> Option<(Syntax, &'static [OptionGroup])> {
         ["v1", "models" | "deployments", _, "predict" | "inputs"]
         | ["v1", "model-files" | "ml-distributed", "predict"] => (Syntax::Query, &[Reading, MaxFailed]),
         ["v1", "deployments", _, "tasks"] | ["v1", "tasks", ..] => (Syntax::Json, &[Reading, MaxFailed]),
+        ["v1", "datasets", _, "retype"] => (Syntax::Json, &[Upload]),
         ["v1", "predictions", ..] => (Syntax::Json, &[Upload, MaxFailed]),
         ["v1", "trainings" | "studies", ..] => (Syntax::Json, &[Upload, Training]),
         ["v1", "models" | "ml-distributed", ..] => (Syntax::Json, &[Upload]),

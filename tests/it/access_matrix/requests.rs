@@ -56,17 +56,24 @@ fn fields() -> Value {
 const EXAMPLES: &str = r#"
 GET /compare?id=<trainings>&model=<models>
 GET /compare/plot.svg?id=<trainings>&model=<models>
+GET /models/{id}/dependence
+GET /models/{id}/dependence?feature=x&dataset=<datasets>
 GET /tasks
 GET /tasks?deployment=<deployments>
 GET /train?dataset=<datasets>&target=y
+GET /trainings/{id}/rerun
 GET /tune?dataset=<datasets>&target=y
 GET /usage
 GET /usage?owner=<owners>
 GET /v1/lineage?deployment=<deployments>
 GET /v1/lineage?model=<registry>@1
+GET /v1/models/{id}/dependence
+GET /v1/models/{id}/dependence?feature=x&dataset=<datasets>
+GET /v1/trainings/{id}/request
 POST /annotations/{collection}/{id} description=changed
 POST /bulk/{collection} action=delete&id={id}
 POST /bulk/{collection} action=tag&tag=changed&id={id}
+POST /datasets/{id}/retype column=x&type=float
 POST /deployments name=<deployments>&model=<registry>@1
 POST /deployments/{name}/tasks dataset=<datasets>&format=csv
 POST /files --b|content-disposition: form-data; name="name"||<files>|FILE
@@ -83,6 +90,7 @@ POST /sharing/{collection}/{id}/readers reader={reader}&is_granted=true
 POST /train dataset=<datasets>&target=y&kind=ridge
 POST /train/features dataset=<datasets>&target=y&feature_set=doubled
 POST /tune dataset=<datasets>&target=y&kind=ridge&trials=2
+POST /v1/datasets/{id}/retype {"column": "x", "type": "float"}
 POST /v1/deployments/{name}/tasks {"dataset": "<datasets>"}
 POST /v1/deployments/{name}/tasks {"files": ["<files>"]}
 POST /v1/ml-distributed/evaluate?name=<ensembles>

@@ -9,6 +9,7 @@ mod batches;
 pub mod busy;
 mod cluster_changes;
 mod deployments;
+mod exploration;
 mod failover;
 mod feature_sets;
 mod files;

@@ -10,7 +10,7 @@ use super::{FormMode, request::FormFields};
 use crate::{format, trainings::task_name};
 
 /// Maximum number of columns for which the form offers a choice among them.
-const MAX_LISTED_COLUMNS: usize = 200;
+pub(super) const MAX_LISTED_COLUMNS: usize = 200;
 
 /// The form for one target.
 pub(super) struct TrainingForm<'a> {
@@ -18,7 +18,7 @@ pub(super) struct TrainingForm<'a> {
     pub(super) dataset: &'a DatasetView,
     pub(super) target: &'a Column,
     pub(super) task: Task,
-    /// The user's input, after a rejected submission.
+    /// The values of a rejected submission, or of the training to rerun.
     pub(super) submitted: FormFields<'a>,
 }
 
@@ -52,6 +52,9 @@ impl TrainingForm<'_> {
             }
             form.training-form method="post" action=(mode.path()) {
                 (self.problem_fields())
+                @for name in ["formats", "min_members"] {
+                    @if let Some(value) = self.submitted.get(name) { input type="hidden" name=(name) value=(value); }
+                }
                 div.actions { button { (mode.button()) } }
                 @match mode {
                     FormMode::Train => (self.effort_fieldset()),
@@ -101,9 +104,14 @@ impl TrainingForm<'_> {
         default: &str,
         options: impl IntoIterator<Item = (&'v str, &'v str)>,
     ) -> Markup {
+        let options = Vec::from_iter(options);
+        let is_listed = options.iter().any(|(value, _)| self.submitted.is_selected(name, value, false));
+        // A training from the API may have a value that the form does not offer.
+        let unlisted = self.submitted.get(name).filter(|_| !is_listed);
         html! {
             select name=(name) {
                 option value="" { (default) }
+                @if let Some(value) = unlisted { option value=(value) selected { (value) } }
                 @for (value, label) in options { option value=(value) selected[self.submitted.is_selected(name, value, false)] { (label) } }
             }
         }
@@ -143,7 +151,7 @@ impl TrainingForm<'_> {
         html! {
             fieldset {
                 legend { "Columns" }
-                @if columns.is_empty() {
+                @if columns.is_empty() || self.submitted.get("only").is_some() {
                     div.fields {
                         (field("Use only these features", "--features", self.textarea("only", "All columns"), "One name per line."))
                         (field("Exclude these columns", "--without", self.textarea("without", "None"), "One name per line."))

@@ -2,11 +2,12 @@
 
 mod algorithms;
 mod inputs;
+mod prefill;
 mod request;
 
 use axum::{
     Form,
-    extract::Extension,
+    extract::{Extension, Path},
     response::{IntoResponse, Response},
 };
 use dml_compute::engine::{default_task, target_notes};
@@ -14,11 +15,10 @@ use dml_core::Task;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     leaderboard::with_remedy,
-    problem::Problem,
     routes::escape,
     view::{DatasetView, Note},
 };
-use maud::html;
+use maud::{Markup, html};
 use serde::Deserialize;
 
 use self::{
@@ -88,14 +88,35 @@ pub(super) async fn tuning_page(
     render(&client, &layout, FormMode::Tune, &query, None).await.map_err(layout.error_page())
 }
 
+/// Shows the form with the settings of an existing training.
+pub(super) async fn rerun_page(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let request = client.get_training_request(&id).await.map_err(layout.error_page())?;
+    let dataset = client.dataset(&request.dataset).await.map_err(layout.error_page())?;
+    let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    let fields = prefill::fields(&request, &columns);
+    let query =
+        FormQuery { dataset: request.dataset, target: Some(request.target), task: request.options.task };
+    let notice = html! {
+        p.notice { "These are the settings of " a href={ "trainings/" (escape(&id)) } { "an existing training" }
+            ", except for its worker labels, slots and memory. If you keep the name, it moves to the new training." }
+    };
+    let filled = Some((notice, FormFields(&fields)));
+    render(&client, &layout, FormMode::Train, &query, filled).await.map_err(layout.error_page())
+}
+
+/// Renders the page. `filled` has a message for its top, and the values of the fields.
 async fn render(
     client: &Client,
     layout: &Layout,
     mode: FormMode,
     query: &FormQuery,
-    rejected: Option<(&Problem, FormFields<'_>)>,
+    filled: Option<(Markup, FormFields<'_>)>,
 ) -> Result<Response, ClientError> {
-    let (problem, fields) = rejected.unzip();
+    let (banner, fields) = filled.unzip();
     let fields = fields.unwrap_or(FormFields(&[]));
     let dataset = client.dataset(&query.dataset).await?;
     let Some(column) = dataset.columns.iter().find(|column| Some(&column.name) == query.target.as_ref())
@@ -117,7 +138,7 @@ async fn render(
     let title = format!("Train models for {}", column.name);
     let main = html! {
         h1 { (title) }
-        @if let Some(problem) = problem { (layout::alert(problem)) }
+        @if let Some(banner) = banner { (banner) }
         (upload::notes("Target", &notes))
         (form.render(&algorithms))
     };
@@ -216,7 +237,7 @@ async fn submit(
         target: Some(fields.target()),
         task: fields.task().unwrap_or_default(),
     };
-    let page = render(client, layout, mode, &query, Some((&rejected, fields))).await?;
+    let page = render(client, layout, mode, &query, Some((layout::alert(&rejected), fields))).await?;
     let status = axum::http::StatusCode::from_u16(rejected.status).unwrap_or_default();
     Ok((status, page).into_response())
 }

@@ -9,8 +9,8 @@ use dml_net_protocol::{
     model_spec,
     problem::Problem,
     view::{
-        FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation, StudyRequest,
-        TrainingRequest,
+        FitOptions, InputFormats, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation,
+        StudyRequest, TrainingRequest,
     },
 };
 use serde::de::DeserializeOwned;
@@ -109,6 +109,10 @@ impl<'a> FormFields<'a> {
         options.threshold = self.get("threshold").map(threshold).transpose()?;
         options.positive = self.column("positive");
         options.recipe = self.read("recipe", "a version number")?;
+        let formats = |json| {
+            InputFormats::from_json(json).ok_or_else(|| Self::invalid("formats", "valid JSON formats"))
+        };
+        options.formats = self.get("formats").map(formats).transpose()?;
         options.requires = self.requirements()?;
         options.task = self.task()?;
         options.features = self.features(columns)?;
@@ -199,7 +203,8 @@ pub(super) fn training_request(
     request.options = fields.fit_options(columns)?;
     request.models = fields.algorithms().into_iter().map(model).collect();
     request.models.extend(fields.further_models(model_spec::parse)?);
-    request.ensemble = method.map(|method| NewEnsemble { method, min_members: None });
+    let min_members = fields.read("min_members", "an integer")?;
+    request.ensemble = method.map(|method| NewEnsemble { method, min_members });
     request.name = fields.get("name").map(Into::into);
     Ok(request)
 }

@@ -9,6 +9,8 @@ mod cluster_changes;
 mod deployment;
 #[cfg(feature = "compute")]
 mod ensemble;
+#[cfg(feature = "compute")]
+mod exploration;
 mod files;
 mod health;
 mod isolation;
@@ -78,6 +80,8 @@ pub use dml_compute::plan::{
 pub use dml_core::ledger::Quota;
 #[cfg(feature = "compute")]
 pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
+#[cfg(feature = "compute")]
+pub use exploration::{DependenceQuery, DependenceView, RetypeRequest};
 pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
 pub use health::{Alert, AlertSeverity, CertificateValidity, HealthView};
 pub use isolation::{IsolationView, SharingView};

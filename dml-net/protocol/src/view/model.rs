@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use dml_compute::metrics::{CalibrationCurve, Curves, PermutationImportance, PrecisionRecallCurve, Report};
+use dml_compute::metrics::{
+    CalibrationCurve, Curves, PermutationImportance, PrecisionRecallCurve, Report, ThresholdCurve,
+};
 use dml_core::{Digest, Params, Task};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -88,6 +90,10 @@ pub struct ModelDetails {
     /// The precision-recall curves. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub precision_recall: Vec<PrecisionRecallCurve>,
+    /// The confusion matrix of a binary classifier of recipe 3 at other thresholds. Present only when a single model of a
+    /// training is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub thresholds: Option<ThresholdCurve>,
     /// The known categories of each text feature that has at most 256 of them, up to 10,000 in all.
     /// Present only when a single model is requested, and if it has no feature set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
@@ -106,6 +112,7 @@ impl From<ModelView> for ModelDetails {
             export_notes: Vec::new(),
             calibration: None,
             precision_recall: Vec::new(),
+            thresholds: None,
             categories: BTreeMap::new(),
             signature: None,
         }

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_compute::{
-    model::PredictError,
-    table::{BadRows, ReadOptions},
-};
+use dml_compute::{model::PredictError, table::BadRows};
 use dml_core::{Dataset, Digest, Scope};
 use dml_net_client::client::{BatchSink, upload_batches};
 use dml_net_protocol::problem::Problem;
@@ -37,8 +34,7 @@ pub(crate) async fn derive(
             transform.apply_in_slices(&rows, &mut rows_before, bad_rows, sink)
         })
     };
-    let import =
-        TableImport { name: None, options: ReadOptions::default(), model: None, require_rows: false };
+    let import = TableImport::default();
     let key = IdempotencyKey::default();
     let upload = |chunks: BoxStream<'static, Result<_, _>>| {
         import.of_bytes(cx, chunks.map_err(|_| truncated()).boxed(), false, &key)

@@ -30,6 +30,7 @@ use tokio::{runtime::Handle, task::JoinHandle};
 use super::{
     dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_formats, record_notes},
     model_reader::ModelReader,
+    retype::RetypeSource,
     upload::{self, TableUpload},
 };
 use crate::{
@@ -69,6 +70,8 @@ pub(crate) struct TableImport {
     /// The model that will predict the rows.
     pub(crate) model: Option<ModelReader>,
     pub(crate) require_rows: bool,
+    /// The dataset of which this is a retyped copy.
+    pub(crate) source: Option<RetypeSource>,
 }
 
 impl TableImport {
@@ -135,6 +138,9 @@ impl TableImport {
         });
         let import = tokio::task::spawn_blocking(import);
         let (dataset, mut notes, mut formats) = import.await.map_err(internal_error)??;
+        if let Some(source) = self.source {
+            (notes, formats) = source.inherit(&dataset, notes, &formats);
+        }
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
         }

@@ -5,6 +5,7 @@ mod feature_sets;
 pub(crate) mod import;
 pub(crate) mod model_input;
 pub(crate) mod model_reader;
+mod retype;
 pub mod rows;
 pub mod upload;
 
@@ -17,25 +18,27 @@ use dml_net_protocol::{
     problem::Problem,
     view::{
         Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Page,
-        Paging, RowsView,
+        Paging, RetypeRequest, RowsView,
     },
 };
 use dml_net_worker::ChunkOwner;
+use futures_util::{StreamExt, TryStreamExt};
 
 use self::{
     dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_formats, record_notes, view},
     import::TableImport,
     model_input::ModelInput,
     model_reader::ModelReader,
+    retype::RetypeSource,
     rows::RowRange,
     upload::TableUpload,
 };
 use crate::{
     Context, Requester, Services,
     byte_stream::ByteStream,
-    download::{StoredChunk, StoredTable, TableDownload},
+    download::{Coding, StoredChunk, StoredTable, TableDownload},
     idempotency::IdempotencyKey,
-    lookup::{check_name, check_writable, resolve_id},
+    lookup::{check_name, check_writable, internal_error, resolve_id},
     models::{
         ensembles::members::load_available, model_loader, model_resolution, resolved_model::ModelSource,
     },
@@ -86,12 +89,40 @@ impl Datasets<'_> {
             Some(model) => Some(reader_of(&cx, model, request.max_failed).await?),
             None => None,
         };
-        let import =
-            TableImport { name, options: request.options, model, require_rows: request.require_rows };
+        let import = TableImport {
+            name,
+            options: request.options,
+            model,
+            require_rows: request.require_rows,
+            source: None,
+        };
         match request.file {
             Some(file) => import.of_file(&cx, file, key).await,
             None => import.of_upload(&cx, bytes, unpack, key).await,
         }
+    }
+
+    /// Copies a dataset with another type for one column. The rows stream from a download into an upload, so the quotas
+    /// and memory limits of both apply.
+    pub async fn retype(
+        &self,
+        user: &Requester,
+        id: &str,
+        request: RetypeRequest,
+    ) -> Result<DatasetDetails, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let name = request.name.as_deref().map(check_name).transpose()?;
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        let source = RetypeSource::new(fetch(&cx, id).await?, &request.column)?;
+        let options = source.read_options(&request)?;
+        let table =
+            self.download(user, &id.to_string(), OutputFormat::Arrow, DownloadOptions::default()).await?;
+        let bytes = table
+            .read(Coding::Identity)
+            .map_err(|error| error.downcast::<Problem>().unwrap_or_else(internal_error))
+            .boxed();
+        let import = TableImport { name, options, source: Some(source), ..TableImport::default() };
+        import.of_bytes(&cx, bytes, false, &IdempotencyKey::default()).await
     }
 
     /// Reads a stored dataset by a model's signature, and applies its feature set. The result may be the same dataset.

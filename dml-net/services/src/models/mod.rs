@@ -1,5 +1,6 @@
 //! Lists, shows, exports and evaluates models.
 
+mod dependence;
 pub(crate) mod ensembles;
 pub(crate) mod export_notes;
 pub(super) mod model_loader;
@@ -26,7 +27,10 @@ use dml_net_protocol::{
     json::CachedJson,
     problem::Problem,
     routes::escape,
-    view::{Annotated, FeatureView, Lineage, ModelDetails, ModelView, Note, NoteList, Page, Paging},
+    view::{
+        Annotated, DependenceQuery, DependenceView, FeatureView, Lineage, ModelDetails, ModelView, Note,
+        NoteList, Page, Paging,
+    },
 };
 use dml_net_sql::FeatureTransform;
 use dml_net_transport::memory::{MemoryUse, Reservation};
@@ -137,6 +141,7 @@ impl Models<'_> {
             if let Some(assessment) = &report.assessment {
                 details.calibration.clone_from(&assessment.calibration);
                 details.precision_recall.clone_from(&assessment.precision_recall);
+                details.thresholds.clone_from(&assessment.thresholds);
             }
         }
         if !resolved.is_onnx() {
@@ -287,6 +292,16 @@ impl Models<'_> {
             Ok((report, [input.notes, values.notes()].concat()))
         })
         .await
+    }
+
+    /// Returns the partial dependence of a model on one feature.
+    pub async fn dependence(
+        &self,
+        user: &Requester,
+        id: &str,
+        query: DependenceQuery,
+    ) -> Result<DependenceView, Problem> {
+        dependence::compute(&self.0.authorize(user, Scope::Read)?, id, query).await
     }
 
     /// Reports the values of a dataset that are unlike a model's training data.

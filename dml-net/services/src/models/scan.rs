@@ -10,7 +10,10 @@ use dml_compute::{
 };
 use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, ErrorCode, Summary};
 use dml_net_protocol::{literal, problem::Problem, view::NoteList};
-use dml_net_transport::{memory::MemoryUse, telemetry::trace::propagate};
+use dml_net_transport::{
+    memory::{MemoryUse, Reservation},
+    telemetry::trace::propagate,
+};
 use dml_net_worker::{BlockingInputs, serving::LoadedModel};
 
 use crate::{Context, datasets::model_input::ModelInput};
@@ -97,6 +100,17 @@ pub(crate) async fn run_on_chunks<T: Send + 'static>(
     consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
 ) -> Result<T, Problem> {
     let memory = cx.worker.memory.reserve_toward(MemoryUse::Request, working_bytes(&chunks)).await?;
+    run_reserved(cx, dataset, chunks, memory, consume).await
+}
+
+/// Like [`run_on_chunks`], with `memory` that covers [`working_bytes`] and what `consume` keeps.
+pub(super) async fn run_reserved<T: Send + 'static>(
+    cx: &Context,
+    dataset: Digest,
+    chunks: Vec<Chunk>,
+    memory: Reservation,
+    consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
+) -> Result<T, Problem> {
     let inputs = BlockingInputs::new(cx.worker.clone(), dataset);
     // A client disconnect drops this future but does not stop the thread. The thread checks `request_alive`
     // before each chunk and stops once it is dropped.

@@ -13,7 +13,7 @@ pub(super) mod training_status;
 use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
-use dml_core::{Body, Dataset, Digest, Recipe, Scope, Training};
+use dml_core::{Body, Dataset, Digest, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -27,7 +27,7 @@ use crate::{
     Context, Requester, Services,
     datasets::import::resolve_dataset,
     idempotency::IdempotencyKey,
-    lookup::{check_name, fetch_family},
+    lookup::{check_name, fetch_family, internal_error, resolve_id},
 };
 
 pub use self::long_running::{Update, Updates};
@@ -72,6 +72,18 @@ impl Trainings<'_> {
     pub async fn show(&self, user: &Requester, id: &str, wait: Duration) -> Result<CachedJson, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         long_running::show::<TrainingSnapshot>(&cx, id, wait).await
+    }
+
+    /// Returns a request that repeats a training, and that leaves to defaults what it can.
+    pub async fn request(&self, user: &Requester, id: &str) -> Result<TrainingRequest, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_id(&cx, RecordKind::Training, id).await?;
+        let view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        let mut request = TrainingRequest::from(view.training.to_request(view.dataset.to_string()));
+        request.options.default_formats = resolve_dataset(&cx, &request.dataset, None).await?.formats;
+        let dataset = cx.dataset(view.dataset).await?;
+        let simplify = move || request.simplified(&cx.worker.engine, &dataset);
+        Ok(tokio::task::spawn_blocking(simplify).await.map_err(internal_error)??)
     }
 
     /// Streams the states of a training. Returns `None` if `last_seen` is the ID of its final state.

@@ -11,7 +11,7 @@ use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RowsView},
+    view::{Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RetypeRequest, RowsView},
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
 use serde::Deserialize;
@@ -60,6 +60,12 @@ pub(super) fn declare(api: &mut Operations) {
         .escape_option()
         .supports_ranges()
         .response("200", "The whole table.", download_formats());
+    api.post("/v1/datasets/{id}/retype", Write, retype, "Copies a dataset with another type for one column")
+        .description(
+            "A value that cannot be converted fails the request. The copy inherits notes and formats.",
+        )
+        .json_request::<RetypeRequest>()
+        .json::<DatasetDetails>("201", "The copy.");
     api.put("/v1/datasets/{id}/notes", Write, replace_notes, "Replaces the notes of a dataset")
         .description("Restoring a snapshot uses this. The notes may take up to 32 KiB.")
         .json_request::<NoteList>()
@@ -208,6 +214,15 @@ async fn download(
     let format = negotiate_format(&headers, OutputFormat::Csv)?;
     let table = services.datasets().download(&user, &id, format, query.download_options()?).await?;
     Download::table(&headers, table, None).await
+}
+
+async fn retype(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    JsonBody(request): JsonBody<RetypeRequest>,
+) -> Result<Response, Problem> {
+    let view = services.datasets().retype(&user, &id, request).await?;
+    Ok((StatusCode::CREATED, Json(view)).into_response())
 }
 
 async fn replace_notes(

@@ -11,8 +11,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, ModelDetails, ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging,
-        RowsToPredict,
+        Annotated, DependenceQuery, DependenceView, ModelDetails, ModelView, NewEvaluation, NoteList,
+        OnlinePredictions, Page, Paging, RowsToPredict,
     },
 };
 use serde::Deserialize;
@@ -78,6 +78,13 @@ pub(super) fn declare(api: &mut Operations) {
     )
     .required_query("dataset", "The ID or name of the dataset, or `file:NAME[@VERSION]`.")
     .response("200", "One note for each affected column.", [notes]);
+    api.get("/v1/models/{id}/dependence", Read, dependence, "Shows the partial dependence on a feature")
+        .description(
+            "The means are over a reproducible sample of about 500 rows, or fewer of a very wide table.",
+        )
+        .query("feature", text(), "A feature that the model uses; the most important one by default.")
+        .query("dataset", text(), "The ID or name of the dataset to sample; the training dataset by default.")
+        .json::<DependenceView>("200", "The mean prediction at up to 20 values of the feature.");
     let rows = api.json_body::<RowsToPredict>();
     let predicted = api.json_body::<OnlinePredictions>();
     api.post("/v1/models/{id}/predict", Read, predict::with_model, "Predicts rows synchronously")
@@ -168,6 +175,14 @@ async fn evaluate(
 ) -> Result<Response, Problem> {
     let (report, notes) = services.models().evaluate(&user, &id, &new.dataset).await?;
     Ok(note_headers::attach(Json(report).into_response(), &notes))
+}
+
+async fn dependence(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<DependenceQuery>,
+) -> Result<Json<DependenceView>, Problem> {
+    services.models().dependence(&user, &id, query).await.map(Json)
 }
 
 async fn check(

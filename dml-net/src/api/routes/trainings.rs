@@ -36,6 +36,11 @@ pub(super) fn declare(api: &mut Operations) {
         .json::<TrainingDetails>("200", "The training, with its models ordered best first.");
     declare_deletion(api, "/v1/trainings/{id}", RecordKind::Training, "Deletes a training and its models");
     api.get("/v1/trainings/{id}/events", Read, events, "Streams the events of a training").events("training");
+    api.get("/v1/trainings/{id}/request", Read, request, "Shows a request that repeats a training")
+        .description(
+            "It leaves to defaults what it can, and has no `requires`. The dataset must still exist.",
+        )
+        .json::<TrainingRequest>("200", "A body for `POST /v1/trainings`.");
     api.post("/v1/trainings/{id}/cancel", Write, cancel, "Cancels a training's remaining work")
         .description("Creating it again resumes it.")
         .json::<TrainingDetails>("200", "The training.");
@@ -63,6 +68,10 @@ async fn show(
     QueryParams(wait): QueryParams<WaitQuery>,
 ) -> Result<CachedJson, Problem> {
     services.trainings().show(&user, &id, wait.duration()?).await
+}
+
+async fn request(Call(services, user): Call, Path(id): Path<String>) -> JsonResult<TrainingRequest> {
+    services.trainings().request(&user, &id).await.map(Json)
 }
 
 async fn events(

@@ -1,0 +1,69 @@
+//! Turns the complete request of an existing training into one that a user can edit.
+
+use dml_core::{Dataset, Params, Recipe, recipe::ENSEMBLE};
+
+use super::{PlanError, TrainingRequest};
+use crate::{Engine, engine::shape, table::InputFormats};
+
+impl TrainingRequest {
+    /// Returns a request for the same training that leaves to defaults what it can. This request must have the complete
+    /// hyperparameters of its models, as a response shows them.
+    #[doc(hidden)]
+    pub fn simplified(mut self, engine: &Engine, dataset: &Dataset) -> Result<Self, PlanError> {
+        let spec = self.plan(engine, dataset)?;
+        let recipe = self.models.first().and_then(|model| Recipe::from_params(&model.params));
+        let recipe_params =
+            recipe.as_ref().map(|recipe| recipe.apply(&Params::default())).unwrap_or_default();
+        let shape = shape(dataset, &spec.problem);
+        self.options.recipe = Some(recipe.as_ref().map_or(1, |recipe| recipe.version));
+
+        // A training does not record which of its values were defaults, so the planner decides on each edit.
+        let mut attempt = |edit: &dyn Fn(&mut Self)| {
+            let mut edited = self.clone();
+            edit(&mut edited);
+            if edited != self && edited.plan(engine, dataset).is_ok_and(|planned| planned == spec) {
+                self = edited;
+            }
+        };
+        if let Some(recipe) = &recipe {
+            attempt(&|request| request.move_to_options(recipe));
+        }
+        attempt(&|request| request.models.clear());
+        attempt(&|request| {
+            for model in request.models.iter_mut().filter(|model| model.kind != ENSEMBLE) {
+                let defaults =
+                    engine.registry().complete(&model.kind, spec.problem.task, &recipe_params, &shape);
+                let defaults = defaults.unwrap_or_default();
+                model.params.0.retain(|name, value| defaults.0.get(name) != Some(&*value));
+            }
+        });
+        // The dataset's formats also cover the features that an edit adds.
+        attempt(&|request| request.options.formats = Some(request.options.default_formats.clone()));
+        attempt(&|request| request.options.formats = None);
+        attempt(&|request| request.options.features = None);
+        attempt(&|request| request.options.validation = None);
+        attempt(&|request| request.options.threshold = None);
+        attempt(&|request| request.options.positive = None);
+        attempt(&|request| request.options.metric = None);
+        attempt(&|request| request.options.effort = None);
+        Ok(self)
+    }
+
+    /// Moves the recipe from the hyperparameters to the options. A race has no option, so it stays with its ensemble.
+    fn move_to_options(&mut self, recipe: &Recipe) {
+        self.options.effort = Some(recipe.effort);
+        self.options.weight.clone_from(&recipe.weight);
+        self.options.time.clone_from(&recipe.time);
+        self.options.threshold.clone_from(&recipe.threshold);
+        self.options.positive.clone_from(&recipe.positive);
+        self.options.formats =
+            Some(recipe.formats.as_deref().and_then(InputFormats::from_json).unwrap_or_default());
+        let mut only_race = Recipe::current(recipe.effort);
+        only_race.race = recipe.race;
+        self.models.retain(|model| model.kind != ENSEMBLE || recipe.race.is_some());
+        for model in &mut self.models {
+            let own = model.params.hyperparameters();
+            model.params = if model.kind == ENSEMBLE { only_race.apply(&own) } else { own };
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! The [`Client`] calls for retyping a column, editing a training, and partial dependence.
+
+use dml_net_protocol::{
+    compile_once,
+    routes::{self, escape},
+    view::{DatasetDetails, DependenceQuery, DependenceView, RetypeRequest, TrainingRequest},
+};
+
+use crate::{Client, ClientError};
+
+#[compile_once]
+impl Client {
+    /// Copies a dataset with another type for one column.
+    pub async fn retype_column(
+        &self,
+        id: &str,
+        request: &RetypeRequest,
+    ) -> Result<DatasetDetails, ClientError> {
+        self.post(&format!("/v1/datasets/{}/retype", escape(id)), request).await
+    }
+
+    /// Returns a request that repeats a training, and that leaves to defaults what it can.
+    pub async fn get_training_request(&self, id: &str) -> Result<TrainingRequest, ClientError> {
+        self.get(&format!("/v1/trainings/{}/request", escape(id))).await
+    }
+
+    /// Returns the partial dependence of a model on a feature.
+    pub async fn partial_dependence(
+        &self,
+        id: &str,
+        query: &DependenceQuery,
+    ) -> Result<DependenceView, ClientError> {
+        let feature = Some("feature").zip(query.feature.as_deref());
+        let dataset = Some("dataset").zip(query.dataset.as_deref());
+        let query = routes::query(feature.into_iter().chain(dataset));
+        self.get(&format!("/v1/models/{}/dependence{query}", escape(id))).await
+    }
+}

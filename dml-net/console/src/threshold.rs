@@ -1,0 +1,82 @@
+//! The section of a model's page in which a slider moves the decision threshold.
+
+use dml_core::Recipe;
+use dml_net_protocol::{routes::escape, view::ModelDetails};
+use maud::{Markup, html};
+
+use crate::format;
+
+/// Renders the section for a binary classifier. `selected` is the index of a point of its curve.
+pub(super) fn section(model: &ModelDetails, reference: &str, selected: Option<usize>) -> Markup {
+    let Some(positive) = &model.positive else { return html! {} };
+    let Some(curve) = model.thresholds.as_ref().filter(|curve| !curve.points.is_empty()) else {
+        return html! { p.muted { "To try other decision thresholds, open a model from a training with recipe 3." } };
+    };
+    let negative = model.classes.iter().flatten().find(|class| *class != positive).map_or("", String::as_str);
+    let own = curve.points.iter().rposition(|point| point[0] <= model.threshold.unwrap_or(0.5));
+    let last = curve.points.len() - 1;
+    let selected = selected.or(own).unwrap_or(0).min(last);
+    let all: Vec<_> =
+        curve.points.iter().map(|point| cells(*point, curve.negatives, curve.positives)).collect();
+    let for_script: Vec<String> = all.iter().map(|cells| cells.join("|")).collect();
+    let cell = |index: usize| html! { span data-cell=(index) { (all[selected][index]) } };
+    let is_weighted = Recipe::from_params(&model.params).is_some_and(|recipe| recipe.weight.is_some());
+    html! {
+        section #threshold data-points=(for_script.join(";")) {
+            h2 { "Decision threshold" }
+            form.inline action={ "models/" (escape(reference)) "#threshold" } {
+                input #cut type="range" name="cut" min="0" max=(last) value=(selected) autocomplete="off";
+                label for="cut" { "Predict " strong { (positive) } " from a probability of " strong { (cell(0)) } }
+                noscript { button.secondary { "Show" } }
+            }
+            div.wide tabindex="0" { table {
+                thead { tr { td {} th.number scope="col" { "Predicted " (negative) } th.number scope="col" { "Predicted " (positive) } } }
+                tbody {
+                    tr { th scope="row" { "Actual " (negative) } td.number { (cell(1)) } td.number { (cell(2)) } }
+                    tr { th scope="row" { "Actual " (positive) } td.number { (cell(3)) } td.number { (cell(4)) } }
+                }
+            } }
+            ul.scores {
+                @for (name, index) in [("precision", 5), ("recall", 6), ("F1", 7), ("accuracy", 8)] { li { (name) strong { (cell(index)) } } }
+            }
+            p.muted { "Counts of validation rows" @if is_weighted { ", weighted so that the mean weight is 1" }
+                ". A threshold that you choose on them may do worse on new rows. The slider does not change the model: predict or train with "
+                code { "--threshold " (cell(9)) } "." }
+        }
+    }
+}
+
+/// Formats a point: the rounded threshold, the confusion matrix by rows, four metrics, and the exact threshold.
+fn cells([threshold, false_positives, hits]: [f64; 3], negatives: f64, positives: f64) -> [String; 10] {
+    let count =
+        |rows: f64| if rows.fract() == 0.0 { format::count(rows as u64) } else { format::number(rows) };
+    let ratio =
+        |part: f64, whole: f64| if whole > 0.0 { format!("{:.3}", part / whole) } else { "–".into() };
+    let true_negatives = negatives - false_positives;
+    [
+        format!("{threshold:.3}"),
+        count(true_negatives),
+        count(false_positives),
+        count(positives - hits),
+        count(hits),
+        ratio(hits, hits + false_positives),
+        ratio(hits, positives),
+        ratio(2.0 * hits, hits + false_positives + positives),
+        ratio(hits + true_negatives, negatives + positives),
+        threshold.to_string(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metrics_follow_from_the_counts() {
+        assert_eq!(
+            cells([0.25, 20.0, 30.0], 60.0, 40.0).join(" "),
+            "0.250 40 20 10 30 0.600 0.750 0.667 0.700 0.25"
+        );
+        assert_eq!(cells([0.75, 0.0, 0.0], 7.5, 2.5).join(" "), "0.750 7.5 0 2.5 0 – 0.000 0.000 0.750 0.75");
+    }
+}
