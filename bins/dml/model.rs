@@ -173,7 +173,7 @@ fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersi
         permutation.worse.retain(|name, _| is_feature(name));
         text.push_str(&format!(
             "\n\nPermutation importance: {} when a feature is shuffled, on {}\n",
-            if permutation.metric == "rmse" { "increase in RMSE" } else { "decrease in accuracy" },
+            permutation.change(),
             counted(permutation.rows, "row")
         ));
         text.push_str(&permutation_chart(&permutation));

@@ -132,6 +132,12 @@ pub trait Rows: Sync {
         Ok(None)
     }
 
+    /// Returns whether each of `rows`, given as in [`Block::rows`], is among the latest `fraction` of all training rows.
+    /// Returns `None` if the fit has no time column that can divide them so.
+    fn are_latest(&self, _rows: &[u64], _fraction: f64) -> Result<Option<Vec<bool>>, WorkError> {
+        Ok(None)
+    }
+
     /// Returns the count, mean, spread and range of the sample weights over the whole table, or `None` if the fit is
     /// not weighted.
     fn weight_moments(&self) -> Option<Moments> {

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use dml_core::{Recipe, Summary, rng};
+use dml_core::{Params, Recipe, Summary, rng};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -10,10 +10,11 @@ use super::{
     diagnostics::Diagnostics,
     evaluate::{ChunkScorer, Evaluator, sampling_seed},
     problem::{FEW_GROUPS, max_folds},
+    trailer,
 };
 use crate::{
     error::WorkError,
-    metrics::{BaselineTally, PartTally, Report, Scoring, Weight, WeightScale},
+    metrics::{BaselineTally, JACKKNIFE_BLOCKS, PartTally, Report, Scoring, Weight, WeightScale},
 };
 
 /// Number of parts into which a holdout is divided.
@@ -21,6 +22,11 @@ pub(super) const HOLDOUT_PARTS: usize = 5;
 
 /// Approximate number of rows sampled for the learning curve, which only the last fold has.
 const LEARNING_ROWS: f64 = 20_000.0;
+
+/// Returns the number of jackknife blocks in each part of a validation with this many splits.
+pub(super) fn blocks_per_part(params: &Params, splits: usize) -> usize {
+    if params.is_v3() { JACKKNIFE_BLOCKS.div_ceil(splits.max(1)) } else { 1 }
+}
 
 /// Evaluates models with a recipe.
 pub(super) struct Assessor<'a> {
@@ -30,11 +36,16 @@ pub(super) struct Assessor<'a> {
     pub(super) weight_scale: Option<WeightScale>,
     part_seed: u64,
     has_few_groups: bool,
+    /// See [`blocks_per_part`].
+    blocks: usize,
+    /// The maximum of the time column, if there is one.
+    latest_time: Option<f64>,
 }
 
 /// The statistics of one model on some of its rows.
 #[derive(Serialize, Deserialize)]
 struct AssessmentPartial {
+    /// The blocks of each part.
     parts: Vec<PartTally>,
     baseline: BaselineTally,
     diagnostics: Diagnostics,
@@ -54,8 +65,15 @@ impl<'a> Assessor<'a> {
                 Some(Summary::Numeric { max, .. }) if *max > 0.0 => WeightScale::new(*max),
                 Some(_) | None => WeightScale::new(1.0),
             });
+        let time = recipe.time.and_then(|name| evaluator.dataset.column(&name));
+        let latest_time = match time.map(|column| &column.summary) {
+            Some(Summary::Numeric { max, .. }) => Some(*max),
+            Some(_) | None => None,
+        };
         Some(Self {
             evaluator,
+            blocks: blocks_per_part(&model.params, evaluator.models.len()),
+            latest_time,
             scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params),
             weight_scale,
             part_seed: sampling_seed(evaluator.content, "parts"),
@@ -85,12 +103,29 @@ impl<'a> Assessor<'a> {
         }
     }
 
+    /// Returns the jackknife block of a test row. Groups, copies and close times share a block.
+    pub(super) fn block(&self, scorer: &ChunkScorer, row: usize) -> usize {
+        if self.blocks == 1 {
+            return 0;
+        }
+        let splitter = &scorer.chunk.splitter;
+        match self.latest_time.and_then(|latest| splitter.time_position(row, latest)) {
+            Some(position) => ((position * self.blocks as f64) as usize).min(self.blocks - 1),
+            // The keys of a few groups are consecutive, and hashing them would merge more groups.
+            None if self.has_few_groups && !self.is_cross_validation() => {
+                (splitter.split_key(row) % self.blocks as u64) as usize
+            }
+            // With the seed of the parts, a block lies within one part, and its other tallies stay empty.
+            None => rng::below(self.part_seed, splitter.split_key(row), self.blocks as u64) as usize,
+        }
+    }
+
     fn weight(&self, scorer: &ChunkScorer, row: usize) -> Weight {
         self.weight_scale.map_or(Weight::unweighted(1), |scale| scale.row(scorer.chunk.splitter.weight(row)))
     }
 
     fn empty_parts(&self) -> Vec<PartTally> {
-        vec![PartTally::new(&self.scoring); self.parts_per_model()]
+        vec![PartTally::new(&self.scoring); self.parts_per_model() * self.blocks]
     }
 
     fn empty_partials(&self) -> Vec<AssessmentPartial> {
@@ -116,7 +151,8 @@ impl<'a> Assessor<'a> {
             |rows, scores, truth| {
                 for (at, row) in rows.iter().enumerate() {
                     let weight = self.weight(scorer, *row);
-                    parts[self.part(scorer, *row)].record(&self.scoring, &scores, at, truth[at], weight);
+                    let index = self.part(scorer, *row) * self.blocks + self.block(scorer, *row);
+                    parts[index].record(&self.scoring, &scores, at, truth[at], weight);
                 }
                 if let Some(diagnostics) = &mut diagnostics {
                     diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
@@ -137,7 +173,7 @@ impl<'a> Assessor<'a> {
             })?;
             all.extend(parts);
         }
-        let summary = self.scoring.summarize(all, self.is_cross_validation());
+        let summary = self.scoring.summarize_blocks(all, self.blocks, self.is_cross_validation());
         Ok(summary.report.with_sample_fraction(evaluator.budget.sample_fraction()))
     }
 
@@ -162,12 +198,17 @@ impl<'a> Assessor<'a> {
                         scorer,
                         slice,
                         LEARNING_ROWS,
+                        self.weight_scale.filter(|_| model.0.params.is_v3()),
                     )?);
                 }
                 Ok(())
             })?;
         }
-        Evaluator::encode_partials(&partials)
+        let weights = Vec::from_iter(partials.iter().map(|partial| partial.diagnostics.permuted.weight));
+        Ok(trailer::append(
+            Evaluator::encode_partials(&partials)?,
+            evaluator.permutation_loss().and(Some(weights)),
+        ))
     }
 
     /// Records the targets of the training rows in `slice`, and of `test_rows`.
@@ -202,7 +243,11 @@ impl<'a> Assessor<'a> {
         let evaluator = self.evaluator;
         let mut sums = self.empty_partials();
         for bytes in partials {
-            for (sum, next) in sums.iter_mut().zip(evaluator.decode_partials::<AssessmentPartial>(bytes)?) {
+            let (models, weights) = evaluator.decode_partials::<AssessmentPartial>(bytes)?;
+            for (sum, weight) in sums.iter_mut().zip(weights) {
+                sum.diagnostics.permuted.weight += weight;
+            }
+            for (sum, next) in sums.iter_mut().zip(models) {
                 sum.parts.iter_mut().zip(next.parts).for_each(|(sum, next)| sum.add(next));
                 sum.baseline.add(next.baseline);
                 sum.diagnostics.add(next.diagnostics);
@@ -215,10 +260,14 @@ impl<'a> Assessor<'a> {
             parts.extend(sum.parts);
             diagnostics.add(sum.diagnostics);
         }
-        let summary = self.scoring.summarize(parts, self.is_cross_validation());
+        let summary = self.scoring.summarize_blocks(parts, self.blocks, self.is_cross_validation());
         let mut assessment = Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction());
         assessment.baseline = baseline;
         diagnostics.add_to(&mut assessment.evaluation, evaluator.problem);
+        if let Some(loss) = evaluator.permutation_loss() {
+            assessment.evaluation.permutation =
+                diagnostics.permuted.loss_importance(loss, &evaluator.problem.features);
+        }
         let fitted = evaluator.fitted_summary()?;
         assessment.evaluation.importance = fitted.importance;
         assessment.iterations = fitted.iterations;

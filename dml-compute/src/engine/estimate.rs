@@ -17,7 +17,13 @@ mod recipe;
 mod smallest;
 mod table;
 
-use super::{Engine, assess::HOLDOUT_PARTS, evaluation_budget::MAX_PERMUTATIONS, shape};
+use super::{
+    Engine,
+    assess::{HOLDOUT_PARTS, blocks_per_part},
+    copies::CopySurvey,
+    evaluation_budget::MAX_PERMUTATIONS,
+    shape,
+};
 use crate::{
     algorithm::Encoding,
     features::{INNER_FOLDS, generated::GenerationOptions},
@@ -167,11 +173,13 @@ impl MemoryEstimator<'_> {
     /// Returns the estimate for a training's survey and prepare jobs.
     pub fn prepare(&self, training: &TrainingSpec) -> u64 {
         self.prepare_with(training, training.recipe().is_some())
+            .max(self.copy_survey(training, training.recipe()))
     }
 
     /// Returns the estimate for a study's survey and prepare jobs.
     pub fn prepare_study(&self, study: &StudySpec) -> u64 {
         self.prepare_with(&study.training, study.recipe().is_some())
+            .max(self.copy_survey(&study.training, study.recipe()))
     }
 
     fn prepare_with(&self, training: &TrainingSpec, has_recipe: bool) -> u64 {
@@ -196,6 +204,20 @@ impl MemoryEstimator<'_> {
         let merging = if training.prepare.units > 1 { whole.loaded + unit.loaded } else { 0.0 };
         let reducing = partials + whole.loaded + merging + 2.0 * whole.serialized;
         (BASE_BYTES + mapping.max(reducing).max(self.survey(&table, training.prepare))) as u64
+    }
+
+    /// Returns the estimate for a survey that also looks for copied rows, or 0 if the recipe does not.
+    fn copy_survey(&self, training: &TrainingSpec, recipe: Option<Recipe>) -> u64 {
+        if recipe.is_none_or(|recipe| !recipe.is_v3()) {
+            return 0;
+        }
+        let plan = training.prepare;
+        let table = TableBounds::new(self.dataset, &training.problem, true);
+        let (hashing, _) = CopySurvey::bytes(self.chunk_rows as f64);
+        let (_, sample) = CopySurvey::bytes(self.dataset.rows as f64);
+        let window = self.unit_chunks(plan).min(self.threads) as f64;
+        (BASE_BYTES + self.survey(&table, plan) + window * hashing + f64::from(plan.units + 3) * sample)
+            as u64
     }
 
     /// Returns the bytes of any step of a survey.
@@ -227,7 +249,7 @@ impl MemoryEstimator<'_> {
         let classes = table.shape.classes;
         let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
         let entries_of = |rows: f64| match Recipe::from_params(&model.params) {
-            Some(_) => assessment_entries(classes, folds, rows * test_share),
+            Some(recipe) => assessment_entries(&recipe, classes, folds, rows * test_share),
             None => folds * tally_entries(classes, rows * test_share),
         };
         let unit_entries = entries_of(unit_rows);
@@ -254,7 +276,7 @@ impl MemoryEstimator<'_> {
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
         let entries = match study.recipe() {
-            Some(_) => assessment_entries(classes, folds, test_rows),
+            Some(recipe) => assessment_entries(&recipe, classes, folds, test_rows),
             None => tally_entries(classes, test_rows),
         };
         let tally = entries * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
@@ -458,16 +480,23 @@ fn training_share(training: &TrainingSpec) -> f64 {
 }
 
 /// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows.
-fn assessment_entries(classes: usize, folds: f64, rows: f64) -> f64 {
+fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) -> f64 {
     /// Typical upper bound on the buckets of the baseline's targets. Each takes as much as four entries.
     const TARGET_BUCKETS: f64 = 4096.0;
     if classes == 0 {
         return folds * 4.0 * rows.min(TARGET_BUCKETS);
     }
     let parts = if folds > 1.0 { folds } else { HOLDOUT_PARTS as f64 };
-    let rows = rows * folds / parts;
-    // A part has a second confusion matrix and one more histogram.
-    parts * (tally_entries(classes, rows) + rows.min((classes * classes) as f64) + tally_entries(2, rows))
+    let blocks = blocks_per_part(&recipe.apply(&Params::default()), folds as usize) as f64;
+    // Only blocks of time cut across the parts of a holdout.
+    let tallies = if recipe.time.is_some() { parts * blocks } else { parts.max(folds * blocks) };
+    // A tally has a second confusion matrix and one more histogram.
+    let entries = |rows: f64| {
+        tally_entries(classes, rows) + rows.min((classes * classes) as f64) + tally_entries(2, rows)
+    };
+    // The jackknife holds a merged tally at each level of its recursion.
+    let merged = if recipe.is_v3() { 4.0 * entries(rows * folds) } else { 0.0 };
+    tallies * entries(rows * folds / tallies) + merged
 }
 
 /// Returns the number of confusion counts and score levels in a tally of `rows` rows.

@@ -15,11 +15,14 @@ use super::{
     permutation::Permuter,
     read_chunk,
     row_split::{RowSplitter, Side, SplitRule},
+    trailer,
 };
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::{Curves, LearningTally, Metrics, PermutationImportance, Report, Tally},
+    metrics::{
+        Curves, LearningTally, Metrics, PermutationImportance, Report, SelectionLoss, Tally, WeightScale,
+    },
     model::{Model, Predictor, align_classes, batches::BATCHES_PER_THREAD},
     pipeline::Pipeline,
     prepare::{ColumnValues, order_classes},
@@ -204,7 +207,17 @@ impl<'a> Evaluator<'a> {
 
     pub(super) fn permuter(&self, budget: EvaluationBudget) -> Option<Permuter> {
         let fraction = budget.permuted_fraction(self.problem.features.len())?;
-        Some(Permuter { seed: sampling_seed(self.content, "permutation"), fraction })
+        Some(Permuter {
+            seed: sampling_seed(self.content, "permutation"),
+            fraction,
+            loss: self.permutation_loss(),
+        })
+    }
+
+    /// See [`Permuter::loss`].
+    pub(super) fn permutation_loss(&self) -> Option<SelectionLoss> {
+        let (model, _) = self.models.first()?;
+        model.params.is_v3().then(|| SelectionLoss::from_params(self.problem.task, &model.params))
     }
 
     /// Returns the serialized statistics of each model on a unit's test rows.
@@ -225,7 +238,7 @@ impl<'a> Evaluator<'a> {
                 if let Some(permuter) = &permuter {
                     permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
                 }
-                partial.diagnostics.learning.add(self.learning_curve(scorer, slice, LEARNING_ROWS)?);
+                partial.diagnostics.learning.add(self.learning_curve(scorer, slice, LEARNING_ROWS, None)?);
                 Ok(())
             })?;
         }
@@ -236,14 +249,18 @@ impl<'a> Evaluator<'a> {
         postcard::to_allocvec(partials).map_err(|error| corrupt(&error.to_string()))
     }
 
-    /// Parses the result of a unit, which has one entry per model.
-    pub(super) fn decode_partials<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<T>, WorkError> {
+    /// Parses the result of a unit, which has one entry per model, and from recipe 3 the weight of each one's permuted rows.
+    pub(super) fn decode_partials<T: DeserializeOwned>(
+        &self,
+        bytes: &[u8],
+    ) -> Result<(Vec<T>, Vec<f64>), WorkError> {
         self.inputs.check_interrupt()?;
-        let partials: Vec<T> = postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
+        let (partials, weights) =
+            trailer::parse::<Vec<T>, Vec<f64>>(bytes).map_err(|error| corrupt(&error.to_string()))?;
         if partials.len() != self.models.len() {
             return Err(corrupt("it has the wrong number of models"));
         }
-        Ok(partials)
+        Ok((partials, weights.unwrap_or_default()))
     }
 
     /// Returns the model's loss after successive steps on a sample of the test and training rows in `slice`.
@@ -253,6 +270,7 @@ impl<'a> Evaluator<'a> {
         scorer: &ChunkScorer,
         slice: Range<usize>,
         sample_rows: f64,
+        weight_scale: Option<WeightScale>,
     ) -> Result<LearningTally, WorkError> {
         let fraction = sample_rows / self.dataset.rows as f64;
         let seed = sampling_seed(self.content, "learning");
@@ -264,10 +282,19 @@ impl<'a> Evaluator<'a> {
             for rows in scorer.sample(slice.clone(), is_test, seed, fraction).chunks(batch_rows) {
                 let x = model.pipeline.encode_values(&scorer.columns, rows);
                 let truth = scorer.truth(rows);
+                let weights = weight_scale.map(|scale| {
+                    Vec::from_iter(rows.iter().map(|row| scale.row(scorer.chunk.splitter.weight(*row))))
+                });
                 let mut outcome = self.inputs.check_interrupt();
                 scorer.predictor.staged(&x, &mut |steps, scores| {
                     if outcome.is_ok() {
-                        learning.record(steps, is_test, &scorer.align_classes(scores), aview1(&truth));
+                        let scores = scorer.align_classes(scores);
+                        match &weights {
+                            Some(weights) => {
+                                learning.record_weighted(steps, is_test, &scores, &truth, weights)
+                            }
+                            None => learning.record(steps, is_test, &scores, aview1(&truth)),
+                        }
                         outcome = self.inputs.check_interrupt();
                     }
                 });
@@ -288,7 +315,7 @@ impl<'a> Evaluator<'a> {
         }
         let mut sums = self.empty_partials();
         for bytes in partials {
-            for (sum, part) in sums.iter_mut().zip(self.decode_partials::<EvaluationPartial>(bytes)?) {
+            for (sum, part) in sums.iter_mut().zip(self.decode_partials::<EvaluationPartial>(bytes)?.0) {
                 sum.tally.add(part.tally);
                 sum.diagnostics.add(part.diagnostics);
             }

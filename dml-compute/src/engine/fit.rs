@@ -1,6 +1,6 @@
 //! Execution of a fit: sets up the learner with its training rows and preprocessing.
 
-use dml_core::{Digest, JobSpec, Recipe, Work};
+use dml_core::{Digest, JobSpec, Recipe, Split, Work};
 
 use super::{
     Engine, Inputs, RoundOutcome,
@@ -72,10 +72,17 @@ impl Engine {
         if let Some(window) = prepared.window {
             window.store(&mut params);
         }
+        let mut rule = SplitRule::new(*split, &params);
+        rule.groups_copies = prepared.structure.has_copies;
+        if rule.groups_copies && *split != Split::All {
+            // The model records which rows it can be evaluated on.
+            params.mark_copies();
+        }
         let rows = TrainingRows {
             dataset: inputs.dataset(problem.dataset)?,
             problem,
-            rule: SplitRule::new(*split, &params),
+            rule,
+            time: recipe.time.as_deref(),
             bag: *bag,
             trial_share,
             prepared: prepared.clone(),

@@ -28,6 +28,7 @@ pub struct HeldOut {
     dataset: Arc<Dataset>,
     problem: LearningProblem,
     classes: Vec<String>,
+    rule: SplitRule,
     /// The sampled chunks, each with the indices of its sampled rows.
     rows: Vec<(usize, Vec<usize>)>,
     truth: Array1<f64>,
@@ -49,11 +50,34 @@ const SAMPLED_CHUNKS: usize = 8;
 
 impl HeldOut {
     /// Samples at most `most` test rows of `split`. `learned` lists the classes that the members were trained
-    /// on.
+    /// on. Members of recipe 3 may have other test rows, and need [`Self::of_member`].
     pub fn read(
         dataset: Arc<Dataset>,
         problem: LearningProblem,
         split: &Split,
+        learned: &[String],
+        most: usize,
+        inputs: &dyn Inputs,
+    ) -> Result<Self, WorkError> {
+        Self::sample(dataset, problem, SplitRule::new(*split, &Params::default()), learned, most, inputs)
+    }
+
+    /// Samples at most `most` of the rows that were held out when `member` was fitted on `split`.
+    pub fn of_member(
+        dataset: Arc<Dataset>,
+        problem: LearningProblem,
+        split: &Split,
+        member: &Model,
+        most: usize,
+        inputs: &dyn Inputs,
+    ) -> Result<Self, WorkError> {
+        Self::sample(dataset, problem, SplitRule::new(*split, &member.params), &member.classes, most, inputs)
+    }
+
+    fn sample(
+        dataset: Arc<Dataset>,
+        problem: LearningProblem,
+        rule: SplitRule,
         learned: &[String],
         most: usize,
         inputs: &dyn Inputs,
@@ -64,7 +88,6 @@ impl HeldOut {
         let mut chunks: Vec<usize> = (0..dataset.chunks.len()).collect();
         chunks.sort_by_key(|chunk| rng::draw(order_seed, *chunk as u64));
         let rows_per_chunk = most.div_ceil(chunks.len().clamp(1, SAMPLED_CHUNKS));
-        let rule = SplitRule::new(*split, &Params::default());
         let mut rows = Vec::new();
         let mut truth = Vec::new();
         let mut fits_weights = Vec::new();
@@ -86,7 +109,7 @@ impl HeldOut {
                 break;
             }
         }
-        Ok(Self { dataset, problem, classes, rows, truth: Array1::from_vec(truth), fits_weights })
+        Ok(Self { dataset, problem, classes, rule, rows, truth: Array1::from_vec(truth), fits_weights })
     }
 
     /// Returns a member's predictions for the sampled rows.
@@ -96,6 +119,12 @@ impl HeldOut {
         inputs: &dyn Inputs,
     ) -> Result<Scores, WorkError> {
         let model = member.model();
+        let method =
+            |rule: &SplitRule| (rule.groups_copies, rule.is_stratified(&self.dataset, &self.problem));
+        if method(&SplitRule::new(self.rule.split, &model.params)) != method(&self.rule) {
+            let why = "the member was trained on some of these rows: sample them with HeldOut::of_member";
+            return Err(WorkError::Input(why.into()));
+        }
         let mut parts = Vec::new();
         for (chunk, rows) in &self.rows {
             let batch = read_chunk(&self.dataset, *chunk, inputs)?;

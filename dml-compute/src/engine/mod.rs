@@ -21,6 +21,7 @@ use rayon::prelude::*;
 mod assess;
 mod assessment;
 mod cache;
+mod copies;
 mod diagnostics;
 mod ensemble_selection;
 mod estimate;
@@ -41,10 +42,12 @@ mod row_split;
 mod rows;
 mod select;
 mod stage;
+mod stratify;
 mod study;
 #[cfg(test)]
 mod tests;
 mod time_split;
+mod trailer;
 mod unit_rows;
 mod weights;
 

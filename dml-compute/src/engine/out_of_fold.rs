@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{
     Assessment,
-    assess::Assessor,
+    assess::{Assessor, blocks_per_part},
     evaluate::{Evaluator, sampling_seed},
 };
 use crate::{
@@ -38,6 +38,9 @@ pub(super) struct PartPredictions {
     pub(super) truth: Vec<f64>,
     /// Each row's positive sample weight, or `None` if the rows are not weighted.
     pub(super) weights: Option<Vec<f64>>,
+    /// Each row's [block](Assessor::block). It is sent separately, by the recipes that use it.
+    #[serde(skip)]
+    pub(super) blocks: Vec<u8>,
 }
 
 /// The rows of a part that have been predicted so far.
@@ -46,6 +49,7 @@ struct PartBuffer {
     scores: Vec<Scores>,
     truth: Vec<f64>,
     weights: Vec<f64>,
+    blocks: Vec<u8>,
 }
 
 impl Evaluator<'_> {
@@ -65,6 +69,7 @@ impl Evaluator<'_> {
                     for (at, row) in rows.iter().enumerate() {
                         let part = assessor.part(scorer, *row);
                         positions[part].push(at);
+                        parts[part].blocks.push(assessor.block(scorer, *row) as u8);
                         parts[part].truth.push(scorer.chunk.truth[*row]);
                         parts[part].weights.push(scorer.chunk.splitter.weight(*row));
                     }
@@ -82,6 +87,7 @@ impl Evaluator<'_> {
         let parts = buffers.into_iter().map(|buffer| PartPredictions {
             scores: concat_scores(self.problem.task, self.classes.len(), buffer.scores),
             truth: buffer.truth,
+            blocks: buffer.blocks,
             weights: assessor.weight_scale.map(|_| buffer.weights),
         });
         Ok(OutOfFold {
@@ -126,22 +132,24 @@ impl OutOfFold {
         let weights = || self.parts.iter().flat_map(|part| part.weights.iter().flatten());
         let scale = WeightScale::new(weights().sum::<f64>() / weights().count() as f64);
         let mut sample = PredictionSample::default();
+        let blocks = blocks_per_part(params, if self.is_cross_validation { self.parts.len() } else { 1 });
         let mut tallies = Vec::new();
         let mut first_row = 0;
         for part in &self.parts {
-            let mut tally = PartTally::new(&scoring);
+            let mut by_block = vec![PartTally::new(&scoring); blocks];
             for (row, truth) in part.truth.iter().enumerate() {
                 let weight =
                     part.weights.as_ref().map_or(Weight::unweighted(1), |weights| scale.row(weights[row]));
-                tally.record(&scoring, &part.scores, row, *truth, weight);
+                let block = part.blocks.get(row).map_or(0, |block| usize::from(*block) % blocks);
+                by_block[block].record(&scoring, &part.scores, row, *truth, weight);
                 if let Scores::Values(values) = &part.scores {
                     sample.record(0, (first_row + row) as u64, *truth, values[row]);
                 }
             }
             first_row += part.truth.len();
-            tallies.push(tally);
+            tallies.extend(by_block);
         }
-        let summary = scoring.summarize(tallies, self.is_cross_validation);
+        let summary = scoring.summarize_blocks(tallies, blocks, self.is_cross_validation);
         let mut assessment = Assessment::new(&scoring, summary, self.sample_fraction);
         let predicted = sample.points();
         if !predicted.is_empty() {

@@ -12,14 +12,19 @@ use ndarray::Array2;
 use super::{UnitRows, evaluate::ChunkScorer};
 use crate::{
     error::WorkError,
-    metrics::{PermutationTally, add_loss},
+    metrics::{PermutationTally, SelectionLoss, add_loss},
 };
+
+/// A shuffle of fewer rows leaves too many in place, so they take their values from the whole chunk instead.
+const MIN_SHUFFLED_ROWS: usize = 20;
 
 /// Samples test rows and permutes their features.
 pub(super) struct Permuter {
     pub(super) seed: u64,
     /// Fraction of the test rows that is sampled.
     pub(super) fraction: f64,
+    /// The weighted loss of recipe 3, or `None` for the unweighted errors of earlier ones.
+    pub(super) loss: Option<SelectionLoss>,
 }
 
 impl Permuter {
@@ -38,10 +43,19 @@ impl Permuter {
         }
         let loss = |modify: &(dyn Fn(Range<usize>, &mut Array2<f64>) + Sync)| {
             let mut sum = 0.0;
-            scorer.score(&chosen, modify, |_, scores, truth| sum = add_loss(sum, &scores, truth))?;
+            scorer.score(&chosen, modify, |rows, scores, truth| match self.loss {
+                Some(loss) => {
+                    for (at, row) in rows.iter().enumerate() {
+                        sum += chunk.splitter.weight(*row) * loss.of_row(&scores, at, truth[at]);
+                    }
+                }
+                None => sum = add_loss(sum, &scores, truth),
+            })?;
             Ok::<_, WorkError>(sum)
         };
         let (rows, baseline) = if unit.has_task(0) { (chosen.len(), loss(&|_, _| ())?) } else { (0, 0.0) };
+        tally.weight += chosen[..rows].iter().map(|row| chunk.splitter.weight(*row)).sum::<f64>();
+        let is_small = self.loss.is_some() && chosen.len() < MIN_SHUFFLED_ROWS;
         let mut losses = Vec::new();
         let mut end = 0;
         let (pipeline, columns) = scorer.features();
@@ -58,7 +72,13 @@ impl Permuter {
                 continue;
             }
             let seed = rng::draw(rng::draw(self.seed, feature as u64), chunk.index as u64);
-            let donors: Vec<usize> = shuffled(seed, chosen.len()).into_iter().map(|at| chosen[at]).collect();
+            let donors: Vec<usize> = if is_small {
+                (0..chosen.len() as u64)
+                    .map(|at| rng::permute(seed, at, chunk.truth.len() as u64) as usize)
+                    .collect()
+            } else {
+                shuffled(seed, chosen.len()).into_iter().map(|at| chosen[at]).collect()
+            };
             losses.push(loss(&|rows, x| {
                 // Encoding needs the rows in ascending order.
                 let mut moves: Vec<(usize, usize)> = donors[rows].iter().copied().zip(0..).collect();
@@ -78,7 +98,7 @@ impl Permuter {
 }
 
 /// Returns a seeded permutation of `0..n` (Fisher-Yates shuffle; Durstenfeld 1964).
-fn shuffled(seed: u64, n: usize) -> Vec<usize> {
+pub(super) fn shuffled(seed: u64, n: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..n).collect();
     for last in (1..n).rev() {
         order.swap(last, rng::below(seed, last as u64, last as u64 + 1) as usize);

@@ -5,9 +5,12 @@ use dml_core::{Dataset, Digest, JobSpec, Params, Plan, Recipe, Split, Work, job:
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Inputs, read_chunk,
+    Inputs,
+    copies::{CopySurvey, copies_note},
+    read_chunk,
     row_split::{RowSplitter, Side, SplitRule, column_values},
     time_split::{TimeSample, TimeWindow},
+    trailer,
 };
 use crate::{
     error::WorkError,
@@ -23,17 +26,21 @@ use crate::{
 pub struct Survey {
     times: TimeSample,
     plan: FeaturePlan,
+    /// The share of the rows that are copies, if there are any. It is stored as a trailer.
+    #[serde(skip)]
+    copied_share: Option<f64>,
 }
 
 impl Survey {
     /// Parses the result of a survey job.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        parse(bytes, SURVEY)
+        let (survey, copied_share) = parse::<Self, f64>(bytes, SURVEY)?;
+        Ok(Self { copied_share, ..survey })
     }
 
     /// Returns warnings about columns that are left out, and notes about how others are used.
     pub fn notes(&self) -> Vec<Note> {
-        self.plan.notes()
+        self.plan.notes().into_iter().chain(self.copied_share.map(copies_note)).collect()
     }
 }
 
@@ -68,18 +75,23 @@ impl<'a> Scan<'a> {
     pub(super) fn survey_unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
         let Self { dataset, inputs, .. } = *self;
         let time = self.recipe().time;
+        // Copies have the same time and group, so those splits already keep them together.
+        let seeks_copies = self.params.is_v3() && time.is_none() && self.problem.group.is_none();
         let limits = FeatureLimits::new(dataset, self.problem);
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
             let times = time.as_ref().map(|time| self.sample_times(time, chunk, &batch)).transpose()?;
+            let copies =
+                seeks_copies.then(|| CopySurvey::of_chunk(dataset, self.problem, &batch)).transpose()?;
             Ok(PartialSurvey {
+                copies,
                 times: times.unwrap_or_default(),
                 table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
             })
         };
         let mut survey = PartialSurvey::default();
         // The column summaries alone decide about numbers and a few categories.
-        if time.is_some() || !limits.candidates.is_empty() {
+        if seeks_copies || time.is_some() || !limits.candidates.is_empty() {
             let chunks = self.plan.unit_range(index, dataset.chunks.len());
             let merge = |part| {
                 survey.merge(part, &limits);
@@ -87,7 +99,7 @@ impl<'a> Scan<'a> {
             };
             map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
         }
-        Ok(serialize(&survey))
+        Ok(trailer::append(serialize(&survey), survey.copies))
     }
 
     fn sample_times(&self, time: &str, chunk: usize, batch: &RecordBatch) -> Result<TimeSample, WorkError> {
@@ -107,10 +119,12 @@ impl<'a> Scan<'a> {
         let mut survey = PartialSurvey::default();
         for bytes in partials {
             self.inputs.check_interrupt()?;
-            survey.merge(parse(bytes, SURVEY)?, &limits);
+            let (part, copies) = parse::<PartialSurvey, CopySurvey>(bytes, SURVEY)?;
+            survey.merge(PartialSurvey { copies, ..part }, &limits);
         }
         let plan = survey.table.decide(&limits, self.dataset.rows, self.recipe().time.as_deref());
-        Ok(serialize(&Survey { times: survey.times, plan }))
+        let copied_share = survey.copies.as_ref().and_then(CopySurvey::copied_share);
+        Ok(trailer::append(serialize(&Survey { times: survey.times, plan, copied_share }), copied_share))
     }
 
     /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
@@ -127,28 +141,36 @@ impl<'a> Scan<'a> {
         Recipe::from_params(&self.params).unwrap_or_default()
     }
 
-    /// Reads the result of the survey. Returns its plan, and the split's test period if the rows are split by time.
-    fn read_survey(&self, survey: Option<Digest>) -> Result<(FeaturePlan, Option<TimeWindow>), WorkError> {
+    /// Reads the result of the survey. Returns its plan, the split's test period if it has one, and the structure of its rows.
+    fn read_survey(
+        &self,
+        survey: Option<Digest>,
+    ) -> Result<(FeaturePlan, Option<TimeWindow>, RowStructure), WorkError> {
         let Some(survey) = survey else { return Ok(Default::default()) };
-        let Survey { times, plan } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
+        let Survey { times, plan, copied_share } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
         let recipe = self.recipe();
         let window = times.window(self.split, recipe.is_nested);
+        let time_quantiles = if recipe.is_v3() { times.training_quantiles(window) } else { Vec::new() };
+        let structure = RowStructure { has_copies: copied_share.is_some(), time_quantiles };
         match recipe.time {
             Some(time) if window.is_none() && self.split != Split::All => Err(WorkError::Input(format!(
                 "the time column '{time}' has too few distinct values in the rows that have a target: choose \
                  another column, or validate on random rows"
             ))),
-            Some(_) | None => Ok((plan, window)),
+            Some(_) | None => Ok((plan, window, structure)),
         }
     }
 
     /// Profiles the training rows of one unit. `survey` is `None` for recipe version 1.
     pub(super) fn profile_unit(&self, survey: Option<Digest>, index: u32) -> Result<Vec<u8>, WorkError> {
         let Self { dataset, problem, inputs, .. } = *self;
-        let (plan, window) = self.read_survey(survey)?;
+        let (plan, window, structure) = self.read_survey(survey)?;
         let mut params = self.params.clone();
         if let Some(window) = window {
             window.store(&mut params);
+        }
+        if structure.has_copies {
+            params.mark_copies();
         }
         let rule = SplitRule::new(self.split, &params);
         let mut empty = Profile::new(dataset, problem, &self.split, self.seed)?;
@@ -185,7 +207,14 @@ impl<'a> Scan<'a> {
             return Ok(profile.to_bytes());
         }
         statistics.retain_sample(&profile);
-        Ok(Prepared { window: None, plan: FeaturePlan::default(), statistics, profile }.to_bytes())
+        Ok(Prepared {
+            window: None,
+            structure: RowStructure::default(),
+            plan: FeaturePlan::default(),
+            statistics,
+            profile,
+        }
+        .to_bytes())
     }
 
     pub(super) fn profile_reduce(
@@ -207,7 +236,7 @@ impl<'a> Scan<'a> {
             return Ok(all.profile.to_bytes());
         }
         all.statistics.retain_sample(&all.profile);
-        (all.plan, all.window) = self.read_survey(survey)?;
+        (all.plan, all.window, all.structure) = self.read_survey(survey)?;
         Ok(all.to_bytes())
     }
 }
@@ -217,19 +246,34 @@ impl<'a> Scan<'a> {
 struct PartialSurvey {
     times: TimeSample,
     table: TableSurvey,
+    /// Stored as a trailer.
+    #[serde(skip)]
+    copies: Option<CopySurvey>,
 }
 
 impl PartialSurvey {
     fn merge(&mut self, other: Self, limits: &FeatureLimits) {
         self.times.merge(other.times);
+        if let Some(copies) = other.copies {
+            self.copies.get_or_insert_default().merge(copies);
+        }
         self.table.merge(other.table, limits);
     }
+}
+
+/// The dependencies between training rows, which splits within a fit must respect. From recipe 3.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct RowStructure {
+    pub(super) has_copies: bool,
+    /// Empty without a time column.
+    pub(super) time_quantiles: Vec<f64>,
 }
 
 /// The result of a prepare job or a profile stage. A prepare job has only the profile.
 pub(super) struct Prepared {
     /// The test period, if the rows are split by time.
     pub(super) window: Option<TimeWindow>,
+    pub(super) structure: RowStructure,
     pub(super) plan: FeaturePlan,
     pub(super) statistics: FoldStatistics,
     pub(super) profile: Profile,
@@ -241,8 +285,19 @@ const MARKER: [u8; 5] = *b"\xffDML2";
 /// Starts the weights of the sampled rows, which precede the rest of a weighted result.
 const WEIGHTS_MARKER: [u8; 5] = *b"\xffDMLW";
 
+/// Starts a [`RowStructure`] other than the default, which precedes everything else.
+const STRUCTURE_MARKER: [u8; 5] = *b"\xffDMLR";
+
 impl Prepared {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let (structure, rest) = match bytes.strip_prefix(&STRUCTURE_MARKER) {
+            Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
+            None => (RowStructure::default(), bytes),
+        };
+        Ok(Self { structure, ..Self::from_weighted_bytes(rest)? })
+    }
+
+    fn from_weighted_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let Some(weighted) = bytes.strip_prefix(&WEIGHTS_MARKER) else {
             return Self::from_unweighted_bytes(bytes);
         };
@@ -258,10 +313,24 @@ impl Prepared {
             Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
             None => (Default::default(), bytes),
         };
-        Ok(Self { window, plan, statistics, profile: Profile::from_bytes(rest)? })
+        Ok(Self {
+            window,
+            structure: RowStructure::default(),
+            plan,
+            statistics,
+            profile: Profile::from_bytes(rest)?,
+        })
     }
 
     fn to_bytes(&self) -> Vec<u8> {
+        let rest = self.to_weighted_bytes();
+        if self.structure == RowStructure::default() {
+            return rest;
+        }
+        [serialize(&(STRUCTURE_MARKER, &self.structure)), rest].concat()
+    }
+
+    fn to_weighted_bytes(&self) -> Vec<u8> {
         let weights = &self.statistics.sample_weights;
         let rest = self.to_unweighted_bytes();
         if weights.is_empty() { rest } else { [serialize(&(WEIGHTS_MARKER, weights)), rest].concat() }
@@ -279,8 +348,11 @@ fn serialize(value: &impl Serialize) -> Vec<u8> {
     exact::to_vec(value).expect("statistics are plain data")
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, WorkError> {
-    postcard::from_bytes(bytes).map_err(|error| corrupt(what, &error))
+fn parse<T: DeserializeOwned, U: DeserializeOwned>(
+    bytes: &[u8],
+    what: &'static str,
+) -> Result<(T, Option<U>), WorkError> {
+    trailer::parse(bytes).map_err(|error| corrupt(what, &error))
 }
 
 fn corrupt(what: &'static str, error: &postcard::Error) -> WorkError {

@@ -1,16 +1,17 @@
 //! Assigns the rows of a chunk to the training set or the test set.
 //!
-//! Rows are assigned by row number, by group or by time. Grouping prevents leakage, such as testing a model on a
+//! Rows are assigned by row number, by class, by group or by time. Grouping prevents leakage, such as testing a model on a
 //! patient that it was trained on. Splitting by time prevents training on the future of the test rows.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
 use arrow_array::RecordBatch;
 use dml_core::{
-    Dataset, Digest, Params, Recipe, Split, Summary, job::LearningProblem, recipe::RESERVED_FRACTION, rng,
+    Dataset, Digest, Params, Recipe, Split, Summary, Task, job::LearningProblem, recipe::RESERVED_FRACTION,
+    rng,
 };
 
-use super::time_split::TimeWindow;
+use super::{copies::row_keys, stratify::take_test_rows, time_split::TimeWindow};
 use crate::{error::WorkError, prepare::ColumnValues};
 
 /// The use of a row in one split.
@@ -31,6 +32,9 @@ pub(super) struct SplitRule {
     /// The time column and the test period, which replace both splits.
     time: Option<(String, TimeWindow)>,
     pub(super) weight: Option<String>,
+    /// `true` if rows with identical features form a group.
+    pub(super) groups_copies: bool,
+    may_stratify: bool,
 }
 
 impl SplitRule {
@@ -38,7 +42,14 @@ impl SplitRule {
     pub(super) fn new(split: Split, params: &Params) -> Self {
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let time = recipe.time.zip(TimeWindow::from_params(params));
-        let mut rule = Self { split, outer: None, time, weight: recipe.weight };
+        let mut rule = Self {
+            split,
+            outer: None,
+            time,
+            weight: recipe.weight,
+            groups_copies: params.groups_copies(),
+            may_stratify: params.is_v3(),
+        };
         if let (true, Split::Holdout { seed, .. } | Split::Fold { seed, .. }) =
             (recipe.is_nested, &mut rule.split)
         {
@@ -47,6 +58,16 @@ impl SplitRule {
             *seed = rng::draw(*seed, u64::MAX);
         }
         rule
+    }
+
+    /// Returns `true` if each class is split on its own. Groups may mix classes, and copies must stay together across chunks.
+    pub(super) fn is_stratified(&self, dataset: &Dataset, problem: &LearningProblem) -> bool {
+        self.may_stratify
+            && self.split != Split::All
+            && problem.task == Task::Classification
+            && problem.group.is_none()
+            && self.time.is_none()
+            && (!self.groups_copies || dataset.chunks.len() == 1)
     }
 }
 
@@ -58,6 +79,10 @@ pub(super) struct RowSplitter<'a> {
     group: Option<GroupColumn<'a>>,
     time: Option<(ColumnValues<'a>, TimeWindow)>,
     weights: Option<ColumnValues<'a>>,
+    /// The hash of each row's features, if copies stay together.
+    copy_keys: Option<Vec<u64>>,
+    /// The side of each row, if the split is stratified.
+    sides: Option<Vec<Side>>,
 }
 
 struct GroupColumn<'a> {
@@ -97,14 +122,63 @@ impl<'a> RowSplitter<'a> {
             Some((name, window)) => Some((column_values(dataset, batch, name)?, *window)),
             None => None,
         };
-        Ok(Self {
+        let mut splitter = Self {
             first_row: dataset.first_row(chunk),
             split: rule.split,
             outer: rule.outer,
             group: group.transpose()?,
             time,
             weights: rule.weight.as_ref().map(|name| column_values(dataset, batch, name)).transpose()?,
-        })
+            copy_keys: rule.groups_copies.then(|| row_keys(dataset, problem, batch)).transpose()?,
+            sides: None,
+        };
+        if rule.is_stratified(dataset, problem) {
+            let target = column_values(dataset, batch, &problem.target)?;
+            splitter.sides = Some(splitter.stratify(&target, chunk, batch.num_rows())?);
+        }
+        Ok(splitter)
+    }
+
+    /// Returns the side of each of the chunk's `count` rows in a stratified split.
+    fn stratify(&self, target: &ColumnValues, chunk: usize, count: usize) -> Result<Vec<Side>, WorkError> {
+        let rows = Vec::from_iter((0..count).filter(|row| self.weight(*row) > 0.0));
+        let mut codes = BTreeMap::<String, usize>::new();
+        let labels = target.labels(&rows, |label| {
+            let code = codes.get(label).copied().unwrap_or(codes.len());
+            if code == codes.len() {
+                codes.insert(label.into(), code);
+            }
+            Ok::<_, WorkError>(code as f64)
+        })?;
+        let mut classes = vec![Vec::new(); codes.len()];
+        let mut originals = BTreeMap::new();
+        let mut copies = Vec::new();
+        for (row, label) in rows.into_iter().zip(labels).filter(|(_, label)| !label.is_nan()) {
+            let original =
+                self.copy_keys.as_ref().map_or(row, |keys| *originals.entry(keys[row]).or_insert(row));
+            if original == row {
+                classes[label as usize].push(row);
+            } else {
+                copies.push((row, original));
+            }
+        }
+        let mut sides = vec![Side::Training; count];
+        // The outer split comes first, so that it takes the same rows as it does on its own.
+        for (split, side) in [(self.outer.unwrap_or(Split::All), Side::Unused), (self.split, Side::Test)] {
+            for row in take_test_rows(&mut classes, split, chunk) {
+                sides[row] = side;
+            }
+        }
+        for (row, original) in copies {
+            sides[row] = sides[original];
+        }
+        Ok(sides)
+    }
+
+    /// Returns how far into the test period a row lies, from 0 to 1, if the split is by time. `latest` ends an open period.
+    pub(super) fn time_position(&self, row: usize, latest: f64) -> Option<f64> {
+        let (times, window) = self.time.as_ref()?;
+        Some(window.position(times.number(row)?, latest))
     }
 
     /// Returns the use of the row at this index in the chunk.
@@ -112,6 +186,9 @@ impl<'a> RowSplitter<'a> {
     pub(super) fn side(&self, row: usize) -> Side {
         if self.weights.is_some() && self.weight(row) <= 0.0 {
             return Side::Unused;
+        }
+        if let Some(sides) = &self.sides {
+            return sides[row];
         }
         match (&self.time, &self.outer) {
             (Some((times, window)), _) => window.side(times.number(row)),
@@ -129,7 +206,7 @@ impl<'a> RowSplitter<'a> {
     #[inline]
     fn is_test(&self, split: &Split, row: usize) -> bool {
         match self.group {
-            None => split.is_test(self.first_row + row as u64),
+            None => split.is_test(self.ungrouped_key(row)),
             Some(_) => self.is_in_test_group(split, row),
         }
     }
@@ -155,8 +232,13 @@ impl<'a> RowSplitter<'a> {
                 indices.get(&*text).copied().unwrap_or_else(|| hash(text))
             }
             // A row without a group forms its own group.
-            None => self.first_row + row as u64,
+            None => self.ungrouped_key(row),
         }
+    }
+
+    #[inline]
+    fn ungrouped_key(&self, row: usize) -> u64 {
+        self.copy_keys.as_ref().map_or(self.first_row + row as u64, |keys| keys[row])
     }
 }
 

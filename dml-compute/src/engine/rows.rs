@@ -14,10 +14,10 @@ use ndarray::Array1;
 use super::{
     Inputs,
     cache::{Cache, CacheItem},
-    prepare::Prepared,
+    prepare::{Prepared, RowStructure},
     row_split::{RowSplitter, Side, SplitRule},
-    time_split::TimeWindow,
-    weights::{RecentWeights, WeightColumn},
+    time_split::{TimeWindow, latest_from},
+    weights::{NumberColumn, RecentWeights},
 };
 use crate::{
     algorithm::Encoding,
@@ -45,6 +45,7 @@ pub(super) struct Preprocessing {
     pub(super) classes: Vec<String>,
     /// The test period, if the rows are split by time.
     pub(super) window: Option<TimeWindow>,
+    pub(super) structure: RowStructure,
     class_indices: BTreeMap<String, u32>,
     /// The pipeline for the training rows, if it has target encodings, which must then be out of fold.
     out_of_fold: Option<Pipeline>,
@@ -56,7 +57,7 @@ pub(super) struct Preprocessing {
 
 impl Preprocessing {
     pub(super) fn new(bytes: &[u8], encoding: Encoding) -> Result<Self, WorkError> {
-        let Prepared { window, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
+        let Prepared { window, structure, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
         let (pipeline, out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding)?;
         let sample_folds = statistics.sample_folds();
         let classes = profile.classes();
@@ -66,6 +67,7 @@ impl Preprocessing {
             pipeline,
             classes,
             window,
+            structure,
             class_indices,
             out_of_fold,
             sample_folds,
@@ -126,6 +128,8 @@ pub(super) struct TrainingRows<'a> {
     pub(super) dataset: Arc<Dataset>,
     pub(super) problem: &'a LearningProblem,
     pub(super) rule: SplitRule,
+    /// The time column.
+    pub(super) time: Option<&'a str>,
     /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
     /// The share of the training rows that a trial samples, or `None` for all.
@@ -143,6 +147,8 @@ struct TrainingChunk {
     batch: RecordBatch,
     indices: Vec<usize>,
     y: Vec<f64>,
+    /// See [`Block::together`].
+    together: Vec<u64>,
 }
 
 impl TrainingRows<'_> {
@@ -181,12 +187,16 @@ impl TrainingRows<'_> {
             Task::Classification => y = target.labels(&indices, |label| self.class_index(label))?,
         }
         drop_missing_targets(&mut indices, &mut y);
-        Ok(TrainingChunk { batch, indices, y })
+        let together = match problem.group.is_some() || self.rule.groups_copies {
+            true => indices.iter().map(|row| splitter.split_key(*row)).collect(),
+            false => Vec::new(),
+        };
+        Ok(TrainingChunk { batch, indices, y, together })
     }
 
     fn read(&self, chunk: usize) -> Result<Block, WorkError> {
-        let TrainingChunk { batch, indices, y } = self.open(chunk)?;
-        self.encode(chunk, &batch, &indices, y)
+        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
+        self.encode(chunk, &batch, &indices, y, together)
     }
 
     fn encode(
@@ -195,17 +205,11 @@ impl TrainingRows<'_> {
         batch: &RecordBatch,
         indices: &[usize],
         y: Vec<f64>,
+        together: Vec<u64>,
     ) -> Result<Block, WorkError> {
         let first = self.dataset.first_row(chunk);
         let rows: Vec<u64> = indices.iter().map(|i| first + *i as u64).collect();
-        let together = match self.problem.group {
-            Some(_) => {
-                let splitter = RowSplitter::new(&self.dataset, self.problem, &self.rule, chunk, batch)?;
-                indices.iter().map(|row| splitter.split_key(*row)).collect()
-            }
-            None => Vec::new(),
-        };
-        let split_keys = if self.problem.group.is_some() { &together } else { &rows };
+        let split_keys = if together.is_empty() { &rows } else { &together };
         let folds = match self.prepared.out_of_fold {
             Some(_) => split_keys.iter().copied().map(inner_fold).collect(),
             None => Vec::new(),
@@ -215,10 +219,11 @@ impl TrainingRows<'_> {
         Ok(Block { x, y: Array1::from_vec(y), rows, together })
     }
 
-    fn weight_column(&self) -> Option<WeightColumn<'_>> {
+    fn weight_column(&self) -> Option<NumberColumn<'_>> {
         let name = self.rule.weight.as_deref()?;
-        Some(WeightColumn {
+        Some(NumberColumn {
             name,
+            missing: 0.0,
             dataset: &self.dataset,
             inputs: self.inputs,
             recent: &self.recent_weights,
@@ -269,11 +274,12 @@ impl Rows for TrainingRows<'_> {
         if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
             return Ok(Box::new(block.into_parts().map(|part| self.check_interrupt().map(|()| part))));
         }
-        let TrainingChunk { batch, indices, y } = self.open(chunk)?;
+        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
         Ok(Box::new((0..y.len()).step_by(PART_ROWS).map(move |first| {
             self.check_interrupt()?;
             let part = first..y.len().min(first + PART_ROWS);
-            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec())
+            let keys = together.get(part.clone()).unwrap_or_default().to_vec();
+            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec(), keys)
         })))
     }
 
@@ -318,6 +324,21 @@ impl Rows for TrainingRows<'_> {
 
     fn weights(&self, rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
         self.weight_column().map(|column| column.of_rows(rows)).transpose()
+    }
+
+    fn are_latest(&self, rows: &[u64], fraction: f64) -> Result<Option<Vec<bool>>, WorkError> {
+        let from = latest_from(&self.prepared.structure.time_quantiles, fraction);
+        let Some((name, from)) = self.time.zip(from) else { return Ok(None) };
+        let recent = &RecentWeights::default();
+        let column = NumberColumn {
+            name,
+            missing: f64::NEG_INFINITY,
+            dataset: &self.dataset,
+            inputs: self.inputs,
+            recent,
+            rows: self,
+        };
+        Ok(Some(column.of_rows(rows)?.iter().map(|time| *time >= from).collect()))
     }
 
     fn weight_moments(&self) -> Option<Moments> {

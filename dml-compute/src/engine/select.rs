@@ -20,13 +20,13 @@ use super::{
     race::contenders,
     shape,
     stage::unknown_stage,
-    winner,
+    trailer, winner,
 };
 use crate::{
     ensemble::{combine, mean_importance},
     error::WorkError,
     learner::Scores,
-    metrics::{self, SelectionLoss},
+    metrics::{self, PermutationImportance, SelectionLoss},
     registry::Registry,
 };
 
@@ -89,6 +89,16 @@ struct CandidatePredictions {
     has_equal_classes: bool,
 }
 
+impl CandidatePredictions {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let (mut partial, blocks) = trailer::parse::<Self, Vec<Vec<u8>>>(bytes).map_err(corrupt)?;
+        for (part, blocks) in partial.predictions.parts.iter_mut().zip(blocks.unwrap_or_default()) {
+            part.blocks = blocks;
+        }
+        Ok(partial)
+    }
+}
+
 /// Runs a [`Stage::Select`].
 pub(super) struct Selector<'a> {
     registry: &'a Registry,
@@ -133,8 +143,10 @@ impl<'a> Selector<'a> {
         let predictions =
             Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs)
                 .out_of_fold(max_rows)?;
-        postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
-            .map_err(corrupt)
+        let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
+        let partial = postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
+            .map_err(corrupt)?;
+        Ok(trailer::append(partial, self.recipe.is_v3().then_some(blocks)))
     }
 
     pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
@@ -147,10 +159,8 @@ impl<'a> Selector<'a> {
                 .to_json(None));
         }
 
-        let partials = partials
-            .iter()
-            .take(self.candidates.len())
-            .map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
+        let partials =
+            partials.iter().take(self.candidates.len()).map(|bytes| CandidatePredictions::from_bytes(bytes));
         let partials = partials.collect::<Result<Vec<CandidatePredictions>, _>>()?;
         // The models of an expanding window lack the latest rows, so they are refitted instead.
         let is_bagged = self.splits.len() > 1
@@ -165,6 +175,12 @@ impl<'a> Selector<'a> {
 
         let mut assessment = predictions.assess(self.problem.task, &params);
         assessment.baseline = reports[best].baseline.clone();
+        if self.recipe.is_v3() {
+            let members = reports.iter().zip(&weights);
+            let members = members
+                .filter_map(|(report, weight)| Some((report.evaluation.permutation.as_ref()?, *weight)));
+            assessment.evaluation.permutation = PermutationImportance::mean(&Vec::from_iter(members));
+        }
         assessment.evaluation.importance = mean_importance(
             reports.into_iter().map(|report| report.evaluation.importance).zip(weights.clone()),
         );

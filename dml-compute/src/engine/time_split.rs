@@ -11,6 +11,9 @@ use super::row_split::Side;
 /// Maximum number of times from which quantiles are estimated. They are exact for a table with fewer rows.
 const SAMPLE_ROWS: usize = 1 << 14;
 
+/// Maximum number of quantiles of the training times that a fit receives.
+const QUANTILES: usize = 1000;
+
 /// The period of the test rows. The training rows are those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) struct TimeWindow {
@@ -28,6 +31,12 @@ impl TimeWindow {
     /// Adds the window to the hyperparameters of a fit, so that its model records which rows it can be evaluated on.
     pub(super) fn store(&self, params: &mut Params) {
         params.add_test_period(self.from, self.until);
+    }
+
+    /// Returns how far into the period a time lies, from 0 to 1. `latest` ends an open period.
+    pub(super) fn position(&self, time: f64, latest: f64) -> f64 {
+        let length = self.until.unwrap_or(latest) - self.from;
+        if length > 0.0 { (time - self.from) / length } else { 0.0 }
     }
 
     /// Returns the use of a row. One without a time might be from the test period or later, so it is unused.
@@ -58,6 +67,15 @@ impl TimeSample {
         self.0.truncate(SAMPLE_ROWS);
     }
 
+    /// Returns evenly spaced quantiles of the times before `window`.
+    pub(super) fn training_quantiles(&self, window: Option<TimeWindow>) -> Vec<f64> {
+        let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
+        times.retain(|time| window.is_none_or(|window| *time < window.from));
+        times.sort_by(f64::total_cmp);
+        let count = times.len().min(QUANTILES);
+        (0..count).map(|at| times[at * times.len() / count]).collect()
+    }
+
     /// Returns the test period of a split, or `None` if it has none or the sample is empty. A nested split divides the
     /// rows before the reserved ones.
     pub(super) fn window(&self, split: Split, is_nested: bool) -> Option<TimeWindow> {
@@ -84,6 +102,14 @@ impl TimeSample {
             }
         }
     }
+}
+
+/// Returns the start of the latest `fraction` of the sorted `times`, or `None` if ties would leave less than half of the
+/// intended rows before it.
+pub(super) fn latest_from(times: &[f64], fraction: f64) -> Option<f64> {
+    let from = boundary(times, 1.0 - fraction)?;
+    let earlier = times.partition_point(|time| *time < from);
+    (2.0 * earlier as f64 > (1.0 - fraction) * times.len() as f64).then_some(from)
 }
 
 /// Returns the time before which about `share` of the sorted `times` lie. At least one does, unless all are equal.

@@ -1,4 +1,4 @@
-//! Reads the sample weights of training rows.
+//! Reads the sample weights or the times of training rows.
 
 use std::{
     collections::VecDeque,
@@ -34,9 +34,11 @@ impl RecentWeights {
     }
 }
 
-/// The column of sample weights of a fit.
-pub(super) struct WeightColumn<'a> {
+/// The column of sample weights or of times of a fit.
+pub(super) struct NumberColumn<'a> {
     pub(super) name: &'a str,
+    /// The substitute for a missing value.
+    pub(super) missing: f64,
     pub(super) dataset: &'a Dataset,
     pub(super) inputs: &'a dyn Inputs,
     pub(super) recent: &'a RecentWeights,
@@ -44,8 +46,8 @@ pub(super) struct WeightColumn<'a> {
     pub(super) rows: &'a dyn Rows,
 }
 
-impl WeightColumn<'_> {
-    /// Returns the weights of rows, given by their index in the dataset. It is fastest if they are ascending.
+impl NumberColumn<'_> {
+    /// Returns the values of rows, given by their index in the dataset. It is fastest if they are ascending.
     pub(super) fn of_rows(&self, rows: &[u64]) -> Result<Vec<f64>, WorkError> {
         let mut weights = Vec::with_capacity(rows.len());
         while let Some(next) = rows.get(weights.len()) {
@@ -77,14 +79,15 @@ impl WeightColumn<'_> {
     }
 
     fn of_chunk(&self, chunk: usize) -> Result<Arc<Vec<f64>>, WorkError> {
-        let key = Digest::of_value(&("weights", self.name, chunk));
+        let key = Digest::of_value(&("weights", self.name, self.missing.to_bits(), chunk));
         if let Some(weights) = self.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
             return Ok(weights);
         }
         let batch = read_chunk(self.dataset, chunk, self.inputs)?;
         let values = column_values(self.dataset, &batch, self.name)?;
-        let weights =
-            Arc::new(Vec::from_iter((0..batch.num_rows()).map(|row| values.number(row).unwrap_or(0.0))));
+        let weights = Arc::new(Vec::from_iter(
+            (0..batch.num_rows()).map(|row| values.number(row).unwrap_or(self.missing)),
+        ));
         self.rows.keep(key, size_of_val(&weights[..]), weights.clone());
         Ok(weights)
     }

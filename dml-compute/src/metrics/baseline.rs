@@ -11,7 +11,7 @@ use dml_core::Task;
 use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
-use super::{PartTally, Report, Scoring, Weight, objective::ObjectiveLoss};
+use super::{PartTally, Report, Scoring, Weight, objective::ObjectiveLoss, scoring::rebase_r2};
 use crate::{learner::Scores, learners::trees::regression_loss::weighted_quantile};
 
 /// Base-2 logarithm of the buckets per doubling of the distance from the center.
@@ -127,16 +127,28 @@ impl BaselineTally {
     /// Evaluates the trivial model of each split on its test rows. Returns `None` if one has no training rows.
     pub(crate) fn report<'a>(scoring: &Scoring, splits: impl Iterator<Item = &'a Self>) -> Option<Report> {
         let mut folds = Vec::new();
-        let mut total = Weight::default();
+        let mut pooled = PartTally::new(scoring);
         for split in splits {
             let constant = split.training.best_constant(scoring)?;
             // A threshold only chooses the one label of all rows, so the training rows suffice to tune it.
-            let tuned = scoring.cross_fit_threshold(&mut [split.training.tally(scoring, &constant)]);
+            let tuned = scoring.cross_fit_threshold(&mut [split.training.tally(scoring, &constant)], 1);
             let scoring = if tuned.is_some() { &scoring.clone().with_threshold(tuned) } else { scoring };
             let tally = split.test.tally(scoring, &constant);
-            total.add(tally.weight());
             folds.push(tally.metrics(scoring));
+            pooled.add(tally);
         }
-        Some(scoring.report(&folds, total))
+        if !scoring.is_pooled || folds.len() == 1 {
+            return Some(scoring.report(&folds, pooled.weight()));
+        }
+        let mut metrics = pooled.metrics(scoring);
+        rebase_r2(&mut folds, &metrics);
+        let by_fold = scoring.report(&folds, pooled.weight());
+        // The constants of different folds would rank the rows, and worse than chance does.
+        for name in ["roc_auc", "average_precision"] {
+            metrics.values.remove(name);
+            metrics.interval.remove(name);
+            metrics.set(name, by_fold.get(name).unwrap_or(f64::NAN));
+        }
+        Some(Report { std: by_fold.std, ..scoring.report(&[metrics], pooled.weight()) })
     }
 }

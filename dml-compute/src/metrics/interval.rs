@@ -12,7 +12,9 @@
 //! | RMSE, R² | delta method on mean squares |
 //! | ROC AUC | DeLong, DeLong and Clarke-Pearson (1988); with several classes, the mean of their standard errors, an upper bound on the standard error of the mean |
 //!
-//! With several folds, accuracy uses the Wilson interval for the rows of all folds. Every other metric uses a
+//! Recipe 3 extends these by a [jackknife](super::jackknife).
+//!
+//! With several folds in earlier recipes, accuracy uses the Wilson interval for the rows of all folds. Every other metric uses a
 //! Student's t interval for its mean over the folds, with the variance corrected for overlapping training
 //! sets (Nadeau and Bengio 2003, "Inference for the generalization error").
 //!
@@ -90,7 +92,7 @@ pub(super) fn range(name: &str) -> (f64, f64) {
 
 /// Returns the 97.5% quantile of Student's t distribution. Uses a table below five degrees of freedom, and
 /// otherwise expansion 26.7.5 of Abramowitz and Stegun (1964).
-fn t_quantile(df: f64) -> f64 {
+pub(super) fn t_quantile(df: f64) -> f64 {
     const TABLE: [f64; 4] = [12.706_204_736, 4.302_652_730, 3.182_446_305, 2.776_445_105];
     if let Some(quantile) = TABLE.get(df as usize - 1) {
         return *quantile;

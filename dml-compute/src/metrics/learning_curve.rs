@@ -7,7 +7,7 @@ use dml_core::Task;
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-use super::{add_loss, classification::log_loss};
+use super::{Weight, add_loss, classification::log_loss};
 use crate::learner::Scores;
 
 /// Training and test loss by number of steps, pooled over all folds.
@@ -41,6 +41,7 @@ pub(crate) struct LearningTally {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 struct LossSum {
+    /// Number of rows, or the sum of their integer weights.
     rows: u64,
     loss: f64,
 }
@@ -60,6 +61,26 @@ impl LearningTally {
                 probabilities.fold(sum.loss, |sum, p| sum + log_loss(p))
             }
         };
+    }
+
+    /// Like [`Self::record`], for rows with sample weights.
+    pub(crate) fn record_weighted(
+        &mut self,
+        steps: u32,
+        is_test: bool,
+        scores: &Scores,
+        truth: &[f64],
+        weights: &[Weight],
+    ) {
+        let sum = &mut self.steps.entry(steps).or_default()[usize::from(is_test)];
+        for (row, (truth, weight)) in truth.iter().zip(weights).enumerate() {
+            let loss = match scores {
+                Scores::Values(values) => (values[row] - truth) * (values[row] - truth),
+                Scores::Probabilities(p) => log_loss(p.get((row, *truth as usize)).copied().unwrap_or(0.0)),
+            };
+            sum.rows += weight.sum;
+            sum.loss += weight.sum as f64 * loss;
+        }
     }
 
     /// Merges the tally of subsequent rows into this one.

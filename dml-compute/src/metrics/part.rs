@@ -108,6 +108,19 @@ impl PartTally {
         }
     }
 
+    /// Returns this tally merged with `others`.
+    pub(super) fn with_all<'a>(mut self, others: impl IntoIterator<Item = &'a Self>) -> Self {
+        for other in others {
+            self.add(other.clone());
+        }
+        self
+    }
+
+    /// Returns `true` if a class has too few rows for normal approximations.
+    pub(super) fn has_rare_class(&self, scoring: &Scoring) -> bool {
+        matches!(self, Self::Classification(statistics) if !statistics.weights.has_enough_rows(scoring.classes as u32))
+    }
+
     /// Returns the weight of all recorded rows.
     pub(super) fn weight(&self) -> Weight {
         match self {

@@ -10,7 +10,7 @@ use dml_core::Task;
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-use super::{classification::argmax, primary};
+use super::{SelectionLoss, classification::argmax, heading, primary};
 use crate::learner::Scores;
 
 /// Loss sums for some rows, unpermuted and with each feature permuted.
@@ -20,6 +20,9 @@ pub struct PermutationTally {
     rows: u64,
     loss: f64,
     permuted: Vec<f64>,
+    /// The sum of the sample weights. It is sent separately, by the recipes that use it.
+    #[serde(skip)]
+    pub(crate) weight: f64,
 }
 
 /// Permutation importance of each feature, measured on held-out rows.
@@ -27,19 +30,42 @@ pub struct PermutationTally {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Permutation"))]
 pub struct PermutationImportance {
-    /// The metric in which importance is expressed: the task's primary metric.
+    /// The metric in which importance is expressed: the model's loss, or before recipe 3 accuracy or RMSE.
     pub metric: String,
     /// Number of sampled rows, over all folds.
     pub rows: u64,
-    /// The decrease in accuracy or increase in RMSE when each feature is permuted. Near 0, or slightly
+    /// The decrease in accuracy or increase in the loss when each feature is permuted. Near 0, or slightly
     /// negative, for an irrelevant feature.
     pub worse: BTreeMap<String, f64>,
+}
+
+impl PermutationImportance {
+    /// Describes the values, for example as `increase in RMSE`.
+    pub fn change(&self) -> String {
+        let direction = if self.metric == "accuracy" { "decrease" } else { "increase" };
+        format!("{direction} in {}", heading(&self.metric))
+    }
+
+    /// Returns the weighted mean over the members of an ensemble that have the same metric as the heaviest one.
+    pub(crate) fn mean(members: &[(&Self, f64)]) -> Option<Self> {
+        let used = || members.iter().filter(|(_, weight)| *weight > 0.0);
+        let (heaviest, _) = used().max_by(|a, b| a.1.total_cmp(&b.1))?;
+        let comparable = Vec::from_iter(used().filter(|(member, _)| member.metric == heaviest.metric));
+        let total: f64 = comparable.iter().map(|(_, weight)| *weight).sum();
+        let mut worse = BTreeMap::<String, f64>::new();
+        for (member, weight) in comparable {
+            for (name, value) in &member.worse {
+                *worse.entry(name.clone()).or_default() += value * weight / total;
+            }
+        }
+        Some(Self { metric: heaviest.metric.clone(), rows: heaviest.rows, worse })
+    }
 }
 
 impl PermutationTally {
     /// Records the [loss](add_loss) of some rows, unpermuted and with each feature permuted.
     pub(crate) fn record(&mut self, rows: u64, loss: f64, permuted: Vec<f64>) {
-        self.add(Self { rows, loss, permuted });
+        self.add(Self { rows, loss, permuted, weight: 0.0 });
     }
 
     /// Merges the tally of subsequent rows into this one.
@@ -48,6 +74,7 @@ impl PermutationTally {
             self.permuted.resize(next.permuted.len(), 0.0);
         }
         self.rows += next.rows;
+        self.weight += next.weight;
         self.loss += next.loss;
         self.permuted.iter_mut().zip(next.permuted).for_each(|(sum, loss)| *sum += loss);
     }
@@ -59,11 +86,29 @@ impl PermutationTally {
             Task::Classification => loss / rows,
             Task::Regression => (loss / rows).sqrt(),
         };
+        self.differences(primary(task), scale, features)
+    }
+
+    /// Like [`Self::importance`], for weighted sums of `loss`.
+    pub(crate) fn loss_importance(
+        &self,
+        loss: SelectionLoss,
+        features: &[String],
+    ) -> Option<PermutationImportance> {
+        self.differences(loss.metric(), |sum| loss.to_metric(sum / self.weight), features)
+    }
+
+    fn differences(
+        &self,
+        metric: &str,
+        scale: impl Fn(f64) -> f64,
+        features: &[String],
+    ) -> Option<PermutationImportance> {
         let worse = |loss: &f64| Some(scale(*loss) - scale(self.loss)).filter(|worse| worse.is_finite());
         let worse =
             features.iter().zip(&self.permuted).filter_map(|(name, loss)| Some((name.clone(), worse(loss)?)));
         (self.rows > 0).then(|| PermutationImportance {
-            metric: primary(task).into(),
+            metric: metric.into(),
             rows: self.rows,
             worse: worse.collect(),
         })
@@ -102,6 +147,17 @@ mod tests {
         assert!(rmse.worse["b"] < 0.0);
         let accuracy = tally.importance(Task::Classification, &names).unwrap();
         assert_eq!((accuracy.worse["a"], accuracy.worse["b"]), (3.0, -0.25));
+    }
+
+    #[test]
+    fn an_ensemble_averages_members_with_the_same_metric() {
+        let member = |metric: &str, value: f64| PermutationImportance {
+            metric: metric.into(),
+            rows: 9,
+            worse: [("a".into(), value)].into(),
+        };
+        let members = [(&member("rmse", 1.0), 3.0), (&member("rmse", 5.0), 1.0), (&member("mae", 70.0), 2.0)];
+        assert_eq!(PermutationImportance::mean(&members), Some(member("rmse", 2.0)));
     }
 
     #[test]

@@ -121,12 +121,12 @@ pub struct Confusion {
 pub struct Report {
     /// Number of evaluated rows, over all folds.
     pub rows: u64,
-    /// Metric values by name. With several folds, each is the mean over the folds. If only a sample of the test
+    /// Metric values by name. With several folds, each is that of their pooled predictions, or before recipe 3
+    /// the mean over the folds. If only a sample of the test
     /// rows was evaluated, `sample_fraction` is its share of them.
     #[serde(flatten)]
     pub values: BTreeMap<String, f64>,
-    /// The 95% confidence interval of each metric as `[low, high]`. Accuracy uses the Wilson interval. Other
-    /// metrics use the variance over the test rows or, with several folds, over the folds.
+    /// The 95% confidence interval of each metric as `[low, high]`. The method depends on the metric and the recipe.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub interval: BTreeMap<String, [f64; 2]>,
     /// The confusion matrix summed over all folds, for classification with at most [`MAX_CONFUSION`] classes.

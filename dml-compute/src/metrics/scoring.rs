@@ -11,6 +11,7 @@ use super::{
     CalibrationCurve, DecisionThreshold, MAX_AUC_CLASSES, Metrics, PartTally, PrecisionRecallCurve, Report,
     RocCurve, THRESHOLD_METRICS, ThresholdCurve, Weight,
     auc::ScoreHistogram,
+    jackknife,
     objective::ObjectiveLoss,
     threshold::{positive_class, tune},
 };
@@ -27,6 +28,8 @@ pub(crate) struct Scoring {
     pub(super) positive: Option<usize>,
     pub(super) threshold: Option<Threshold>,
     pub(super) objective: Option<ObjectiveLoss>,
+    /// `true` if the predictions of all folds are scored as one test set.
+    pub(crate) is_pooled: bool,
     has_threshold_curve: bool,
 }
 
@@ -54,6 +57,7 @@ impl Scoring {
             positive: positive_class(classes, recipe.positive.as_deref()),
             has_threshold_curve: recipe.is_v3() && !recipe.is_nested,
             threshold: recipe.threshold,
+            is_pooled: params.is_v3(),
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }
     }
@@ -104,7 +108,7 @@ impl Scoring {
         mut tallies: Vec<PartTally>,
         is_cross_validation: bool,
     ) -> ValidationSummary {
-        let tuned = self.cross_fit_threshold(&mut tallies);
+        let tuned = self.cross_fit_threshold(&mut tallies, 1);
         let parts: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(self)).collect();
         let mut pooled = PartTally::new(self);
         tallies.into_iter().for_each(|tally| pooled.add(tally));
@@ -112,6 +116,58 @@ impl Scoring {
             true => self.report(&parts, pooled.weight()),
             false => self.report(&[pooled.metrics(self)], pooled.weight()),
         };
+        self.with_curves(report, parts, tuned, pooled)
+    }
+
+    /// Summarizes parts that each have `blocks` consecutive tallies, one for each block of the [`jackknife`]. A fold has
+    /// blocks of its own, while the parts of a holdout share theirs. `blocks` must be 1 unless the scoring is pooled.
+    pub(crate) fn summarize_blocks(
+        &self,
+        mut tallies: Vec<PartTally>,
+        blocks: usize,
+        is_cross_validation: bool,
+    ) -> ValidationSummary {
+        if !self.is_pooled {
+            return self.summarize(tallies, is_cross_validation);
+        }
+        let tuned = self.cross_fit_threshold(&mut tallies, blocks);
+        let mut pooled = PartTally::new(self);
+        let mut parts = Vec::new();
+        for part in tallies.chunks(blocks) {
+            let part = PartTally::new(self).with_all(part);
+            parts.push(part.metrics(self));
+            pooled.add(part);
+        }
+        if !is_cross_validation {
+            let mut shared = vec![PartTally::new(self); blocks];
+            for (at, tally) in tallies.into_iter().enumerate() {
+                shared[at % blocks].add(tally);
+            }
+            tallies = shared;
+        }
+        let mut metrics = pooled.metrics(self);
+        jackknife::set_intervals(
+            &mut metrics,
+            self,
+            tallies,
+            is_cross_validation,
+            pooled.has_rare_class(self),
+        );
+        rebase_r2(&mut parts, &metrics);
+        let mut report = self.report(&[metrics], pooled.weight());
+        if is_cross_validation {
+            report.std = self.report(&parts, pooled.weight()).std;
+        }
+        self.with_curves(report, parts, tuned, pooled)
+    }
+
+    fn with_curves(
+        &self,
+        report: Report,
+        parts: Vec<Metrics>,
+        tuned: Option<f64>,
+        mut pooled: PartTally,
+    ) -> ValidationSummary {
         let threshold = tuned.or(self.fixed_threshold().map(|threshold| threshold.probability));
         let mut summary = ValidationSummary { report, parts, threshold, ..ValidationSummary::default() };
         let rows = pooled.weight().rows;
@@ -126,17 +182,32 @@ impl Scoring {
     }
 
     /// Labels each part by the threshold that is best on the others, and returns the one that is best on all.
-    pub(super) fn cross_fit_threshold(&self, tallies: &mut [PartTally]) -> Option<f64> {
+    /// A part has `blocks` consecutive tallies.
+    pub(super) fn cross_fit_threshold(&self, tallies: &mut [PartTally], blocks: usize) -> Option<f64> {
         let (positive, metric) = self.tuning()?;
         let mut parts: Vec<_> = tallies.iter_mut().filter_map(PartTally::class_statistics).collect();
         let mut pooled = ScoreHistogram::default();
         for part in &parts {
             pooled.add(part.binary_histogram()?.clone());
         }
-        for part in &mut parts {
-            let others = pooled.without(part.binary_histogram()?);
-            part.relabel(DecisionThreshold { positive, probability: tune(&others, metric) });
+        for part in parts.chunks_mut(blocks) {
+            let mut own = ScoreHistogram::default();
+            for block in part.iter() {
+                own.add(block.binary_histogram()?.clone());
+            }
+            let threshold = DecisionThreshold { positive, probability: tune(&pooled.without(&own), metric) };
+            part.iter_mut().for_each(|block| block.relabel(threshold));
         }
         Some(tune(&pooled, metric))
+    }
+}
+
+/// Relates the R² of each part to the variance of all targets, because that of a few rows can be almost 0.
+pub(super) fn rebase_r2(parts: &mut [Metrics], pooled: &Metrics) {
+    let Some((r2, rmse)) = pooled.get("r2").zip(pooled.get("rmse")) else { return };
+    for part in parts {
+        if let Some(ratio) = part.get("rmse").map(|own| own / rmse) {
+            part.set("r2", 1.0 - (1.0 - r2) * ratio * ratio);
+        }
     }
 }

@@ -6,21 +6,31 @@ use crate::table::Note;
 /// Minimum score, and minimum share of the total permutation importance, for a leakage warning.
 const LEAKAGE_THRESHOLD: f64 = 0.99;
 
-/// Returns the warning `target-leakage` if a model is almost perfect and relies on only one of several features.
+/// Returns the warning `target-leakage` if a model is almost perfect and relies on only one or two of more features.
 pub fn leakage_warning(target: &str, report: &Report, permutation: &PermutationImportance) -> Option<Note> {
     let score = report.get("r2").or(report.get("accuracy")).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
     let importance = &permutation.worse;
     let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
     // A rare class makes any model accurate. The feature must at least halve the errors.
-    let errors = report.get("accuracy").map_or(0.0, |accuracy| 1.0 - accuracy);
-    let is_dominant =
-        |value: f64| importance.len() > 1 && value >= LEAKAGE_THRESHOLD * total && value > errors;
-    let (column, _) = importance.iter().find(|(_, value)| is_dominant(**value))?;
+    let errors = match permutation.metric.as_str() {
+        "log_loss" => report.get("log_loss").unwrap_or(0.0),
+        _ => report.get("accuracy").map_or(0.0, |accuracy| 1.0 - accuracy),
+    };
+    let mut ranked = Vec::from_iter(importance);
+    ranked.sort_by(|a, b| b.1.total_cmp(a.1));
+    let count = (1..ranked.len().min(3)).find(|count| {
+        let value: f64 = ranked[..*count].iter().map(|(_, value)| **value).sum();
+        value >= LEAKAGE_THRESHOLD * total && value > errors
+    })?;
+    let (finding, subject) =
+        if count == 1 { ("it alone predicts", "it") } else { ("they alone predict", "either") };
     let message = format!(
-        "it alone predicts '{target}' ({score:.4}); if it is not available at prediction time, exclude it from the \
+        "{finding} '{target}' ({score:.4}); if {subject} is not available at prediction time, exclude it from the \
          features"
     );
-    Some(Note::warning("target-leakage", message).in_column(column))
+    let mut note = Note::warning("target-leakage", message);
+    note.columns = ranked[..count].iter().map(|(name, _)| String::clone(name)).collect();
+    Some(note)
 }
 
 /// Returns the warning `no-better-than-baseline` if a model does not beat the trivial model in `metric`, or if the

@@ -1,6 +1,6 @@
 //! The notes of a training or study: on its columns, and on its results.
 
-use dml_core::{Dataset, Recipe, TrainingSpec};
+use dml_core::{Dataset, Recipe, TrainingSpec, Validation};
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
@@ -8,10 +8,13 @@ use super::{
 };
 use crate::{
     WorkError,
-    engine::{Shortlist, target_notes},
+    engine::{Shortlist, max_folds, target_notes},
     metrics::{baseline_warning, leakage_warning},
     table::{Note, counted},
 };
+
+/// With fewer groups among the validation rows, confidence intervals may be too narrow.
+const MIN_VALIDATION_GROUPS: f64 = 30.0;
 
 /// Returns the notes that follow from the statistics of the target and the features.
 pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Recipe>) -> Vec<Note> {
@@ -27,6 +30,21 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         );
         notes.push(Note::info("target-missing", message));
     }
+    if let Some(group) = problem.group.as_ref().filter(|_| recipe.is_some_and(Recipe::is_v3)) {
+        let (share, remedy) = match spec.validation {
+            Validation::Holdout(fraction) => (fraction, "use folds or add groups"),
+            Validation::Folds(_) => (1.0, "add groups"),
+        };
+        let groups = (share * max_folds(dataset, problem) as f64).round().max(1.0);
+        if groups < MIN_VALIDATION_GROUPS {
+            let message = format!(
+                "the models are validated on about {}, so scores on new groups may lie outside the confidence \
+                 intervals; {remedy}",
+                counted(groups as u64, "group")
+            );
+            notes.push(Note::warning("few-groups", message).in_column(group));
+        }
+    }
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();
@@ -41,7 +59,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
 
 /// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
 pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
-    // An ensemble has no permutation importance, so its best member stands in for it.
+    // An ensemble is not permuted itself, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
     let leakage = single.and_then(|index| {
         let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;

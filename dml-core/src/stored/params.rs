@@ -25,6 +25,7 @@ const METRIC_KEY: &str = "dml.metric";
 const NESTED_KEY: &str = "dml.nested";
 const FORMATS_KEY: &str = "dml.formats";
 const STAGE_KEY: &str = "dml.stage";
+const COPIES_KEY: &str = "dml.copies";
 const TEST_FROM_KEY: &str = "dml.test_from";
 const TEST_UNTIL_KEY: &str = "dml.test_until";
 
@@ -191,6 +192,18 @@ impl Params {
     pub fn test_period(&self) -> Option<(f64, Option<f64>)> {
         let bound = |key| Some(self.float(key)).filter(|time| !time.is_nan());
         Some((bound(TEST_FROM_KEY)?, bound(TEST_UNTIL_KEY)))
+    }
+
+    /// Returns `true` if a model's split kept identical rows together.
+    #[doc(hidden)]
+    pub fn groups_copies(&self) -> bool {
+        self.bool(COPIES_KEY)
+    }
+
+    /// Sets [`Self::groups_copies`].
+    #[doc(hidden)]
+    pub fn mark_copies(&mut self) {
+        self.0.insert(COPIES_KEY.into(), Value::Bool(true));
     }
 
     /// Adds a [test period](Self::test_period).

@@ -263,9 +263,9 @@ pub(super) fn plots(model: &ModelView) -> Markup {
 pub(super) fn feature_importance(model: &ModelView) -> Markup {
     let scores = model.importance.as_ref().map(sorted_by_score);
     html! {
-        @if let Some(PermutationImportance { metric, rows, worse }) = &model.permutation {
+        @if let Some(permutation @ PermutationImportance { rows, worse, .. }) = &model.permutation {
             h2 { "Permutation importance" }
-            p.muted { (if metric == "rmse" { "Increase in RMSE" } else { "Decrease in accuracy" }) " when a feature's values are shuffled, measured on "
+            p.muted { "The " (permutation.change()) " when a feature's values are shuffled, measured on "
                 (format::counted(*rows, "held-out row")) "." }
             (importance_table(&sorted_by_score(worse), format::number))
         }

@@ -10,6 +10,7 @@ use crate::{
 };
 
 mod generated;
+mod validation;
 
 const HOLDOUT: Split = Split::Holdout { seed: 3, fraction: 0.2 };
 

@@ -83,7 +83,7 @@ impl<'a> Booster<'a> {
     ) -> Result<Self, WorkError> {
         let has_both_sides =
             |set: &ValidationSet| set.is_held_out.contains(&true) && set.is_held_out.contains(&false);
-        let validation = ValidationSet::new(fit, table).filter(has_both_sides);
+        let validation = ValidationSet::new(fit, table)?.filter(has_both_sides);
         let trees = Vec::new();
         let interrupt = Interrupt::new(fit.rows);
         let weights = objective.row_weights(fit, &table.row_ids)?;

@@ -28,7 +28,8 @@ const LOG_LOSS_UNIT: f64 = 1.0 / (1u64 << 40) as f64;
 const REGRESSION_LOSS_UNIT: f64 = 1.0 / (1u64 << 60) as f64;
 const MAX_REGRESSION_LOSS: f64 = (1u64 << 32) as f64;
 
-/// The validation rows of a table, chosen by hashing each row's index or, if rows are grouped, its group key.
+/// The validation rows of a table: the latest ones if it has a time column, or else chosen by hashing each row's index or
+/// group key.
 pub(crate) struct ValidationSet {
     pub(crate) is_held_out: Vec<bool>,
 }
@@ -47,14 +48,17 @@ pub(crate) struct ValidationLoss {
 
 impl ValidationSet {
     /// Selects the validation rows, or returns `None` if early stopping is disabled.
-    pub(crate) fn new(fit: &Fit, table: &BinnedTable) -> Option<Self> {
+    pub(crate) fn new(fit: &Fit, table: &BinnedTable) -> Result<Option<Self>, WorkError> {
         if !fit.params.bool("early_stopping") {
-            return None;
+            return Ok(None);
         }
         let fraction = fit.params.float("validation_fraction");
+        if let Some(is_held_out) = fit.rows.are_latest(&table.row_ids, fraction)? {
+            return Ok(Some(Self { is_held_out }));
+        }
         let seed = rng::draw(fit.seed, u64::MAX);
         let keys = if table.group_keys.is_empty() { &table.row_ids } else { &table.group_keys };
-        Some(Self { is_held_out: keys.iter().map(|&key| rng::uniform(seed, key) < fraction).collect() })
+        Ok(Some(Self { is_held_out: keys.iter().map(|&key| rng::uniform(seed, key) < fraction).collect() }))
     }
 
     /// Returns the validation loss for these raw scores. See [`BoostingObjective`].

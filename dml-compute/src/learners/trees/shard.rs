@@ -214,7 +214,7 @@ impl ShardedIteration {
         // The shard has no trees in the first round of an iteration, or when this worker takes it over later.
         // In the second case the first-round fields stay empty, so the report does not depend on the cache.
         if shard.growing.is_empty() {
-            let validation = ValidationSet::new(fit, table);
+            let validation = ValidationSet::new(fit, table)?;
             report.observed_bounds = shard.start_iteration(context, table, validation.as_ref())?;
             if self.is_new() {
                 let targets = Targets { y: &table.y, weights: &shard.weights };

@@ -49,7 +49,7 @@ fn parse(note: &Note) -> Option<(&str, &'static str, Remedy<'_>)> {
     // The API puts the remedy after the last semicolon.
     let finding = message.rsplit_once("; ").map_or(message, |(finding, _)| finding);
     Some(match (note.code.as_str(), note.columns.first()) {
-        ("target-leakage", Some(column)) => {
+        ("target-leakage", Some(column)) if note.columns.len() == 1 => {
             (finding, "if it is not available at prediction time", Remedy::Exclude(column))
         }
         ("time-suggested", Some(column)) => {

@@ -202,8 +202,7 @@ impl EnsembleEvaluator {
                 let max_rows = (MAX_SCORES / scores_per_row).clamp(MIN_ROWS, MAX_ROWS);
                 let split = spec.splits()[0];
                 let problem = spec.problem.clone();
-                let classes = &first.classes;
-                let rows = Arc::new(HeldOut::read(dataset, problem, &split, classes, max_rows, inputs)?);
+                let rows = Arc::new(HeldOut::of_member(dataset, problem, &split, first, max_rows, inputs)?);
                 self.state().rows.insert(rows).clone()
             }
         };

@@ -1,0 +1,125 @@
+//! Confidence intervals of pooled validation rows, by the delete-a-group jackknife (Kott 2001).
+//!
+//! The rows are divided into blocks that keep dependent rows together: groups, copies, or periods of time. Each metric is
+//! computed without each block in turn. An interval also contains the [one for independent rows](super::interval),
+//! which remains valid if, for example, no block has an error.
+
+use super::{Metrics, PartTally, Scoring, interval, report::is_loss};
+
+/// The number of blocks to aim for.
+pub(crate) const JACKKNIFE_BLOCKS: usize = 20;
+
+/// With fewer blocks, their skew makes Student's t too narrow.
+const FEW_BLOCKS: usize = 10;
+
+/// The factor on the width with few blocks, and in cross-validation. Each fold trains the models of the others, so the
+/// errors of a model that overfits are correlated in a way that its predictions do not reveal (Bengio and Grandvalet
+/// 2004, "No unbiased estimator of the variance of k-fold cross-validation"). The factor was chosen by simulation.
+const WIDENING: f64 = 1.35;
+
+/// Replaces the intervals of `metrics`, which are those of all `blocks` together. One block gives no intervals.
+pub(super) fn set_intervals(
+    metrics: &mut Metrics,
+    scoring: &Scoring,
+    mut blocks: Vec<PartTally>,
+    is_cross_validation: bool,
+    has_rare_class: bool,
+) {
+    let independent = std::mem::take(&mut metrics.interval);
+    blocks.retain(|block| block.weight().rows > 0);
+    if blocks.len() < 2 {
+        return;
+    }
+    let mut replicates = Vec::new();
+    leave_each_out(scoring, &blocks, PartTally::new(scoring), &mut replicates);
+    let count = blocks.len() as f64;
+    let factor = if is_cross_validation || blocks.len() < FEW_BLOCKS { WIDENING } else { 1.0 };
+    for (name, &value) in &metrics.values {
+        let [low, high] = match independent.get(name) {
+            Some(bounds) => *bounds,
+            None if has_rare_class => continue,
+            None => [value; 2],
+        };
+        let values: Option<Vec<f64>> = replicates.iter().map(|replicate| replicate.get(name)).collect();
+        let Some(values) = values else { continue };
+        let squares: f64 = values.iter().map(|other| (other - value) * (other - value)).sum();
+        let half = interval::t_quantile(count - 1.0) * (squares * (count - 1.0) / count).sqrt();
+        let mut below = factor * half.max(value - low);
+        let mut above = factor * half.max(high - value);
+        // A sample that lacks the largest errors underestimates both a loss and its variance.
+        if is_loss(name) && value > 0.0 {
+            above *= 1.0 + above / value;
+        } else if name == "r2" && value < 1.0 {
+            below *= 1.0 + below / (1.0 - value);
+        }
+        if (below + above).is_normal() {
+            let (min, max) = interval::range(name);
+            metrics.interval.insert(name.clone(), [(value - below).max(min), (value + above).min(max)]);
+        }
+    }
+}
+
+/// Appends the metrics of `outside` and all `blocks` but one, for each block. Halving takes O(n log n) merges.
+fn leave_each_out(
+    scoring: &Scoring,
+    blocks: &[PartTally],
+    outside: PartTally,
+    replicates: &mut Vec<Metrics>,
+) {
+    if blocks.len() == 1 {
+        replicates.push(Metrics { confusion: None, ..outside.metrics(scoring) });
+        return;
+    }
+    let (left, right) = blocks.split_at(blocks.len() / 2);
+    leave_each_out(scoring, left, outside.clone().with_all(right), replicates);
+    leave_each_out(scoring, right, outside.with_all(left), replicates);
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_core::{Effort, Params, Recipe, Task, rng};
+    use ndarray::array;
+
+    use super::*;
+    use crate::{learner::Scores, metrics::Weight};
+
+    /// Returns the interval of the MAE, where each block has ten copies of one error.
+    fn mae_interval(errors: &[f64], is_cross_validation: bool) -> Option<[f64; 2]> {
+        let params = Recipe::current(Effort::Fast).apply(&Params::default());
+        let scoring = Scoring::new(Task::Regression, &[], &params);
+        let mut tallies = vec![PartTally::new(&scoring); errors.len()];
+        for (tally, error) in tallies.iter_mut().zip(errors) {
+            tally.record(&scoring, &Scores::Values(array![*error]), 0, 0.0, Weight::unweighted(10));
+        }
+        scoring
+            .summarize_blocks(tallies, errors.len(), is_cross_validation)
+            .report
+            .interval
+            .get("mae")
+            .copied()
+    }
+
+    #[test]
+    fn a_mean_has_students_interval_which_cross_validation_widens() {
+        let errors = Vec::from_iter((1..=10).map(f64::from));
+        let half = 2.262 * (82.5_f64 / 90.0).sqrt();
+        for (is_cross_validation, factor) in [(false, 1.0), (true, 1.35)] {
+            let [low, _] = mae_interval(&errors, is_cross_validation).unwrap();
+            assert!((low - (5.5 - factor * half)).abs() < 1e-2, "{low}");
+        }
+        assert_eq!(mae_interval(&[1.0], false), None);
+    }
+
+    #[test]
+    fn dependent_rows_with_skewed_errors_are_covered() {
+        for groups in [5, 20] {
+            let covered = (0..1000).filter(|seed| {
+                let errors = Vec::from_iter((0..groups).map(|group| -libm::log(rng::uniform(*seed, group))));
+                let [low, high] = mae_interval(&errors, false).unwrap();
+                (low..=high).contains(&1.0)
+            });
+            let covered = covered.count();
+            assert!((930..990).contains(&covered), "{groups} groups: {covered}");
+        }
+    }
+}
