@@ -472,6 +472,11 @@ pub(crate) struct PredictArgs {
     /// results are not stored.
     #[arg(long, conflicts_with_all = JOB_OPTIONS)]
     pub(crate) explain: bool,
+    /// Add a prediction interval with this coverage, such as 0.9 (regression only)
+    ///
+    /// Its bounds are the columns prediction_lower and prediction_upper.
+    #[arg(long, value_name = "COVERAGE")]
+    pub(crate) interval: Option<dml_core::IntervalCoverage>,
     /// Predict the positive class of a binary target if its probability is at least P
     #[arg(long, value_name = "P", value_parser = parse_probability, conflicts_with_all = JOB_OPTIONS)]
     pub(crate) threshold: Option<f64>,

@@ -35,8 +35,11 @@ pub(crate) struct LocalPredictor {
 }
 
 impl LocalPredictor {
-    /// Fails if the model does not support `--threshold` or `--explain`.
+    /// Fails if the model does not support `--interval`, `--threshold` or `--explain`.
     pub(crate) fn new(mut model: Model, options: &PredictArgs) -> Result<Self, CliError> {
+        if let Some(coverage) = options.interval {
+            model.check_interval(coverage).map_err(Problem::from)?;
+        }
         if let Some(threshold) = options.threshold {
             model = model
                 .with_threshold(threshold, options.positive.as_deref())
@@ -46,6 +49,7 @@ impl LocalPredictor {
         let predictor = predictor.map_err(PredictError::from).map_err(Problem::from)?;
         let mut output = OutputOptions::default();
         output.explain = options.explain;
+        output.interval = options.interval;
         let mut slice_rows = usize::MAX;
         if options.explain {
             let by_cost = SLICE_COST / predictor.explanation_cost().map_err(Problem::from)?.max(1);

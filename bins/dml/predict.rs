@@ -39,6 +39,11 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
             "--name cannot be used with an ensemble, because the prediction is not stored",
         ));
     }
+    if is_ensemble && options.interval.is_some() {
+        return Err(CliError::input(
+            "an ensemble training has no prediction intervals: name one of its models, or train with effort best",
+        ));
+    }
     let file = options.output.file().map(TableFile::create).transpose()?;
     let local = match options.explain || options.threshold.is_some() {
         true => Some(download_model(session, &options, &model, is_ensemble).await?),
@@ -76,6 +81,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         request.name.clone_from(&options.name);
         request.requires = options.requires.requirements();
         request.max_failed = options.max_failed;
+        request.interval = options.interval;
         let created = session.client.create_prediction(&request).await?;
         failed = created.inputs.rows_failed;
         input_notes = created.inputs.notes;

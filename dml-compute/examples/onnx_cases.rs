@@ -229,6 +229,13 @@ impl<'a> Fixture<'a> {
             let model = Model::ensemble(method, &[(&linear, 0.4), (&tree, 0.25), (&boosted, 0.35)])?;
             self.write(&model, &out.join(format!("{prefix}-ensemble-{}", method.name())))?;
         }
+        if self.problem.task == Task::Classification {
+            let mut model = Model::ensemble(Method::Stacking, &[(&linear, 0.5), (&boosted, 0.5)])?;
+            let mut pipeline = serde_json::to_value(&model.pipeline)?;
+            pipeline["sections"] = serde_json::json!({"temperature": {"exponent": 1.35}});
+            model.pipeline = serde_json::from_value(pipeline)?;
+            self.write(&model, &out.join(format!("{prefix}-ensemble-calibrated")))?;
+        }
         Ok(())
     }
 

@@ -8,6 +8,7 @@
 
 pub mod algorithm;
 mod as_bytes;
+mod calibration;
 mod compat;
 pub mod engine;
 pub mod ensemble;

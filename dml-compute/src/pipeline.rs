@@ -47,7 +47,7 @@ use crate::{
     table::is_missing,
 };
 pub(crate) use choose::{basic_columns, presence};
-use sections::Sections;
+pub(crate) use sections::Sections;
 
 /// Maximum number of one-hot categories of an uninformative feature.
 pub const MAX_ONE_HOT: usize = 64;

@@ -235,6 +235,9 @@ error_codes! {
              so retrying does not help."
         NotCancellable "not-cancellable" [409] "Only an unfinished training or study can be cancelled."
         NoModelYet "no-model-yet" [409] "The model is not finished. Wait for its training."
+        NoIntervals "no-intervals" [422]
+            "The model has no [prediction intervals](../guides/prediction.md#prediction-intervals), or too few validation \
+             rows for the requested coverage."
         NotExplainable "not-explainable" [422]
             "The model has no [explanations](../guides/prediction.md#explanations): its algorithm has none, or it was \
              trained with recipe 1."

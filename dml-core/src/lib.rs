@@ -45,6 +45,7 @@
 extern crate alloc;
 
 mod compat;
+mod coverage;
 pub mod dataset;
 pub mod digest_summary;
 pub mod ensemble;
@@ -87,6 +88,7 @@ pub mod training;
 pub mod workflow;
 
 pub use compat::root::*;
+pub use coverage::IntervalCoverage;
 pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};
 #[doc(hidden)]

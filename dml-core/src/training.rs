@@ -115,8 +115,17 @@ impl TrainingSpec {
         splits
     }
 
-    fn has_final_stage(&self) -> bool {
-        self.recipe().is_some_and(|recipe| recipe.has_final_stage())
+    /// Returns `true` if the final models get prediction intervals.
+    pub fn has_intervals(&self) -> bool {
+        self.problem.task == crate::Task::Regression
+            && self.models.first().is_some_and(|model| model.params.is_v3())
+    }
+
+    /// Returns `true` if the final models depend on the results of validation.
+    pub fn has_final_stage(&self) -> bool {
+        // A model that is fitted on a holdout calibrates its own intervals, but a refit needs the folds' models.
+        let needs_fold_models = self.has_intervals() && matches!(self.validation, Validation::Folds(_));
+        self.recipe().is_some_and(|recipe| recipe.has_final_stage() || needs_fold_models)
     }
 
     /// Returns the seed for sampling rows.
@@ -269,7 +278,7 @@ pub fn reconcile<'a>(
 ) -> Vec<JobSpec> {
     let mut missing = MissingJobs::new(id, job);
     let recipe = spec.recipe();
-    let final_stage = recipe.as_ref().filter(|recipe| recipe.has_final_stage());
+    let final_stage = recipe.as_ref().filter(|_| spec.has_final_stage());
     let candidates = &spec.models[..spec.candidate_count()];
     missing.survey(spec, recipe.as_ref());
     if let Some(recipe) = final_stage.filter(|recipe| recipe.race.is_some()) {

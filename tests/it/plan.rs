@@ -158,8 +158,12 @@ where
     }
     // The wrappers report positions in a rewritten body, and do not list later fields among the expected ones.
     let comparable = |problem: Problem| {
-        let detail =
-            problem.detail.replace(", `budget`", "").replace(", `formats`", "").replace(", `max_failed`", "");
+        let detail = problem
+            .detail
+            .replace(", `budget`", "")
+            .replace(", `formats`", "")
+            .replace(", `max_failed`", "")
+            .replace(", `interval`", "");
         detail.split(" at line ").next().map(String::from)
     };
     for body in bodies {

@@ -1,5 +1,6 @@
 //! A model reads its input as its training file was read, and an invalid row fails alone.
 
+mod intervals;
 mod property;
 
 use dml::{

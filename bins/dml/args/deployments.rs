@@ -76,6 +76,11 @@ pub(crate) enum DeploymentCommand {
         /// A failed row gets its reason in the column `error`. At least one row must succeed.
         #[arg(long, value_name = "SHARE")]
         max_failed: Option<dml_net::view::MaxFailed>,
+        /// Add a prediction interval with this coverage, such as 0.9 (regression only)
+        ///
+        /// Its bounds are the columns prediction_lower and prediction_upper.
+        #[arg(long, value_name = "COVERAGE")]
+        interval: Option<dml_core::IntervalCoverage>,
         #[command(flatten)]
         read: Box<super::table::ReadArgs>,
     },
@@ -192,6 +197,11 @@ pub(crate) struct SubmitArgs {
     /// By default, the task fails only if every query does.
     #[arg(long, value_name = "SHARE")]
     pub(crate) max_failed: Option<MaxFailed>,
+    /// Add a prediction interval with this coverage, such as 0.9 (regression only)
+    ///
+    /// Its bounds are the columns prediction_lower and prediction_upper.
+    #[arg(long, value_name = "COVERAGE")]
+    pub(crate) interval: Option<dml_core::IntervalCoverage>,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
 }

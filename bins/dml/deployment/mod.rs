@@ -55,8 +55,8 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
             console.notes(&deployment.notes);
             console.show(&deployment, || describe(console, &deployment))
         }
-        DeploymentCommand::Query { name, files, max_failed, read } => {
-            query::run(session, &name, &files, max_failed, &read.options(&[])?).await
+        DeploymentCommand::Query { name, files, max_failed, interval, read } => {
+            query::run(session, &name, &files, max_failed, interval, &read.options(&[])?).await
         }
         DeploymentCommand::Drift { name, feature } => drift::run(session, &name, feature.as_deref()).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,

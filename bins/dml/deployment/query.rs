@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, io::Read, path::Path};
 
 use dml_compute::table::{OutputFormat, from_json_rows};
-use dml_core::ColumnType;
+use dml_core::{ColumnType, IntervalCoverage};
 use dml_net::{
     Problem,
     view::{MaxFailed, OnlinePredictions, PredictOptions, ReadOptions},
@@ -33,10 +33,12 @@ pub(super) async fn run(
     name: &str,
     files: &[String],
     max_failed: Option<MaxFailed>,
+    interval: Option<IntervalCoverage>,
     reading: &ReadOptions,
 ) -> Result<(), CliError> {
     let mut options = PredictOptions::default();
     options.max_failed = max_failed;
+    options.interval = interval;
     let console = session.console;
     let mut results = Vec::new();
     let mut failures = Vec::new();

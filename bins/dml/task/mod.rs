@@ -84,6 +84,7 @@ async fn submit(session: &Session<'_>, options: SubmitArgs) -> Result<(), CliErr
     };
     new.read = read;
     new.max_failed = options.max_failed;
+    new.interval = options.interval;
     new.keep = options.keep;
     new.format = format.map(|format| output::extension(format).into());
     let spinner = progress::spinner(console, "submitting".into());

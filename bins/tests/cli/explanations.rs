@@ -55,6 +55,14 @@ fn explanations_are_the_same_for_files_datasets_and_model_files() {
     assert!(predict("mass", "other", &["--json"]).failed(4).contains("bill_length_mm"));
     assert!(predict("mass", PENGUINS, &["--name", "stored"]).failed(2).contains("--name"));
     assert!(predict("mass", PENGUINS, &["--threshold", "0.5"]).failed(4).contains("two classes"));
+
+    let bounded =
+        |model: &str, coverage: &str| dml(here, &["predict", model, PENGUINS, "--interval", coverage]);
+    let stored = bounded("mass", "0.9").done();
+    assert!(stored.starts_with("prediction,prediction_lower,prediction_upper\n"), "{stored}");
+    assert_eq!(bounded("mass.dml", "0.9").done(), stored);
+    assert!(bounded("mass.dml", "0.99").failed(4).contains("needs 199 validation rows"));
+    assert!(bounded("mass.dml", "90").failed(2).contains("such as 0.9"));
 }
 
 #[test]

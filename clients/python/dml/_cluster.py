@@ -512,6 +512,7 @@ class Model(_Thing):
         table: Table,
         *,
         explain: bool = False,
+        interval: float | None = None,
         threshold: float | None = None,
         positive: str | None = None,
         max_failed: float | None = None,
@@ -524,11 +525,13 @@ class Model(_Thing):
         the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
         class) if its probability is at least that.
 
+        For regression, ``interval=0.9`` adds ``prediction_lower`` and ``prediction_upper``, a 90% prediction interval.
+
         With ``max_failed``, that share of the rows in each request may be invalid, and the column ``error`` has the reasons.
         ``reading`` has options as in :meth:`Cluster.upload`, which override the formats in :attr:`signature`.
         """
         options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
-        pairs = [*options.items(), ("max_failed", max_failed), *read_options(reading)]
+        pairs = [*options.items(), ("interval", interval), ("max_failed", max_failed), *read_options(reading)]
         path = with_query(f"/v1/models/{segment(self._reference)}/predict", pairs)
         table = with_levels(table, self._feature_names)
         return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
@@ -593,10 +596,17 @@ class Model(_Thing):
         return self.view.get("classes") or []
 
     def predict_dataset(
-        self, dataset: Dataset | Table, name: str | None = None, *, max_failed: float | None = None, **reading: Any
+        self,
+        dataset: Dataset | Table,
+        name: str | None = None,
+        *,
+        interval: float | None = None,
+        max_failed: float | None = None,
+        **reading: Any,
     ) -> Prediction:
-        """Predicts a whole dataset, as a job of the cluster. ``max_failed`` and ``reading`` are as in :meth:`predict`."""
+        """Predicts a whole dataset, as a job of the cluster. The options are as in :meth:`predict`."""
         new = _given({"model": self._reference, "dataset": self._input(dataset, reading, max_failed), "max_failed": max_failed})
+        new |= _given({"interval": interval})
         view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
         return Prediction(self._cluster, view, self)
 

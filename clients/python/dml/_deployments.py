@@ -105,11 +105,14 @@ class Deployment(Resource, Annotated):
         warn_once(self, self.view.get("notes"))
         return self
 
-    def predict(self, table: Table, *, max_failed: float | None = None, **reading: Json) -> DataFrame:
+    def predict(
+        self, table: Table, *, interval: float | None = None, max_failed: float | None = None, **reading: Json
+    ) -> DataFrame:
         """Predicts online. Returns a frame for a frame, and otherwise a list of dicts.
 
-        ``max_failed`` and ``reading`` are as in :meth:`Model.predict`."""
-        path = with_query(f"{_path(self.name)}/predict", [("max_failed", max_failed), *read_options(reading)])
+        ``interval``, ``max_failed`` and ``reading`` are as in :meth:`Model.predict`."""
+        options = [("interval", interval), ("max_failed", max_failed), *read_options(reading)]
+        path = with_query(f"{_path(self.name)}/predict", options)
         table = with_levels(table, self._input_names)
         return predict(self._cluster._workers, path, table, self._output_types)
 
@@ -120,6 +123,7 @@ class Deployment(Resource, Annotated):
         files: Iterable[str] | None = None,
         keep: Iterable[str] = (),
         format: str = "parquet",
+        interval: float | None = None,
         max_failed: float | None = None,
         **reading: Json,
     ) -> Task:
@@ -127,6 +131,7 @@ class Deployment(Resource, Annotated):
 
         The task fails if every row does, or more than the share ``max_failed``. A file is read in the formats
         of the model's training file, unless ``reading`` has options such as ``decimal=","``.
+        ``interval`` is as in :meth:`Model.predict`.
         """
         read: dict[str, list[str]] = {}
         for name, value in read_options(reading):
@@ -135,7 +140,7 @@ class Deployment(Resource, Annotated):
         body = given(files=files and list(files), keep=list(keep), format=format, max_failed=max_failed)
         table = without_index(table, lambda: [*self._input_names(), *body["keep"]])
         with _task_source(self._cluster, table) as source:
-            body |= given(**source, read=read or None)
+            body |= given(**source, read=read or None, interval=interval)
             view = write(self._cluster._workers, "POST", f"{_path(self.name)}/tasks", body)
         return Task(self._cluster, view)
 

@@ -195,16 +195,16 @@ class DMLEstimator(BaseEstimator):
             raise ValueError("cluster is a dml.Cluster: pass token, ca and identity to that instead")
         return self.cluster
 
-    def _predict(self, X: ArrayLike, outputs: Sequence[str]) -> np.ndarray:
+    def _predict(self, X: ArrayLike, outputs: Sequence[str], interval: float | None = None) -> np.ndarray:
         """Returns the named columns of the model's predictions."""
         rows = _estimator_input.features(self, X, reset=False)
         program = _program.find()
         with _as_estimator():
             if program is not None and hasattr(self, "model_file_"):
-                return _model_file.predict_with_program(program, self.model_file_, rows, outputs)
-            return self._predict_on_cluster(rows, outputs)
+                return _model_file.predict_with_program(program, self.model_file_, rows, outputs, interval)
+            return self._predict_on_cluster(rows, outputs, interval)
 
-    def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
+    def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str], interval: float | None) -> np.ndarray:
         cluster = self._find_cluster()
         if cluster is None:
             reason = f"no cluster is running, and {_program.NOT_INSTALLED}"
@@ -212,14 +212,14 @@ class DMLEstimator(BaseEstimator):
         if not hasattr(self, "model_file_"):
             # A pickle of release 0.1.0 has only the ID of a model whose features are numbered.
             rows = rows.renamed([f"x{at}" for at in range(len(rows.names))])
-            return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs)
+            return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs, interval)
         if self._is_kept:
             try:
-                return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs)
+                return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs, interval)
             except Problem as problem:
                 if problem.status != 404:
                     raise
-        return _model_file.predict_on_cluster(cluster, self.model_file_, rows, outputs)
+        return _model_file.predict_on_cluster(cluster, self.model_file_, rows, outputs, interval)
 
 
 @contextlib.contextmanager

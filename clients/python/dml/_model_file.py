@@ -21,9 +21,13 @@ from ._predict import batch_size
 from ._upload import in_batches, multipart
 
 
-def predict_with_program(program: str, model: bytes, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
+def predict_with_program(
+    program: str, model: bytes, rows: Frame, outputs: Sequence[str], interval: float | None = None
+) -> np.ndarray:
     """Runs `dml predict`, and returns the numeric columns `outputs`."""
     options = [_flag(name, value) for name, value in rows.prediction_options()]
+    if interval is not None:
+        options.append(f"--interval={interval}")
     with tempfile.TemporaryDirectory(prefix="dml-predict-") as name:
         directory = pathlib.Path(name)
         (directory / "model.dml").write_bytes(model)
@@ -42,7 +46,7 @@ def predict_with_program(program: str, model: bytes, rows: Frame, outputs: Seque
 
 
 def predict_on_cluster(
-    cluster: Cluster, model: bytes | str, rows: Frame, outputs: Sequence[str]
+    cluster: Cluster, model: bytes | str, rows: Frame, outputs: Sequence[str], interval: float | None = None
 ) -> np.ndarray:
     """Returns the numeric columns `outputs`. `model` is a model file, or the ID of a model in the cluster."""
     accept = ARROW_STREAM if has_pyarrow() else "application/x-ndjson"
@@ -56,7 +60,7 @@ def predict_on_cluster(
             path = "/v1/model-files/predict"
             file = ("model", "application/octet-stream", model)
             body, media_type = multipart([file, ("rows", batch.media_type, batch.prediction_chunks)])
-        path = with_query(path, batch.prediction_options())
+        path = with_query(path, [*batch.prediction_options(), ("interval", interval)])
         with cluster._workers.send("POST", path, body, media_type, accept) as answer:
             return _columns(read_warned(answer), outputs)
 
@@ -76,9 +80,19 @@ def _columns(content: bytes, names: Sequence[str]) -> np.ndarray:
 
         table = pyarrow.ipc.open_stream(content).read_all()
         present = set(table.column_names)
-        return np.column_stack([table[name] if name in present else np.zeros(len(table)) for name in names])
+        return np.column_stack(
+            [table[name] if name in present else np.full(len(table), _absent(name)) for name in names]
+        )
     rows: Iterable[dict[str, Any]] = map(json.loads, io.BytesIO(content))
-    return np.array([[row.get(name, 0.0) for name in names] for row in rows], dtype="float64")
+    values = [[row[name] if name in row else _absent(name) for name in names] for row in rows]
+    return np.array(values, dtype="float64")
+
+
+def _absent(name: str) -> float:
+    """Returns the value of a column that the predictions lack. An earlier release ignores `interval`."""
+    if name.startswith("prediction_"):
+        raise RuntimeError("the cluster returned no prediction intervals: upgrade it")
+    return 0.0
 
 
 def _failure(program: str, done: subprocess.CompletedProcess[bytes]) -> Exception:

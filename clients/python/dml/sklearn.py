@@ -83,6 +83,13 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         check_is_fitted(self)
         return self._predict(X, ["prediction"])[:, 0]
 
+    def predict_interval(self, X: Any, coverage: float = 0.9) -> np.ndarray:
+        """Returns the lower and upper bound of each row's prediction interval, with shape (n_samples, 2)."""
+        check_is_fitted(self)
+        if not 0.01 <= coverage <= 0.999:
+            raise ValueError(f"coverage must be from 0.01 to 0.999, not {coverage}")
+        return self._predict(X, ["prediction_lower", "prediction_upper"], coverage)
+
 
 class DMLClassifier(ClassifierMixin, DMLEstimator):
     """A classifier with the parameters and attributes of :class:`DMLRegressor`, and ``classes_``.

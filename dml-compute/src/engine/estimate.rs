@@ -234,7 +234,9 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the fit jobs of a model.
     pub fn fit(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
-        self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64
+        let peak =
+            self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64;
+        if training.has_final_stage() { peak } else { peak.max(self.calibrate(training, model)) }
     }
 
     /// Returns the estimate for the evaluate job of a model.
@@ -336,8 +338,9 @@ impl MemoryEstimator<'_> {
         let slices = (plan.units as usize / self.dataset.chunks.len().max(1)).max(1);
         let rows = (self.rows_in(self.unit_chunks(plan)) / slices as f64).ceil();
         let label = model.classes.iter().map(|class| 4 + 2 * class.len()).max().unwrap_or(8);
+        let bounds = if model.pipeline.sections.intervals.is_some() { 32 } else { 0 };
         // The output columns are copied to a buffer that may grow.
-        let output = (1.0 + GROWTH) * rows * (8 * classes + label) as f64;
+        let output = (1.0 + GROWTH) * rows * (8 * classes + label + bounds) as f64;
         // Categories may need another spelling, and other features a cast.
         let types: BTreeMap<_, _> =
             self.dataset.columns.iter().map(|column| (&column.name, column.r#type)).collect();

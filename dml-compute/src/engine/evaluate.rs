@@ -160,7 +160,7 @@ impl<'a> Evaluator<'a> {
     pub(super) fn scan(
         &self,
         model: &(Model, Split),
-        chunks: Range<usize>,
+        chunks: impl Iterator<Item = usize>,
         mut visit: impl FnMut(&ChunkScorer) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
         let predictor = &model.0.predictor(self.registry)?;
@@ -174,7 +174,7 @@ impl<'a> Evaluator<'a> {
     pub(super) fn scan_targets(
         &self,
         (model, split): &(Model, Split),
-        chunks: Range<usize>,
+        chunks: impl Iterator<Item = usize>,
         mut visit: impl FnMut(&LabeledChunk, &RecordBatch) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
         let rule = SplitRule::new(*split, &model.params);

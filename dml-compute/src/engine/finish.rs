@@ -102,7 +102,9 @@ pub(super) fn assemble(
         let failed =
             || WorkError::Input(format!("its member, model {} of the training, has failed", index + 1));
         let (_, digest) = models.iter().find(|(at, _)| *at == index).ok_or_else(failed)?;
-        let model = Model::from_bytes(&inputs.blob(*digest)?)?;
+        let mut model = Model::from_bytes(&inputs.blob(*digest)?)?;
+        // The ensemble has its own.
+        model.pipeline.sections.intervals = None;
         // Ensembles cannot be nested, so a bag contributes its members.
         match model.decode_ensemble()? {
             Some(bag) => {
@@ -114,6 +116,7 @@ pub(super) fn assemble(
     let members: Vec<_> = members.iter().map(|(model, weight)| (model, *weight)).collect();
     let mut ensemble = Model::ensemble(Method::Stacking, &members)?;
     ensemble.params = final_recipe(recipe, &Selection::assessment(&report)?).apply(&ensemble.params);
+    ensemble.pipeline.sections = Selection::sections(&report)?;
     Ok(ensemble.to_bytes())
 }
 

@@ -15,12 +15,13 @@
 
 use std::time::Duration;
 
-use dml_core::{Body, Dataset, JobKind, JobSpec, Params, Plan, Training, Value, Work};
+use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Value, Work};
 use rayon::prelude::*;
 
 mod assess;
 mod assessment;
 mod cache;
+mod calibrate;
 mod copies;
 mod diagnostics;
 mod ensemble_selection;
@@ -56,7 +57,7 @@ use crate::{
     error::WorkError,
     learner::Shape,
     memory,
-    model::{Model, PredictError, batches::ScoreBuffer},
+    model::{Model, PredictError, append_bounds, batches::ScoreBuffer},
     registry::{AlgorithmError, Registry},
     search::History,
     table,
@@ -227,7 +228,7 @@ impl Engine {
             JobKind::Predict { model, .. } => {
                 let model = Model::from_bytes(&inputs.blob(model)?)?;
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
-                self.predict(&model, &dataset, &unit, inputs)
+                self.predict(&model, &dataset, &unit, job.interval(), inputs)
             }
             _ => Err(unknown_stage()),
         }
@@ -239,6 +240,7 @@ impl Engine {
         model: &Model,
         dataset: &Dataset,
         unit: &UnitRows,
+        interval: Option<IntervalCoverage>,
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let predictor = model.predictor(&self.registry)?;
@@ -246,6 +248,7 @@ impl Engine {
         let rows = chunks.iter().map(|chunk| unit.within_chunk(chunk.rows as usize).len()).sum();
         let mut scores = ScoreBuffer::new(model, rows);
         let mut errors = Vec::new();
+        let mut bounds = Vec::new();
         let error_column = dataset
             .columns
             .iter()
@@ -256,11 +259,19 @@ impl Engine {
             let first = dataset.first_row(chunk) + rows.start as u64;
             let batch = batch.slice(rows.start, rows.len());
             errors.extend(error_column.and_then(|at| batch.project(&[at]).ok()));
+            let (valid, _) = table::RowErrors::split(&batch);
             predictor
-                .collect_scores(&table::RowErrors::split(&batch).0, &|| inputs.check_interrupt(), &mut scores)
+                .collect_scores(&valid, &|| inputs.check_interrupt(), &mut scores)
                 .map_err(|error| chunk_error(error, first))?;
+            if let Some(coverage) = interval {
+                let found = predictor.bounds(&valid, &scores.values()[bounds.len()..], coverage);
+                bounds.extend(found.map_err(|error| chunk_error(error, first))?);
+            }
         }
         let mut output = model.output(&scores.finish(model));
+        if interval.is_some() {
+            output = append_bounds(&output, &bounds);
+        }
         if !errors.is_empty() {
             output = table::RowErrors::split(&table::concat(&errors)).1.merge(&output);
         }
@@ -303,9 +314,13 @@ impl Engine {
                 let dataset = inputs.dataset(job.work.dataset())?;
                 Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
             }
-            JobKind::Fit => self.fit_reduce(job, round, state, partials, inputs),
+            JobKind::Fit => {
+                let outcome = self.fit_reduce(job, round, state, partials, inputs)?;
+                self.calibrate_outcome(job, outcome, inputs)
+            }
             JobKind::Stage { stage, recipe, .. } => {
-                StageRunner { engine: self, job, stage, recipe, inputs }.reduce(round, state, partials)
+                let runner = StageRunner { engine: self, job, stage, recipe, inputs };
+                self.calibrate_outcome(job, runner.reduce(round, state, partials)?, inputs)
             }
             JobKind::Evaluate { problem, models, .. } => {
                 let dataset = inputs.dataset(problem.dataset)?;
@@ -401,6 +416,8 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         }
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
-        PredictError::Explain { .. } => WorkError::Input(error.to_string()),
+        PredictError::Explain { .. } | PredictError::NoIntervals { .. } => {
+            WorkError::Input(error.to_string())
+        }
     }
 }

@@ -84,20 +84,24 @@ impl<'a> FitSession<'a> {
         check_partial_count(self.job, partials)?;
         let job = match &self.action {
             FitAction::Fit(job) => job,
-            FitAction::Reuse(models) => return models.to_model(self.inputs).map(Some),
+            FitAction::Reuse(models) => return self.finish(models.to_model(self.inputs)?),
         };
         let state = self.state.clone();
         let reduced = self.engine.with_fit(job, self.inputs, |learner, fit, prepared| {
             reduce_fit(learner, fit, prepared, self.round, state, partials)
         })?;
         match reduced {
-            Reduced::Done(model) => Ok(Some(model)),
+            Reduced::Done(model) => self.finish(model),
             Reduced::Next(state) => {
                 self.state = state;
                 self.round += 1;
                 Ok(None)
             }
         }
+    }
+
+    fn finish(&self, model: Vec<u8>) -> Result<Option<Vec<u8>>, WorkError> {
+        self.engine.calibrate(self.job, model, self.inputs).map(Some)
     }
 
     /// Serializes the state at the start of the current round, for use on other machines.

@@ -4,7 +4,7 @@
 //! one candidate, and the reduce step fits the weights.
 
 use dml_core::{
-    Dataset, JobSpec, Method, Params, Recipe, Split, Work,
+    Dataset, JobSpec, Method, Params, Recipe, Split, Task, Work,
     job::LearningProblem,
     recipe::{Candidate, Stage},
 };
@@ -13,6 +13,7 @@ use serde_json::{Map, Value as Json};
 
 use super::{
     Assessment, Inputs,
+    calibrate::ValidationSample,
     ensemble_selection::{Footprint, Library},
     evaluate::Evaluator,
     finish::load_models,
@@ -27,6 +28,7 @@ use crate::{
     error::WorkError,
     learner::Scores,
     metrics::{self, PermutationImportance, SelectionLoss},
+    pipeline::Sections,
     registry::Registry,
 };
 
@@ -49,6 +51,21 @@ impl Selection {
     /// The JSON keys that an [`Assessment`] does not have.
     pub const KEYS: [&str; 2] = ["weights", "bagged"];
 
+    /// Returns `true` for a JSON key that does not belong to the [`Assessment`].
+    pub(crate) fn is_own_key(key: &str) -> bool {
+        Self::KEYS.contains(&key) || key == "sections"
+    }
+
+    /// Returns the calibration of the ensemble from the result of its selection job.
+    pub(super) fn sections(bytes: &[u8]) -> Result<Sections, WorkError> {
+        #[derive(Deserialize)]
+        struct Fields {
+            #[serde(default)]
+            sections: Sections,
+        }
+        Ok(serde_json::from_slice::<Fields>(bytes).map_err(corrupt)?.sections)
+    }
+
     /// Parses the result of a selection job.
     pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
         serde_json::from_slice(bytes).map_err(corrupt)
@@ -58,7 +75,7 @@ impl Selection {
     /// is predicted with weights that were fitted on the other parts.
     pub fn assessment(bytes: &[u8]) -> Result<Assessment, WorkError> {
         let mut fields: Map<String, Json> = serde_json::from_slice(bytes).map_err(corrupt)?;
-        fields.retain(|key, _| !Self::KEYS.contains(&key.as_str()));
+        fields.retain(|key, _| !Self::is_own_key(key));
         serde_json::from_value(fields.into()).map_err(corrupt)
     }
 
@@ -67,15 +84,18 @@ impl Selection {
         self.weights.iter().find(|(index, _)| *index == model).map(|(_, weight)| *weight)
     }
 
-    fn to_json(&self, assessment: Option<&Assessment>) -> Vec<u8> {
+    fn to_json(&self, assessment: Option<&Assessment>, sections: Sections) -> Vec<u8> {
         #[derive(Serialize)]
         struct Both<'a> {
             #[serde(flatten)]
             selection: &'a Selection,
             #[serde(flatten)]
             assessment: Option<&'a Assessment>,
+            #[serde(skip_serializing_if = "Sections::is_empty")]
+            sections: Sections,
         }
-        serde_json::to_vec(&Both { selection: self, assessment }).expect("a selection is plain data")
+        serde_json::to_vec(&Both { selection: self, assessment, sections })
+            .expect("a selection is plain data")
     }
 }
 
@@ -156,7 +176,7 @@ impl<'a> Selector<'a> {
             winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
         if !self.recipe.has_ensemble() {
             return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
-                .to_json(None));
+                .to_json(None, Sections::default()));
         }
 
         let partials =
@@ -171,7 +191,8 @@ impl<'a> Selector<'a> {
         let first_model = self.candidates[best].models.get(..1).unwrap_or_default();
         let params =
             load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
-        let (weights, predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+        let (weights, mut predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+        let sections = self.calibrate(&weights, &mut predictions)?;
 
         let mut assessment = predictions.assess(self.problem.task, &params);
         assessment.baseline = reports[best].baseline.clone();
@@ -186,7 +207,26 @@ impl<'a> Selector<'a> {
         );
         let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
         let weights = weights.filter(|(_, weight)| *weight > 0.0).collect();
-        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment)))
+        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment), sections))
+    }
+
+    /// Calibrates the ensemble that has these weights, and updates its validation predictions to match.
+    fn calibrate(&self, weights: &[f64], predictions: &mut OutOfFold) -> Result<Sections, WorkError> {
+        if !self.recipe.is_v3() {
+            return Ok(Sections::default());
+        }
+        if self.problem.task == Task::Classification {
+            return Ok(Sections {
+                temperature: predictions.calibrate_probabilities(),
+                ..Sections::default()
+            });
+        }
+        let mut sample =
+            ValidationSample::new(self.registry, self.dataset, self.problem, self.splits, self.inputs);
+        for (candidate, weight) in self.candidates.iter().zip(weights).filter(|(_, weight)| **weight > 0.0) {
+            sample.add(load_models(&candidate.models, self.inputs)?, *weight)?;
+        }
+        Ok(Sections { intervals: sample.intervals(&self.recipe), ..Sections::default() })
     }
 
     /// Returns the weights that are best on all rows, and the predictions of each part with the weights that are best

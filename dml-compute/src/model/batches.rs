@@ -113,6 +113,10 @@ impl ScoreBuffer {
         Self(Vec::with_capacity(rows * model.classes.len().max(1)))
     }
 
+    pub(crate) fn values(&self) -> &[f64] {
+        &self.0
+    }
+
     pub(crate) fn finish(self, model: &Model) -> Scores {
         scores_from_flat(model.task, model.classes.len(), self.0)
     }

@@ -9,6 +9,7 @@ use dml_core::{Method, Params, Task, Value};
 
 use super::{Model, Predictor};
 use crate::{
+    calibration::Temperature,
     ensemble::{add_member, mean_importance},
     error::WorkError,
     learner::Scores,
@@ -80,6 +81,7 @@ impl Model {
 pub(crate) struct Ensemble<T> {
     pub(crate) method: Method,
     pub(crate) members: Vec<(T, f64)>,
+    pub(super) temperature: Option<Temperature>,
 }
 
 pub(super) type LoadedMember = Predictor<Box<Model>>;
@@ -105,7 +107,7 @@ impl Ensemble<Model> {
             .or_else(|| (!model.pipeline.has_same_encoding(&pipeline)).then_some("preprocessing"));
         match differing {
             Some(field) => Err(format!("it differs from its members in its {field}")),
-            None => Ok(Self { method, members }),
+            None => Ok(Self { method, members, temperature: model.pipeline.sections.temperature }),
         }
     }
 
@@ -118,7 +120,7 @@ impl Ensemble<Model> {
             member.model.learner = Vec::new();
             members.push((member, weight));
         }
-        Ok(Ensemble { method: self.method, members })
+        Ok(Ensemble { method: self.method, members, temperature: self.temperature })
     }
 }
 
@@ -136,7 +138,11 @@ impl Ensemble<LoadedMember> {
         for (member, weight) in &self.members {
             sum = Some(add_member(self.method, sum, *weight, &score(member)?).ok_or_else(mismatch)?);
         }
-        Ok(sum.ok_or_else(mismatch)?)
+        let mut scores = sum.ok_or_else(mismatch)?;
+        if let Some(temperature) = self.temperature {
+            temperature.apply(&mut scores);
+        }
+        Ok(scores)
     }
 
     /// Returns the weighted mean of the importance of those members that have a weight and report one.

@@ -3,11 +3,11 @@
 use std::{collections::BTreeSet, ops::Deref, sync::OnceLock};
 
 use arrow_array::RecordBatch;
-use dml_core::{Method, Task};
+use dml_core::{IntervalCoverage, Method, Task};
 use ndarray::{Array2, Axis};
 use rayon::prelude::*;
 
-use super::{Loaded, Model, PredictError, Predictor};
+use super::{Loaded, Model, PredictError, Predictor, append_bounds};
 use crate::{
     error::WorkError,
     explain::{ExplainError, Explainer, Explanation, Scale, background, rescale::LinearOutput},
@@ -27,6 +27,8 @@ pub struct OutputOptions {
     pub threshold: Option<DecisionThreshold>,
     /// `true` to append the columns of an [`Explanation`].
     pub explain: bool,
+    /// The coverage of the columns `prediction_lower` and `prediction_upper`. See [`Model::check_interval`].
+    pub interval: Option<IntervalCoverage>,
 }
 
 /// A model's background, and the explainer that is built from it on first use.
@@ -58,6 +60,23 @@ struct Totals<'a> {
     classes: &'a [usize],
 }
 
+impl Totals<'_> {
+    /// Makes each row add up to its calibrated probability. The contributions share the difference by their magnitudes.
+    fn adjust_to(&mut self, calibrated: &Array2<f64>) {
+        for (row, cells) in self.cells.chunks_mut(self.row_len).enumerate() {
+            let Some(probability) = calibrated.get((row, self.classes[row])) else { continue };
+            let difference = probability - cells.iter().sum::<f64>();
+            let Some((base, contributions)) = cells.split_last_mut() else { continue };
+            let magnitude: f64 = contributions.iter().map(|value| value.abs()).sum();
+            if magnitude > 0.0 {
+                contributions.iter_mut().for_each(|value| *value += difference * value.abs() / magnitude);
+            } else {
+                *base += difference;
+            }
+        }
+    }
+}
+
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Converts the `scores` of `batch` to output columns like [`Model::output`], with options.
     pub fn output(
@@ -67,7 +86,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         options: OutputOptions,
     ) -> Result<RecordBatch, PredictError> {
         let threshold = options.threshold.or_else(|| self.model.threshold());
-        let predicted = self.model.output_with_threshold(scores, threshold);
+        let mut predicted = self.model.output_with_threshold(scores, threshold);
+        if let Some(coverage) = options.interval {
+            let values = if let Scores::Values(values) = scores { values.to_vec() } else { Vec::new() };
+            predicted = append_bounds(&predicted, &self.bounds(batch, &values, coverage)?);
+        }
         if !options.explain {
             return Ok(predicted);
         }
@@ -138,6 +161,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             Loaded::Ensemble(ensemble) => {
                 for (member, weight) in ensemble.members.iter().filter(|(_, weight)| *weight > 0.0) {
                     member.add_contributions(batch, *weight, LinearOutput::predicted, &mut totals)?;
+                }
+                if let (Some(_), Scores::Probabilities(calibrated)) = (ensemble.temperature, scores) {
+                    totals.adjust_to(calibrated);
                 }
                 if model.task == Task::Regression { Scale::Value } else { Scale::Probability }
             }

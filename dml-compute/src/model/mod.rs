@@ -27,6 +27,7 @@ mod ensemble;
 mod evaluate;
 mod explain;
 mod inputs;
+mod intervals;
 mod json;
 mod onnx;
 mod ranges;
@@ -39,6 +40,7 @@ pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 pub use explain::OutputOptions;
 pub use inputs::{reader_for, rows_from_json};
+pub(crate) use intervals::append_bounds;
 pub use signature::{FEATURE_SET_MARKER, signature_of};
 pub use threshold::class_index;
 
@@ -138,6 +140,13 @@ pub enum PredictError {
         /// The reason.
         reason: ExplainError,
     },
+    /// The model has no prediction intervals with the requested coverage.
+    #[error("no prediction intervals: {reason}")]
+    #[non_exhaustive]
+    NoIntervals {
+        /// The reason, with a remedy.
+        reason: String,
+    },
 }
 
 impl Model {
@@ -220,6 +229,10 @@ impl Model {
         }?;
         if model.params.formats().is_some_and(|json| InputFormats::from_json(json).is_none()) {
             return Err(corrupt("its input formats are invalid".into()));
+        }
+        if model.pipeline.sections.temperature.is_some() && (!model.is_ensemble() || model.classes.is_empty())
+        {
+            return Err(corrupt("it has a temperature, but is not an ensemble of classifiers".into()));
         }
         let expected = model.format_version(model.decode_ensemble()?.as_ref());
         // Versions 1 and 2 are interchangeable, because the algorithm recognizes compact trees itself.

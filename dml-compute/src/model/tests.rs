@@ -460,3 +460,35 @@ fn the_format_with_input_formats_is_golden() {
         assert_eq!(predict_file(&model, "x;colour\n1.003;red\n-999;red\n"), [4005.0, 5.0]);
     }
 }
+
+#[test]
+fn the_section_with_intervals_is_golden() {
+    let floats = |values: &[f64]| Vec::from_iter(values.iter().flat_map(|value| value.to_le_bytes()));
+    // 19 rows, two quantiles, and three stumps: prediction <= 2, x <= 3.5, and colour is red.
+    let section = [
+        vec![19, 2],
+        floats(&[0.0, -4.0, 1.0, 4.0]),
+        vec![3, 0],
+        floats(&[2.0, 1.0, 2.0]),
+        vec![1, 0],
+        floats(&[3.5, 1.0, 3.0]),
+        b"\x02\x01\x03red".to_vec(),
+        floats(&[1.0, 5.0]),
+    ];
+    let mut model = model();
+    let coverage = |share| dml_core::IntervalCoverage::new(share).unwrap();
+    assert!(model.check_interval(coverage(0.5)).unwrap_err().to_string().contains("recipe 3"));
+    model.pipeline.sections.intervals = Some(postcard::from_bytes(&section.concat()).unwrap());
+    let model = Model::from_bytes(&model.to_bytes()).unwrap();
+    assert!(model.check_interval(coverage(0.95)).unwrap_err().to_string().contains("needs 39"));
+
+    let rows = batch(vec![
+        ("x", Arc::new(Float64Array::from(vec![Some(3.0), Some(4.0), None]))),
+        ("colour", Arc::new(StringArray::from(vec!["blue", "RED", "blue"]))),
+    ]);
+    let predictor = model.predictor(&Registry::default()).unwrap();
+    let options = OutputOptions { interval: Some(coverage(0.5)), ..OutputOptions::default() };
+    let output = predictor.output(&rows, &predictor.scores(&rows).unwrap(), options).unwrap();
+    assert_eq!(numbers(&output, "prediction_lower"), [1.0 - 12.0, 9.0 - 10.0, 1.0 - 4.0]);
+    assert_eq!(numbers(&output, "prediction_upper"), [1.0 + 12.0, 9.0 + 10.0, 1.0 + 4.0]);
+}

@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::features::generated::Generated;
+use crate::{
+    calibration::{Intervals, Temperature},
+    features::generated::Generated,
+};
 
 /// The postcard encoding of each section, by name.
 pub(super) type Entries = BTreeMap<String, Vec<u8>>;
@@ -19,6 +22,12 @@ pub(crate) struct Sections {
     /// The columns that follow those of all features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) generated: Option<Vec<Generated>>,
+    /// The prediction intervals of a regression model.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) intervals: Option<Intervals>,
+    /// The calibration of an ensemble's probabilities.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) temperature: Option<Temperature>,
 }
 
 impl Sections {
@@ -26,14 +35,25 @@ impl Sections {
         *self == Self::default()
     }
 
+    pub(super) fn has_valid_calibration(&self) -> bool {
+        self.intervals.as_ref().is_none_or(Intervals::is_valid)
+            && self.temperature.is_none_or(Temperature::is_valid)
+    }
+
     pub(super) fn to_entries(&self) -> Entries {
         let mut entries = Entries::new();
         put(&mut entries, "generated", self.generated.as_ref());
+        put(&mut entries, "intervals", self.intervals.as_ref());
+        put(&mut entries, "temperature", self.temperature.as_ref());
         entries
     }
 
     pub(super) fn from_entries(mut entries: Entries) -> Result<Self, String> {
-        let sections = Self { generated: take(&mut entries, "generated")? };
+        let sections = Self {
+            generated: take(&mut entries, "generated")?,
+            intervals: take(&mut entries, "intervals")?,
+            temperature: take(&mut entries, "temperature")?,
+        };
         match entries.keys().next() {
             Some(name) => Err(format!("the section '{name}' is unknown: upgrade this program")),
             None => Ok(sections),

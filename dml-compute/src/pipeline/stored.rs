@@ -142,6 +142,9 @@ impl<'de> Deserialize<'de> for Pipeline {
         if !pipeline.generated().iter().all(|generated| generated.is_valid(width)) {
             return Err(D::Error::custom("the generated features are inconsistent"));
         }
+        if !pipeline.sections.has_valid_calibration() {
+            return Err(D::Error::custom("the calibration is invalid"));
+        }
         Ok(pipeline)
     }
 }

@@ -129,7 +129,7 @@ impl StoredReport {
         let importance = take_field(&mut fields, "importance");
         let permutation = take_field(&mut fields, "permutation");
         let curves = take_field(&mut fields, "curves");
-        fields.retain(|key, _| !Selection::KEYS.contains(&key.as_str()));
+        fields.retain(|key, _| !Selection::is_own_key(key));
         let assessment = serde_json::from_value(fields.clone().into()).ok();
         fields.retain(|key, _| !Assessment::EXTRA_KEYS.contains(&key.as_str()));
         fields.remove("thresholds");

@@ -116,10 +116,13 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             }
         }
 
-        for candidate in candidates {
+        for mut candidate in candidates {
             let index = candidate.index as usize;
             let model = &spec.models[index];
             self.require(TrainingSpec::fit_role(index, last), model.plan, || {
+                if spec.has_intervals() {
+                    candidate.splits = spec.validation_splits();
+                }
                 let params = Stage::Finish { candidate, selection }.to_params(recipe, &model.params);
                 spec.fit(Split::All, prepared, &model.kind, &params)
             });
@@ -170,6 +173,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
             models: models.collect::<Option<_>>()?,
             report,
             shortlist: self.result(SHORTLIST),
+            splits: Vec::new(),
         })
     }
 

@@ -86,6 +86,9 @@ pub struct Candidate {
     /// The finalists, if the training is a race.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortlist: Option<Digest>,
+    /// The split of each of `models`, if the final model gets prediction intervals.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub splits: Vec<Split>,
 }
 
 impl Stage {

@@ -1,11 +1,12 @@
 //! The typed views of a job's work and result.
 
-use alloc::vec::Vec;
+use alloc::{format, vec::Vec};
 
 use super::UnknownRecipe;
 use crate::{
+    coverage::IntervalCoverage,
     id::Digest,
-    job::{Job, LearningProblem, Plan, Progress, Work},
+    job::{Job, JobSpec, LearningProblem, Plan, Progress, Work},
     level::FeatureLevel,
     recipe::{Recipe, Stage},
     split::Split,
@@ -73,6 +74,27 @@ impl Work {
             Self::Search { study, prepared } => JobKind::Search { study, prepared },
             Self::Predict { model, .. } => JobKind::Predict { model: *model },
         })
+    }
+}
+
+/// The role of a batch prediction with intervals, up to their coverage.
+const INTERVAL_ROLE: &str = "predict/interval=";
+
+impl JobSpec {
+    /// Creates a batch prediction. With `interval`, its results have prediction intervals.
+    pub fn prediction(
+        model: Digest,
+        dataset: Digest,
+        interval: Option<IntervalCoverage>,
+        plan: Plan,
+    ) -> Self {
+        let role = interval.map_or_else(|| "predict".into(), |coverage| format!("{INTERVAL_ROLE}{coverage}"));
+        Self { parent: None, role, work: Work::Predict { model, dataset }, plan }
+    }
+
+    /// Returns the coverage of a batch prediction's intervals, if it has any.
+    pub fn interval(&self) -> Option<IntervalCoverage> {
+        self.role.strip_prefix(INTERVAL_ROLE)?.parse().ok()
     }
 }
 

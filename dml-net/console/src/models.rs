@@ -139,7 +139,7 @@ async fn render(
         }
         // A registered version has its description and tags on its own page.
         @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
-        @if !datasets.is_empty() { (batch_form(&reference, &datasets)) }
+        @if !datasets.is_empty() { (batch_form(model.task, &reference, &datasets)) }
         h2 { "Download" }
         div.actions {
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
@@ -196,7 +196,7 @@ fn headline_metrics(report: &Report, task: Task) -> Markup {
     }
 }
 
-fn batch_form(reference: &str, datasets: &[DatasetView]) -> Markup {
+fn batch_form(task: Task, reference: &str, datasets: &[DatasetView]) -> Markup {
     html! {
         h2 { "Batch prediction" }
         form.inline method="post" action="predictions" {
@@ -204,6 +204,7 @@ fn batch_form(reference: &str, datasets: &[DatasetView]) -> Markup {
             label { "Dataset " select name="dataset" {
                 @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
             } }
+            @if task == Task::Regression { (crate::predictions::interval_field()) }
             button { "Predict" }
         }
         form.inline method="post" action={ "models/" (escape(reference)) "/inputs" } enctype="multipart/form-data" {

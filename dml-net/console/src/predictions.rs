@@ -5,15 +5,17 @@ use axum::{
     extract::{Extension, Path, Request},
     http::header,
 };
-use dml_core::{RecordKind, training::State};
+use dml_core::{ErrorCode, IntervalCoverage, RecordKind, training::State};
 use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
+    problem::Problem,
     routes::escape,
-    view::{Collection, MaxFailed, NewPrediction, PredictionDetails, PredictionRequest, UploadOptions},
+    view::{Collection, MaxFailed, PredictionDetails, PredictionRequest, UploadOptions},
 };
 use futures_util::TryStreamExt;
 use maud::{Markup, html};
+use serde::Deserialize;
 
 use crate::{
     annotations, format,
@@ -59,12 +61,39 @@ fn status(prediction: &PredictionDetails) -> Markup {
     html! { (format::state(prediction.state)) @if !prediction.state.is_final() { " " (format::progress(prediction.progress)) } }
 }
 
+/// Renders the field for the coverage of prediction intervals.
+pub(super) fn interval_field() -> Markup {
+    html! {
+        label { "Prediction interval " input type="number" name="interval" min="0.01" max="0.999" step="any" placeholder="0.9"; }
+    }
+}
+
+/// Parses the value of [`interval_field`].
+pub(super) fn parse_interval(text: &str) -> Result<Option<IntervalCoverage>, Problem> {
+    let coverage = (!text.is_empty()).then(|| text.parse::<IntervalCoverage>()).transpose();
+    coverage.map_err(|why| Problem::of(ErrorCode::BadQuery, format!("the interval is invalid: {why}")))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PredictionForm {
+    model: String,
+    dataset: String,
+    name: Option<String>,
+    #[serde(default)]
+    interval: String,
+}
+
 pub(super) async fn create(
     Extension(client): Extension<Client>,
     layout: Layout,
-    Form(request): Form<NewPrediction>,
+    Form(form): Form<PredictionForm>,
 ) -> PageResult {
-    start(&client, &layout, request.into()).await
+    let mut request = PredictionRequest::new(form.model, form.dataset);
+    request.name = form.name;
+    request.interval =
+        parse_interval(&form.interval).map_err(|problem| layout.error_page()(problem.into()))?;
+    start(&client, &layout, request).await
 }
 
 /// Predicts the file in a form, which the API reads by the model's signature.

@@ -23,7 +23,9 @@ use crate::{
     layout::{self, Layout, PageResult, redirect},
     list::{List, ListQuery, Row},
     names::{deployment_path, file_path, model_link},
-    prediction_results, upload,
+    prediction_results,
+    predictions::{interval_field, parse_interval},
+    upload,
 };
 
 const FORMATS: [&str; 6] = ["csv", "tsv", "json", "ndjson", "parquet", "feather"];
@@ -150,6 +152,7 @@ pub(super) fn form(deployment: &str, datasets: &[DatasetView]) -> Markup {
                     label { "Or stored files, one per line" textarea name="files" rows="1" placeholder="new.csv, or photos/" {} }
                     label { "Columns to copy" input type="text" name="keep" placeholder="id, date"; }
                     label { "Queries that may fail" input type="text" name="max_failed" placeholder="1%"; }
+                    (interval_field())
                     label { "Output format" select name="format" { @for format in FORMATS { option { (format) } } } }
                 }
                 p.inline { button { "Submit" } a href="files" { "Upload files" } }
@@ -166,6 +169,7 @@ pub(super) struct TaskForm {
     keep: String,
     format: String,
     max_failed: String,
+    interval: String,
 }
 
 pub(super) async fn submit(
@@ -178,12 +182,14 @@ pub(super) async fn submit(
     let max_failed = unless_empty(&form.max_failed).map(|text| text.parse::<MaxFailed>()).transpose();
     let max_failed =
         max_failed.map_err(|why| layout.error_page()(Problem::of(ErrorCode::BadTask, why).into()))?;
+    let interval = parse_interval(&form.interval).map_err(|problem| layout.error_page()(problem.into()))?;
     let new = literal!(NewTask {
         dataset: unless_empty(&form.dataset),
         files: form.files.lines().filter_map(unless_empty).collect(),
         keep: form.keep.split(',').filter_map(unless_empty).collect(),
         format: unless_empty(&form.format),
         max_failed,
+        interval,
         ..NewTask::default()
     });
     let task = client.submit_task(&deployment, &new).await.map_err(layout.error_page())?;

@@ -23,6 +23,9 @@ impl From<TableError> for Problem {
 
 impl From<PredictError> for Problem {
     fn from(error: PredictError) -> Self {
+        if let PredictError::NoIntervals { .. } = error {
+            return Self::of(ErrorCode::NoIntervals, error.to_string());
+        }
         if let PredictError::Explain { .. } = error {
             return Self::of(ErrorCode::NotExplainable, error.to_string());
         }

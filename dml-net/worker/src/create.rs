@@ -39,7 +39,7 @@ impl WorkerState {
                     requirements.set_estimate("select", estimator.select(spec));
                 }
                 let last = spec.splits().len() - 1;
-                for index in (0..spec.models.len()).filter(|_| recipe.has_final_stage()) {
+                for index in (0..spec.models.len()).filter(|_| spec.has_final_stage()) {
                     requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
                 }
             }

@@ -4,7 +4,7 @@ use dml_core::{Effort, ModelSpec, TrainingSpec};
 
 use super::{BASE_BYTES, FOLD_BYTES, MemoryEstimator};
 use crate::{
-    engine::{ensemble_selection::MAX_BYTES, select::MAX_SCORES},
+    engine::{calibrate::sample_bytes, ensemble_selection::MAX_BYTES, select::MAX_SCORES},
     memory::GROWTH,
 };
 
@@ -24,8 +24,23 @@ impl MemoryEstimator<'_> {
         let classes = self.table(training).shape.classes.max(1) as f64;
         let rows = f64::min(self.dataset.rows as f64, MAX_SCORES as f64 / classes);
         let predictions = (1.0 + GROWTH) * 8.0 * rows * (classes + 3.0);
-        let predicting = candidates.iter().map(|model| self.evaluate(training, model)).max().unwrap_or(0);
+        let predicting = candidates
+            .iter()
+            .map(|model| self.evaluate(training, model).max(self.calibrate(training, model)))
+            .max()
+            .unwrap_or(0);
         predicting.saturating_add((reports + (candidates.len() + 1) as f64 * predictions) as u64)
+    }
+
+    /// Returns the estimate for calibrating a model's prediction intervals, or 0 if it gets none.
+    pub(super) fn calibrate(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
+        if !training.has_intervals() {
+            return 0;
+        }
+        // The final model and the last state of its fit stay in memory while the validation models predict.
+        let fit = self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan);
+        let sample = sample_bytes(self.dataset.rows, training.problem.features.len());
+        self.evaluate(training, model).saturating_add((fit.model + fit.loaded) as u64).saturating_add(sample)
     }
 
     /// Returns the estimate for the job that produces the final model with this index.
@@ -43,6 +58,8 @@ impl MemoryEstimator<'_> {
             return (BASE_BYTES + MEMBER_COPIES * members) as u64;
         }
         let model = &training.models[index];
-        self.fit(training, model).max((BASE_BYTES + MEMBER_COPIES * bytes(model)) as u64)
+        self.fit(training, model)
+            .max(self.calibrate(training, model))
+            .max((BASE_BYTES + MEMBER_COPIES * bytes(model)) as u64)
     }
 }

@@ -8,6 +8,8 @@ use dml_core::{
 
 use super::*;
 
+mod calibration;
+
 /// A finished training.
 struct Finished {
     fixture: Fixture,

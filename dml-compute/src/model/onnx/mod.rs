@@ -142,7 +142,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                     let weighted = graph.node("Mul", &[scores, weight], &[]);
                     sum = graph.node("Add", &[sum, weighted], &[]);
                 }
-                Ok(sum)
+                Ok(ensemble.temperature.map_or(sum, |temperature| temperature.onnx(graph, sum)))
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use dml_compute::plan::internal::object_or_array;
-use dml_core::{Digest, training::State};
+use dml_core::{Digest, IntervalCoverage, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value as Json;
@@ -39,6 +39,9 @@ pub struct PredictionRequest {
     /// request.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub max_failed: Option<MaxFailed>,
+    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub interval: Option<IntervalCoverage>,
 }
 
 impl PredictionRequest {
@@ -50,6 +53,7 @@ impl PredictionRequest {
             name: None,
             requires: NewRequirements::default(),
             max_failed: None,
+            interval: None,
         }
     }
 }
@@ -70,10 +74,11 @@ impl<'de> Deserialize<'de> for PredictionRequest {
             dataset: String,
             name: Option<String>,
             max_failed: Option<MaxFailed>,
+            interval: Option<IntervalCoverage>,
         }
         object_or_array::<NewPrediction, _, _, _>(deserializer, "NewPrediction", |fields| {
-            let Fields { requires, model, dataset, name, max_failed } = fields;
-            Self { model, dataset, name, requires: requires.unwrap_or_default(), max_failed }
+            let Fields { requires, model, dataset, name, max_failed, interval } = fields;
+            Self { model, dataset, name, requires: requires.unwrap_or_default(), max_failed, interval }
         })
     }
 }
@@ -95,7 +100,7 @@ pub struct NewPrediction {
 /// A batch prediction.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PredictionView {
-    /// The ID, which is derived from the model and the dataset.
+    /// The ID, which is derived from the model, the dataset and the coverage of any intervals.
     pub id: Digest,
     /// The most recently assigned name.
     pub name: Option<String>,
@@ -180,6 +185,8 @@ pub struct PredictOptions {
     pub positive: Option<String>,
     /// The share of rows that may fail. With it, the response has the column `error`.
     pub max_failed: Option<MaxFailed>,
+    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    pub interval: Option<IntervalCoverage>,
 }
 
 impl PredictOptions {
@@ -187,11 +194,13 @@ impl PredictOptions {
     pub fn query(&self, read: &ReadOptions) -> String {
         let max_failed = self.max_failed.map(|share| share.to_string());
         let threshold = self.threshold.map(|threshold| threshold.to_string());
+        let interval = self.interval.map(|coverage| coverage.to_string());
         let values = [
             ("explain", self.explain.then_some("true")),
             ("threshold", threshold.as_deref()),
             ("positive", self.positive.as_deref()),
             ("max_failed", max_failed.as_deref()),
+            ("interval", interval.as_deref()),
         ];
         query(values.into_iter().filter_map(|(name, value)| Some((name, value?))).chain(read.pairs()))
     }
@@ -227,5 +236,6 @@ impl<T> Deref for OnlinePredictions<T> {
 pub struct PredictedRows {
     /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
     /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value` and `contribution_COLUMN`.
+    /// With `interval`, also `prediction_lower` and `prediction_upper`.
     pub predictions: Vec<serde_json::Map<String, Json>>,
 }

@@ -99,10 +99,17 @@ pub(crate) async fn prepare(
     let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
     let version = cx.worker.serving.routes().version(deployment, file);
     let model = version.slot.load().await?;
+    if let Some(coverage) = new.interval {
+        let imported =
+            || Problem::of(ErrorCode::NoIntervals, "an imported model has no prediction intervals");
+        model.signature().trained.ok_or_else(imported)?.check_interval(coverage)?;
+        cx.worker.link.require(Feature::Recipe3).await?;
+    }
 
     let destination = cx.worker.link.begin_upload().await?;
     let mut input = TaskInput::new(None, new.keep, extension, Vec::new());
     input.max_failed = new.max_failed;
+    input.interval = new.interval;
     let mut tables = TaskTables::new(cx, &destination, &model, options);
     let parts = if model.signature().takes_images {
         if new.files.is_empty() || !input.keep.is_empty() || !new.read.is_empty() {
@@ -289,7 +296,7 @@ async fn check_columns(
         table.columns.iter().map(|column| (&column.name, new_empty_array(&table::data_type(column.r#type))));
     let empty = RecordBatch::try_from_iter(columns).map_err(internal_error)?;
     let rows = TaskRows::decode(model, input, &empty)?.valid;
-    model.predict_batch(Queries::Rows(rows), None).await.map(drop)
+    model.predict_batch(Queries::Rows(rows), input.interval, None).await.map(drop)
 }
 
 /// Returns the cost of a query and the number of values in its prediction, from ever larger batches of `rows`.
@@ -299,7 +306,8 @@ async fn probe(model: &Arc<InferencePipeline>, rows: &RecordBatch) -> (Duration,
         let mut size = 0;
         while let larger = model.queries_within(PROBE_TIME).min(rows.num_rows())
             && larger > 2 * size
-            && let Ok((predicted, _)) = model.predict_batch(Queries::Rows(rows.slice(0, larger)), None).await
+            && let Ok((predicted, _)) =
+                model.predict_batch(Queries::Rows(rows.slice(0, larger)), None, None).await
         {
             size = larger;
             width = predicted.num_columns().max(1) as u64;

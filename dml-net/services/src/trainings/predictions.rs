@@ -65,6 +65,9 @@ impl Predictions<'_> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
         let predictor = model_loader::load(&cx, resolved.digest).await?;
+        if let Some(coverage) = request.interval {
+            predictor.model().check_interval(coverage)?;
+        }
         let reader = ModelReader::new(&cx, &[&predictor], request.max_failed).await?;
         let input = ModelInput::stored(&cx, &request.dataset, &reader).await?;
         let dataset_id = input.id;
@@ -74,9 +77,8 @@ impl Predictions<'_> {
             Some(name) => check_name(name)?,
             None => default_name(&cx, dataset_id, &predictor.model().target).await?,
         };
-        let work = Work::Predict { model: resolved.digest, dataset: dataset_id };
         let plan = cx.worker.engine.plan_prediction(&input.dataset, predictor.model());
-        let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
+        let job = Job::new(JobSpec::prediction(resolved.digest, dataset_id, request.interval, plan));
         cx.idempotency.register(key, &("prediction", job.spec.id(), &name))?;
         let mut body = Body::Job(job);
         let mut requirements = admission::admit(&cx, &mut body, &request.requires).await?;
@@ -84,6 +86,10 @@ impl Predictions<'_> {
         if input.has_failed_rows() || !predictor.model().formats().is_empty() {
             cx.worker.link.require(Feature::InputFormats).await?;
             requirements.declared.level = Some(Feature::InputFormats.level());
+        }
+        if predictor.model().params.is_v3() {
+            cx.worker.link.require(Feature::Recipe3).await?;
+            requirements.declared.level = Some(Feature::Recipe3.level());
         }
         let dataset = dataset_record::fetch(&cx, dataset_id).await?.view;
         let inputs = literal!(PredictionInputs {

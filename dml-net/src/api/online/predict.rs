@@ -9,7 +9,7 @@ use dml_compute::{
     model::{CategoryReport, OutputOptions},
     table::OutputFormat,
 };
-use dml_core::ErrorCode;
+use dml_core::{ErrorCode, IntervalCoverage};
 use dml_net_protocol::problem::Problem;
 use dml_net_services::inference::{PredictOptions, Target};
 use dml_net_worker::serving::{Predictions, Queries};
@@ -60,7 +60,7 @@ pub(crate) async fn with_deployment(
             return predict_images(target, &query, request).await;
         }
         query.deny_unknown(match signature.trained {
-            Some(_) => &["escape", "explain", "threshold", "positive", "max_failed"],
+            Some(_) => &["escape", "explain", "threshold", "positive", "interval", "max_failed"],
             None => &["escape", "max_failed"],
         })?;
         predict_table(target, &query, request).await
@@ -98,7 +98,7 @@ pub(super) async fn predict_rows(
     target.predict(offload, PredictOptions { output, checks_categories: true }, decode, encode).await
 }
 
-/// Parses `explain`, `threshold` and `positive`, and checks them against the model.
+/// Parses `explain`, `interval`, `threshold` and `positive`, and checks them against the model.
 fn output_options(query: &TableQuery, model: &Model) -> Result<OutputOptions, Problem> {
     let bad_query = |detail: &str| Problem::of(ErrorCode::BadQuery, detail);
     let mut options = OutputOptions::default();
@@ -107,6 +107,13 @@ fn output_options(query: &TableQuery, model: &Model) -> Result<OutputOptions, Pr
         Some("true") => true,
         Some(_) => return Err(bad_query("the parameter 'explain' must be true or false")),
     };
+    if let Some(text) = query.get("interval")? {
+        let coverage = text
+            .parse::<IntervalCoverage>()
+            .map_err(|why| bad_query(&format!("the parameter 'interval' is invalid: {why}")))?;
+        model.check_interval(coverage)?;
+        options.interval = Some(coverage);
+    }
     let positive = query.get("positive")?;
     match query.get("threshold")? {
         Some(text) => {

@@ -95,7 +95,7 @@ impl Operation<'_> {
         )
     }
 
-    /// Describes the parameters of an online prediction that request explanations or set a threshold.
+    /// Describes the parameters of an online prediction that request explanations or intervals, or set a threshold.
     pub(crate) fn output_options(self) -> Self {
         self.query(
             "explain",
@@ -112,6 +112,11 @@ impl Operation<'_> {
             "positive",
             text(),
             "The class that `threshold` applies to; the model's positive class by default.",
+        )
+        .query(
+            "interval",
+            json!({ "type": "number", "minimum": 0.01, "maximum": 0.999 }),
+            "Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage.",
         )
     }
 

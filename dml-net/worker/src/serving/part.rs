@@ -13,7 +13,7 @@ use dml_compute::{
     table::{self, RowErrors},
 };
 use dml_core::{
-    ColumnType, Digest, ErrorCode,
+    ColumnType, Digest, ErrorCode, IntervalCoverage,
     ledger::{PartResult, Query, Selector, TaskChange},
 };
 use dml_net_client::link::LinkError;
@@ -47,7 +47,8 @@ const FETCH_CONCURRENCY: usize = 8;
 
 /// The queries of a part.
 enum PartQueries {
-    Rows(RecordBatch),
+    /// The rows, and the coverage of their prediction intervals.
+    Rows(RecordBatch, Option<IntervalCoverage>),
     /// The content of each file, or the reason why it has none.
     Images(Vec<Result<Bytes, Problem>>),
 }
@@ -147,11 +148,12 @@ async fn fetch(
                 kept.push(stored.clone());
             }
             let model = model.clone();
+            let interval = input.interval;
             let input = input.clone();
             let rows =
                 blocking(move || TaskRows::decode(&model, &input, &stored).map_err(StepError::fatal)).await?;
             Ok(PartInput {
-                queries: PartQueries::Rows(rows.valid),
+                queries: PartQueries::Rows(rows.valid, interval),
                 unreadable: rows.errors,
                 kept,
                 notes: PartNotes::new(rows.notes),
@@ -293,11 +295,11 @@ async fn call(
     queries: &PartQueries,
     range: Range<usize>,
 ) -> Result<(RecordBatch, CategoryReport), Problem> {
-    let batch = match queries {
-        PartQueries::Rows(rows) => Queries::Rows(rows.slice(range.start, range.len())),
+    let (batch, interval) = match queries {
+        PartQueries::Rows(rows, interval) => (Queries::Rows(rows.slice(range.start, range.len())), *interval),
         PartQueries::Images(files) => {
-            Queries::Images(files[range].iter().cloned().collect::<Result<_, _>>()?)
+            (Queries::Images(files[range].iter().cloned().collect::<Result<_, _>>()?), None)
         }
     };
-    model.predict_batch(batch, Some(version.meter.clone())).await
+    model.predict_batch(batch, interval, Some(version.meter.clone())).await
 }

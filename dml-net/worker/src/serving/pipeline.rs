@@ -14,6 +14,7 @@ use dml_compute::{
     model::{CategoryReport, OutputOptions, drift::Baseline},
     table::InputSignature,
 };
+use dml_core::IntervalCoverage;
 use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
 use futures_util::FutureExt;
@@ -183,20 +184,28 @@ impl InferencePipeline {
     pub async fn predict_batch(
         self: &Arc<Self>,
         queries: Queries,
+        interval: Option<IntervalCoverage>,
         meter: Option<Arc<Meter>>,
     ) -> Result<(RecordBatch, CategoryReport), Problem> {
-        fn call<'a>(meter: Option<&'a Meter>, report: &'a mut CategoryReport) -> Invocation<'a> {
+        fn call<'a>(
+            output: OutputOptions,
+            meter: Option<&'a Meter>,
+            report: &'a mut CategoryReport,
+        ) -> Invocation<'a> {
             let meter = meter.map(|meter| (meter, Mode::Task));
-            Invocation { meter, categories: Some(report), ..Invocation::default() }
+            Invocation { output, meter, categories: Some(report) }
         }
+        let mut output = OutputOptions::default();
+        output.interval = interval;
         let mut report = CategoryReport::default();
         if !self.is_blocking() {
-            let predictions = self.predict(queries, call(meter.as_deref(), &mut report)).await?;
+            let predictions = self.predict(queries, call(output, meter.as_deref(), &mut report)).await?;
             return Ok((predictions.into_table()?, report));
         }
         let pipeline = self.clone();
         let predict = move || {
-            let predictions = pipeline.predict_blocking(queries, call(meter.as_deref(), &mut report))?;
+            let predictions =
+                pipeline.predict_blocking(queries, call(output, meter.as_deref(), &mut report))?;
             Ok((predictions.into_table()?, report))
         };
         tokio::task::spawn_blocking(predict).await.map_err(|error| Problem::internal(error.to_string()))?

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use dml_core::{Chunk, Digest, ledger::Key};
+use dml_core::{Chunk, Digest, IntervalCoverage, ledger::Key};
 use dml_net_protocol::view::MaxFailed;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,9 @@ pub struct TaskInput {
     /// The share of queries that may fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<MaxFailed>,
+    /// The coverage of the prediction intervals.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub interval: Option<IntervalCoverage>,
     /// Set if a worker must understand the column that marks the rows which could not be read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_row_errors: bool,
@@ -83,6 +86,7 @@ impl TaskInput {
             parts,
             missing: Vec::new(),
             max_failed: None,
+            interval: None,
             has_row_errors: false,
             kept_chunks: Vec::new(),
         }
@@ -100,7 +104,11 @@ impl TaskInput {
     }
 
     pub fn encode(mut self) -> Vec<u8> {
-        if self.max_failed.is_some() || self.has_row_errors || !self.kept_chunks.is_empty() {
+        if self.max_failed.is_some()
+            || self.interval.is_some()
+            || self.has_row_errors
+            || !self.kept_chunks.is_empty()
+        {
             self.format = FORMAT;
         }
         serde_json::to_vec(&self).expect("a task's input has string keys")

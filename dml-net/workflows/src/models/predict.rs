@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 
 use async_trait::async_trait;
 use dml_compute::table::{ERROR_COLUMN, OutputFormat};
-use dml_core::{RecordKind, training::State};
+use dml_core::{IntervalCoverage, RecordKind, training::State};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     format::{count, counted},
@@ -54,6 +54,8 @@ pub(crate) struct PredictArguments {
     /// The share of rows that may fail, from 0 to 1. The step fails if more do, or all of them. Defaults to 0 with
     /// `model`, and to 1 with `deployment`.
     max_failed: Option<MaxFailed>,
+    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    interval: Option<IntervalCoverage>,
     /// The name of the resulting dataset. Defaults to `WORKFLOW.STEP`.
     name: Option<String>,
     /// The resources that each work unit needs, if a `model` predicts.
@@ -109,6 +111,7 @@ impl Step for Predict {
             keep: arguments.keep,
             read: arguments.read,
             max_failed: arguments.max_failed,
+            interval: arguments.interval,
             upload,
         };
         let outputs = match (arguments.model, arguments.deployment) {
@@ -149,6 +152,7 @@ struct Batch<'a> {
     keep: Vec<String>,
     read: BTreeMap<String, Value>,
     max_failed: Option<MaxFailed>,
+    interval: Option<IntervalCoverage>,
     upload: UploadOptions,
 }
 
@@ -162,6 +166,11 @@ impl Batch<'_> {
                 let (id, failed) = self.run_prediction(&model, requires).await?;
                 self.context.add_notes(&client.prediction_notes(&id).await?);
                 (model, client.download_results(&id, arrow, &options).await?, failed)
+            }
+            ResolvedModel::Ensemble(_) if self.interval.is_some() => {
+                return Err(StepError::permanent(
+                    "an ensemble training has no prediction intervals: name one of its models, or train with effort best",
+                ));
             }
             ResolvedModel::Ensemble(training) => {
                 let inputs = client
@@ -223,6 +232,7 @@ impl Batch<'_> {
         let client = self.context.client();
         let mut request = PredictionRequest::new(model, self.table_for(model).await?);
         request.max_failed = self.max_failed;
+        request.interval = self.interval;
         request.name.clone_from(&self.upload.name);
         request.requires = requires;
         let mut prediction = client.create_prediction(&request).await?;
@@ -247,6 +257,7 @@ impl Batch<'_> {
             keep: self.keep.clone(),
             read: self.read.clone(),
             max_failed: self.max_failed,
+            interval: self.interval,
             format: Some("feather".into()),
             ..NewTask::dataset(&self.dataset)
         });

@@ -1,0 +1,212 @@
+//! Calibrates final models on the predictions of their validation models.
+
+use dml_core::{
+    ColumnType, Dataset, JobKind, JobSpec, Recipe, Split, Task, Work, job::LearningProblem, recipe::Stage,
+};
+
+use super::{
+    Engine, Inputs, RoundOutcome, evaluate::Evaluator, finish::load_models, kind_of, out_of_fold::OutOfFold,
+};
+use crate::{
+    calibration::{Intervals, SpreadInput, Temperature, TemperatureLosses, ValidationRow},
+    error::WorkError,
+    learner::Scores,
+    model::Model,
+    registry::Registry,
+};
+
+/// Approximate number of sampled validation rows. The standard error of a coverage of 0.9 is then 0.004.
+const SAMPLE_ROWS: u64 = 5000;
+/// A model that predicts slowly gets the rows that take this many multiplications, but at least `MIN_SAMPLE_ROWS`.
+const SAMPLE_COST: u64 = 1 << 32;
+const MIN_SAMPLE_ROWS: u64 = 500;
+/// Maximum number of chunks to read. They are evenly spaced, because the table may be sorted.
+const MAX_CHUNKS: usize = 64;
+/// Maximum number of features on which the width of an interval depends.
+const MAX_FEATURES: usize = 64;
+const SAMPLE_SEED: u64 = u64::from_be_bytes(*b"interval");
+
+impl Engine {
+    /// Applies [`Self::calibrate`] to the last outcome of a job.
+    pub(super) fn calibrate_outcome(
+        &self,
+        job: &JobSpec,
+        mut outcome: RoundOutcome,
+        inputs: &dyn Inputs,
+    ) -> Result<RoundOutcome, WorkError> {
+        if outcome.finished {
+            outcome.state = self.calibrate(job, outcome.state, inputs)?;
+        }
+        Ok(outcome)
+    }
+
+    /// Adds prediction intervals to a job's result if it is a final regression model of recipe 3.
+    pub(super) fn calibrate(
+        &self,
+        job: &JobSpec,
+        result: Vec<u8>,
+        inputs: &dyn Inputs,
+    ) -> Result<Vec<u8>, WorkError> {
+        let Work::Fit { problem, split, params, .. } = &job.work else { return Ok(result) };
+        if problem.task != Task::Regression || !params.is_v3() {
+            return Ok(result);
+        }
+        let kind = kind_of(job)?;
+        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let (models, splits) = if let JobKind::Stage { stage: Stage::Finish { candidate, .. }, .. } = &kind {
+            (load_models(&candidate.models, inputs)?, candidate.splits.clone())
+        } else if kind == JobKind::Fit && matches!(split, Split::Holdout { .. }) && !recipe.has_final_stage()
+        {
+            (vec![Model::from_bytes(&result)?], vec![*split])
+        } else {
+            return Ok(result);
+        };
+        let dataset = inputs.dataset(problem.dataset)?;
+        let mut sample = ValidationSample::new(&self.registry, &dataset, problem, &splits, inputs);
+        sample.add(models, 1.0)?;
+        let mut model = Model::from_bytes(&result)?;
+        drop(result);
+        model.pipeline.sections.intervals = sample.intervals(&recipe);
+        Ok(model.to_bytes())
+    }
+}
+
+/// A sample of the validation rows of a regression, with the weighted predictions of some candidates.
+pub(super) struct ValidationSample<'a> {
+    registry: &'a Registry,
+    dataset: &'a Dataset,
+    problem: &'a LearningProblem,
+    splits: &'a [Split],
+    inputs: &'a dyn Inputs,
+    /// The probability of sampling a row, which the first candidate decides.
+    fraction: Option<f64>,
+    rows: Vec<ValidationRow>,
+    features: Vec<SpreadInput>,
+}
+
+impl<'a> ValidationSample<'a> {
+    pub(super) fn new(
+        registry: &'a Registry,
+        dataset: &'a Dataset,
+        problem: &'a LearningProblem,
+        splits: &'a [Split],
+        inputs: &'a dyn Inputs,
+    ) -> Self {
+        Self {
+            registry,
+            dataset,
+            problem,
+            splits,
+            inputs,
+            fraction: None,
+            rows: Vec::new(),
+            features: Vec::new(),
+        }
+    }
+
+    /// Adds `weight` times the predictions of a candidate, which has one model per split.
+    pub(super) fn add(&mut self, models: Vec<Model>, weight: f64) -> Result<(), WorkError> {
+        let Some(last) = models.last() else { return Ok(()) };
+        let count = self.dataset.chunks.len();
+        let read = count.min(MAX_CHUNKS);
+        // Count from the end, where a table that is sorted by time has its test rows.
+        let chunks = Vec::from_iter((1..=read).map(|at| at * count / read - 1));
+        let fraction = self.fraction.unwrap_or_else(|| self.sampling_fraction(last, &chunks));
+        let is_first = self.fraction.replace(fraction).is_none();
+        if is_first {
+            self.features = spread_inputs(last, self.registry)?;
+        }
+        let models = models.into_iter().zip(self.splits.iter().copied()).collect();
+        let evaluator =
+            Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs);
+        let mut predictions: Vec<f64> = Vec::new();
+        for model in &evaluator.models {
+            evaluator.scan(model, chunks.iter().copied(), |scorer| {
+                let chunk = scorer.chunk;
+                let sampled = scorer.sample(0..chunk.truth.len(), true, SAMPLE_SEED, fraction);
+                let (_, columns) = scorer.features();
+                for &row in sampled.iter().filter(|_| is_first) {
+                    self.features.iter_mut().for_each(|feature| feature.push(columns, row));
+                    self.rows.push(ValidationRow {
+                        prediction: 0.0,
+                        truth: chunk.truth[row],
+                        weight: chunk.splitter.weight(row),
+                        split_key: chunk.splitter.split_key(row),
+                    });
+                }
+                scorer.score(
+                    &sampled,
+                    |_, _| (),
+                    |_, scores, _| {
+                        if let Scores::Values(values) = scores {
+                            predictions.extend(values);
+                        }
+                    },
+                )
+            })?;
+        }
+        if predictions.len() != self.rows.len() {
+            let why = "its candidates have predicted different rows".into();
+            return Err(WorkError::Corrupt { what: "a selection", why });
+        }
+        self.rows.iter_mut().zip(predictions).for_each(|(row, value)| row.prediction += weight * value);
+        Ok(())
+    }
+
+    fn sampling_fraction(&self, model: &Model, chunks: &[usize]) -> f64 {
+        let wanted =
+            (SAMPLE_COST / model.prediction_cost(self.registry).max(1)).clamp(MIN_SAMPLE_ROWS, SAMPLE_ROWS);
+        let rows: u64 = chunks.iter().map(|chunk| self.dataset.chunks[*chunk].rows).sum();
+        let unlabeled = self.dataset.column(&self.problem.target).map_or(0, |column| column.nulls);
+        let labeled_share = 1.0 - unlabeled as f64 / self.dataset.rows as f64;
+        let test_share = if let [Split::Holdout { fraction, .. }] = self.splits { *fraction } else { 1.0 };
+        wanted as f64 / (rows as f64 * labeled_share * test_share)
+    }
+
+    pub(super) fn intervals(&self, recipe: &Recipe) -> Option<Intervals> {
+        // The bias of one period need not have the same sign in the next.
+        let is_symmetric = recipe.time.is_some();
+        Intervals::fit(&self.rows, &self.features, is_symmetric)
+    }
+}
+
+/// Returns the bytes of a [`ValidationSample`] and of fitting intervals to it.
+pub(super) fn sample_bytes(rows: u64, features: usize) -> u64 {
+    rows.min(SAMPLE_ROWS) * (256 + 20 * features.min(MAX_FEATURES) as u64)
+}
+
+/// Returns empty inputs for the features that a model uses, or for the most important if there are too many.
+fn spread_inputs(model: &Model, registry: &Registry) -> Result<Vec<SpreadInput>, WorkError> {
+    let mut used =
+        Vec::from_iter((0..model.features.len()).filter(|at| model.pipeline.feature_width(*at) > 0));
+    if used.len() > MAX_FEATURES {
+        let importance = model.predictor(registry)?.importance().unwrap_or_default();
+        let share = |feature: usize| importance.get(&model.features[feature].0).copied().unwrap_or(0.0);
+        used.sort_by(|a, b| share(*b).total_cmp(&share(*a)));
+        used.truncate(MAX_FEATURES);
+    }
+    let input = |feature: usize| {
+        let is_categorical = matches!(model.features[feature].1, ColumnType::Text | ColumnType::Boolean);
+        let categories = is_categorical.then(|| model.pipeline.categories(feature).to_vec());
+        SpreadInput { feature, categories, values: Vec::new() }
+    };
+    Ok(used.into_iter().map(input).collect())
+}
+
+impl OutOfFold {
+    /// Returns the temperature that is best on all rows, and applies to each part the one that is best on the others.
+    pub(super) fn calibrate_probabilities(&mut self) -> Option<Temperature> {
+        let losses = self
+            .parts
+            .iter()
+            .map(|part| TemperatureLosses::new(&part.scores, &part.truth, part.weights.as_deref()));
+        let losses = Vec::from_iter(losses);
+        let best = Temperature::fit(&losses)?;
+        for (index, part) in self.parts.iter_mut().enumerate() {
+            if let Some(temperature) = Temperature::fit(losses[..index].iter().chain(&losses[index + 1..])) {
+                temperature.apply(&mut part.scores);
+            }
+        }
+        Some(best)
+    }
+}
