@@ -132,8 +132,13 @@ fn fits(engine: &Engine, inputs: &mut MemoryInputs, prepare: &JobSpec, profile: 
     let dataset =
         dml_compute::Inputs::dataset(inputs, problem.dataset).expect("the dataset is in the inputs");
     let fit = |kind: &str| {
-        let params =
-            engine.registry().check(kind, problem.task, &Params::default()).expect("the defaults are valid");
+        let mut given = Params::default();
+        if kind == "neural_network" {
+            // Its first work unit is the whole fit, so keep that small.
+            let two = |name: &str| (name.to_string(), dml_core::Value::Int(2));
+            given.0.extend(["max_iter", "hidden_units"].map(two));
+        }
+        let params = engine.registry().check(kind, problem.task, &given).expect("the values are valid");
         let plan =
             engine.plan_fit(kind, &params, &shape(&dataset, problem)).expect("the algorithm is registered");
         let problem = problem.clone();

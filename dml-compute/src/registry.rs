@@ -163,7 +163,7 @@ impl Default for Registry {
     /// Creates a registry of the built-in algorithms.
     fn default() -> Self {
         let mut registry = Self::empty();
-        let built_in: [Box<dyn AnyLearner>; 21] = [
+        let built_in: [Box<dyn AnyLearner>; 22] = [
             Box::new(ErasedLearner(learners::linear::Linear)),
             Box::new(ErasedLearner(learners::ridge::Ridge)),
             Box::new(ErasedLearner(learners::lasso::Lasso)),
@@ -181,6 +181,7 @@ impl Default for Registry {
             Box::new(ErasedLearner(learners::logistic::LOGISTIC)),
             Box::new(ErasedLearner(learners::gaussian_nb::GaussianNb)),
             Box::new(ErasedLearner(learners::linfa_linear::LinfaLinear)),
+            Box::new(ErasedLearner(learners::neural_network::NeuralNetwork)),
             Box::new(ErasedLearner(learners::decision_tree::DecisionTree)),
             Box::new(ErasedLearner(learners::random_forest::RANDOM_FOREST)),
             Box::new(ErasedLearner(learners::extra_trees::EXTRA_TREES)),
@@ -452,7 +453,7 @@ mod tests {
         let mut registry = Registry::default();
         let kinds = registry.algorithms();
         assert!(kinds.is_sorted_by_key(|kind| (!kind.default, kind.name)));
-        assert_eq!(kinds.len(), 21);
+        assert_eq!(kinds.len(), 22);
         assert_eq!(registry.add(learners::linear::Linear), Err(AlgorithmError::Taken("linear")));
         for task in [Task::Regression, Task::Classification] {
             assert!(registry.defaults(task).len() >= 4);

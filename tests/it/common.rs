@@ -122,8 +122,12 @@ pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task
     let algorithms = Registry::default().algorithms().into_iter();
     let algorithms =
         algorithms.filter(|algorithm| algorithm.deterministic && algorithm.tasks.contains(&task));
+    let params = |kind: &str| match kind {
+        "neural_network" => Params([("max_iter".into(), dml::core::Value::Int(2))].into()),
+        _ => Params::default(),
+    };
     let models = algorithms
-        .map(|algorithm| NewModel { kind: algorithm.name.into(), params: Params::default() })
+        .map(|algorithm| NewModel { kind: algorithm.name.into(), params: params(algorithm.name) })
         .collect();
     NewTraining { models, ..training(dataset, target) }
 }

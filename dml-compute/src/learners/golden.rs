@@ -79,10 +79,11 @@ fn run_in_order(
     panic!("{} has not finished", learner.kind().name)
 }
 
-/// Returns the default hyperparameters, except where they would set every weight to zero.
+/// Returns the default hyperparameters, except where they would set every weight to zero or be slow.
 fn params(kind: &str) -> Params {
     match kind {
         "lasso" | "elastic_net" => testing::params(&[("alpha", Value::Float(0.05))]),
+        "neural_network" => testing::params(&[("max_iter", Value::Int(3))]),
         _ => Params::default(),
     }
 }

@@ -26,6 +26,7 @@ pub mod logistic;
 pub mod multinomial_nb;
 #[doc(hidden)]
 pub mod neighbors;
+pub(crate) mod neural_network;
 #[doc(hidden)]
 pub mod panel;
 pub mod random_forest;

@@ -173,6 +173,7 @@ mod tests {
             (json!({"metric": "mape"}), "always positive"),
             (json!({"metric": "rmsle"}), "never negative"),
             (json!({"metric": "rmsle", "recipe": 2}), "recipe 3"),
+            (json!({"models": [{"kind": "neural_network"}], "recipe": 2}), "recipe 3"),
             (json!({"models": booster(json!({"linear_trend": true})), "recipe": 2}), "recipe 3"),
             (json!({"models": booster(json!({"linear_trend": true, "monotone.x": 1}))}), "linear_trend"),
         ] {

@@ -15,7 +15,7 @@ use crate::{
     engine::{
         ProblemError, check_problem, default_task, max_folds, shape, suggested_task, with_group_column,
     },
-    learners::{gradient_boosting, trees::regression_loss::ObjectiveKind},
+    learners::{gradient_boosting, neural_network::NETWORK, trees::regression_loss::ObjectiveKind},
     metrics,
 };
 
@@ -131,7 +131,7 @@ const THIRD_RECIPE_PARAMS: &[(&str, &str)] = &[
     ("lasso", "alpha_scale"),
 ];
 
-/// Rejects the objective in `params`, or one of the hyperparameters `names`, if it needs a later recipe.
+/// Rejects the algorithm, the objective in `params`, or one of the hyperparameters `names`, if it needs a later recipe.
 pub(super) fn check_recipe_supports<'a>(
     kind: &str,
     params: &Params,
@@ -140,6 +140,7 @@ pub(super) fn check_recipe_supports<'a>(
     let objective = ObjectiveKind::from_params(params);
     let option = match kind == BOOSTING && objective.is_relative() {
         true => Some(format!("objective={}", objective.name())),
+        false if kind == NETWORK => Some(kind.to_string()),
         false => names.find(|name| THIRD_RECIPE_PARAMS.contains(&(kind, name.as_str()))).cloned(),
     };
     let Some(option) = option.filter(|_| !params.is_v3()) else { return Ok(()) };
