@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     error::WorkError,
+    learners::neural_network::NETWORK,
     metrics::{self, SelectionLoss},
     registry::Registry,
 };
@@ -57,11 +58,15 @@ pub(super) fn contenders(candidates: &[Candidate], inputs: &dyn Inputs) -> Resul
 
 /// Returns `true` if an algorithm's trial is the same as its full fit.
 pub(super) fn is_trial_complete(kind: &str, race: Race) -> bool {
-    kind != BOOSTING && race.trial_share().is_none()
+    kind != BOOSTING && kind != NETWORK && race.trial_share().is_none()
 }
 
 /// Changes hyperparameters to those of a trial.
 pub(super) fn shorten(kind: &str, params: &mut Params) {
+    if kind == NETWORK {
+        let epochs = (params.int("max_iter") / tuning::TRIAL_EPOCH_DIVISOR).max(1);
+        params.0.insert("max_iter".into(), Value::Int(epochs));
+    }
     if kind != BOOSTING {
         return;
     }

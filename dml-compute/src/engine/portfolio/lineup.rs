@@ -9,6 +9,7 @@ use super::{
 use crate::{
     engine::{Engine, max_folds, problem::FEW_GROUPS, shape},
     learner::Shape,
+    learners::neural_network::{NETWORK, dense_parameters},
 };
 
 /// The hyperparameters that add columns to the table.
@@ -127,6 +128,13 @@ impl Lineup<'_> {
                 let leaves = self.leaves(&given);
                 given.0.insert("max_leaves".into(), Value::Int(leaves));
                 self.schedule(&given)
+            }
+            NETWORK => {
+                let per_row = dense_parameters(&given, self.shape.columns, self.shape.classes);
+                let work = tuning::NETWORK_WORK * self.level.fit_cells * self.budget;
+                let (min, max) = tuning::NETWORK_EPOCHS;
+                let epochs = (work / (per_row * self.shape.rows as f64)).clamp(min, max) as i64;
+                params([("max_iter", Value::Int(epochs)), ("n_iter_no_change", Value::Int(epochs / 2))])
             }
             "logistic" => {
                 let noise = (2.0 * self.shape.rows as f64 * libm::log(self.shape.columns as f64)).sqrt();

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use super::BOOSTING;
+use crate::learners::neural_network::NETWORK;
 
 // These constants shape a training's specification. Changing them needs no new recipe version.
 
@@ -66,6 +67,8 @@ pub(super) const PORTFOLIO: &[Entry] = {
             colsample_bytree=0.5 subsample=0.8 random_strength=2.0 \
             arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
         entry(BOOSTING, 0..ANY, Always, "max_leaves=63 min_samples_leaf=5 colsample_bytree=0.7 random_splits=true"),
+        entry(NETWORK, 1000..100_000, SpareBudget, "hidden_units=128 hidden_layers=3 frequency_scale=2.0 learning_rate=0.1"),
+        entry(NETWORK, 1000..100_000, SpareBudget, "hidden_units=64 hidden_layers=2 frequency_scale=0.3 dropout=0.2"),
         entry(BOOSTING, 0..1_000_000, Regression, "max_leaves=8 min_samples_leaf=20 subsample=0.8 linear_trend=true"),
         entry(BOOSTING, 1000..ANY, Multiclass, "max_leaves=16 min_samples_leaf=10 colsample_bytree=0.4 one_hot_max_size=16"),
         entry(BOOSTING, 1000..100_000, SpareBudget, "max_leaves=8 min_samples_leaf=20 colsample_bytree=0.3 subsample=0.7 \
@@ -150,6 +153,9 @@ pub(super) const STOPPING_STEP: f64 = 2.5;
 /// Early stopping holds out this many rows, within these bounds on their share.
 pub(super) const STOPPING_ROWS: f64 = 2000.0;
 pub(super) const STOPPING_SHARE: (f64, f64) = (0.05, 0.12);
+/// The multiplications in a network's forward passes for each of [`Level::fit_cells`], and the bounds on its epochs.
+pub(super) const NETWORK_WORK: f64 = 0.5;
+pub(super) const NETWORK_EPOCHS: (f64, f64) = (8.0, 128.0);
 
 // These constants are read while jobs run. Once released, changing one needs a new recipe version.
 
@@ -157,6 +163,8 @@ pub(super) const STOPPING_SHARE: (f64, f64) = (0.05, 0.12);
 pub(in crate::engine) const TRIAL_LEARNING_RATE: f64 = 0.15;
 pub(in crate::engine) const TRIAL_ITERATIONS: i64 = 200;
 pub(in crate::engine) const TRIAL_STOPPING: i64 = 15;
+/// The factor by which a network's trial has fewer epochs.
+pub(in crate::engine) const TRIAL_EPOCH_DIVISOR: i64 = 4;
 /// A trial that adds nothing to the ensemble is eliminated if its loss exceeds the best one's by this factor.
 pub(in crate::engine) const FINALIST_MARGIN: f64 = 1.03;
 /// The factor by which a refit exceeds the validated iterations at the same rate, because it has more rows.
