@@ -1,7 +1,7 @@
 """Compares the test loss and training time of DML's models with those of other libraries on real tables.
 
 Tables and results are kept in the scratch directory. DML is always rerun, and a peer only on tables for which
-it has no result. The report covers all stored results of the selected tables.
+it has no current result. The report covers all stored results of the selected tables.
 docs/internals/benchmarks.md has the method.
 """
 
@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 from quality_dml import SETTINGS, DmlError, run_dml
-from quality_peers import run_autogluon, run_booster
+from quality_peers import has_current_result, run_autogluon, run_booster
 from quality_report import CONTENDERS, PEERS, report
 from quality_results import Result
 from quality_tables import GROUPS, materialize
@@ -57,7 +57,7 @@ def main() -> int:
         (contender, table)
         for contender in options.run
         for table, directory in directories.items()
-        if contender not in PEERS or Result.load(directory, contender) is None
+        if contender not in PEERS or not has_current_result(contender, directory)
     ]
 
     failures = 0

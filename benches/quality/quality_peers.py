@@ -8,11 +8,26 @@ from pathlib import Path
 import pandas as pd
 from quality_results import Result, loss_on_test_rows, stopwatch
 from quality_tables import Table, read
+from sklearn.model_selection import train_test_split
 
-# CatBoost's default is 1,000. It raises its learning rate to match a smaller number.
-CATBOOST_ITERATIONS = 300
+# How each boosting library is configured. A stored result with another description is computed again.
+PROCEDURES = {
+    "lightgbm": "early stopping at a rate of 0.03, then a refit",
+    "catboost": "defaults",
+    "scikit-learn": "defaults",
+}
 # The most categories that scikit-learn's boosting accepts in a column.
 SKLEARN_CATEGORIES = 255
+
+
+def describe(library: str) -> str:
+    return f"{importlib.metadata.version(library)} ({PROCEDURES[library]})"
+
+
+def has_current_result(peer: str, directory: Path) -> bool:
+    """Returns whether the peer has a stored result, from today's version and procedure if it is a booster."""
+    stored = Result.load(directory, peer)
+    return stored is not None and (peer not in PROCEDURES or stored.description == describe(peer))
 
 
 def encode(table: Table, rows: pd.DataFrame, training_rows: int) -> pd.DataFrame:
@@ -46,16 +61,17 @@ def run_booster(library: str, table: Table, directory: Path) -> Result:
     is_regression = table.task == "regression"
 
     if library == "lightgbm":
-        from lightgbm import LGBMClassifier, LGBMRegressor
+        from lightgbm import LGBMClassifier, LGBMRegressor, early_stopping
 
-        model = (LGBMRegressor if is_regression else LGBMClassifier)(random_state=0, n_jobs=1, verbose=-1)
+        model = (LGBMRegressor if is_regression else LGBMClassifier)(
+            n_estimators=10_000, learning_rate=0.03, random_state=0, n_jobs=1, verbose=-1
+        )
     elif library == "catboost":
         from catboost import CatBoostClassifier, CatBoostRegressor
 
         for name in categorical:
             features[name] = features[name].cat.codes
         model = (CatBoostRegressor if is_regression else CatBoostClassifier)(
-            iterations=CATBOOST_ITERATIONS,
             cat_features=categorical,
             thread_count=1,
             allow_writing_files=False,
@@ -69,15 +85,24 @@ def run_booster(library: str, table: Table, directory: Path) -> Result:
         estimator = HistGradientBoostingRegressor if is_regression else HistGradientBoostingClassifier
         model = estimator(random_state=0, categorical_features=categorical or None)
 
+    x = features.head(len(train))
+    y = train[table.target].to_numpy()
     with stopwatch() as duration:
-        model.fit(features.head(len(train)), train[table.target].to_numpy())
+        if library == "lightgbm":
+            x_fit, x_held, y_fit, y_held = train_test_split(
+                x, y, test_size=0.2, random_state=0, stratify=None if is_regression else y
+            )
+            stopping = early_stopping(100, verbose=False)
+            model.fit(x_fit, y_fit, eval_set=[(x_held, y_held)], callbacks=[stopping])
+            model.set_params(n_estimators=model.best_iteration_)
+        model.fit(x, y)
     test_features = features.tail(len(test))
     if is_regression:
         predictions = pd.DataFrame(model.predict(test_features))
     else:
         predictions = pd.DataFrame(model.predict_proba(test_features), columns=model.classes_)
     loss = loss_on_test_rows(table, directory, predictions)
-    return Result(loss, duration.wall_seconds, duration.cpu_seconds, importlib.metadata.version(library))
+    return Result(loss, duration.wall_seconds, duration.cpu_seconds, describe(library))
 
 
 def run_autogluon(table: Table, directory: Path) -> Result:
