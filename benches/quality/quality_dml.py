@@ -14,6 +14,7 @@ from quality_tables import Table
 # The flags of `dml train` for each setting.
 SETTINGS = {
     "recipe1": ["--recipe", "1"],
+    "recipe2": ["--recipe", "2"],
     "fast": ["--effort", "fast"],
     "default": [],
     "best": ["--effort", "best"],
@@ -22,6 +23,14 @@ SETTINGS = {
 
 class DmlError(Exception):
     """A `dml` command failed."""
+
+
+def run_command(program: str, data: str | Path, *arguments: str | Path) -> str:
+    """Runs `dml` on a data directory, and returns its standard output."""
+    process = subprocess.run([program, "--data", data, *arguments], capture_output=True, text=True)
+    if process.returncode != 0:
+        raise DmlError(f"dml {arguments[0]} exited with {process.returncode}: {process.stderr[-500:]}")
+    return process.stdout
 
 
 def run_dml(program: str, setting: str, table: Table, directory: Path, each_model: bool) -> Result:
@@ -33,12 +42,7 @@ def run_dml(program: str, setting: str, table: Table, directory: Path, each_mode
     with tempfile.TemporaryDirectory(dir=directory) as data:
 
         def dml(*arguments: str | Path) -> str:
-            process = subprocess.run([program, "--data", data, *arguments], capture_output=True, text=True)
-            if process.returncode != 0:
-                raise DmlError(
-                    f"dml {arguments[0]} exited with {process.returncode}: {process.stderr[-500:]}"
-                )
-            return process.stdout
+            return run_command(program, data, *arguments)
 
         def test_loss(model: str) -> float:
             output = pd.read_csv(io.StringIO(dml("predict", model, directory / "test.csv")))
