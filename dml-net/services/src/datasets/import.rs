@@ -72,6 +72,7 @@ pub(crate) struct TableImport {
     pub(crate) require_rows: bool,
     /// The dataset of which this is a retyped copy.
     pub(crate) source: Option<RetypeSource>,
+    pub(crate) strict: bool,
 }
 
 impl TableImport {
@@ -133,7 +134,7 @@ impl TableImport {
         let chunks_to = destination.clone();
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
-            let uploader = ChunkUploader::new(&importer, &runtime, &chunks_to);
+            let uploader = ChunkUploader { quota, ..ChunkUploader::new(&importer, &runtime, &chunks_to) };
             permit.read_table(|| uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
         let import = tokio::task::spawn_blocking(import);
@@ -143,6 +144,12 @@ impl TableImport {
         }
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
+        }
+        if self.strict
+            && let Some(note) = notes.iter().find(|note| reports_change(note))
+        {
+            let detail = format!("strict forbids changing values, so nothing was stored: {note}");
+            return Err(Problem::of(ErrorCode::WrongType, detail));
         }
         if dataset.rows == 0
             && let Some(name) = &name
@@ -199,6 +206,27 @@ impl TableImport {
         details.formats = formats;
         Ok(details)
     }
+}
+
+/// Returns `true` for a warning that values were changed or lost.
+fn reports_change(note: &Note) -> bool {
+    const CODES: [&str; 12] = [
+        "infinite",
+        "infinite-values",
+        "marker-as-missing",
+        "merged-numbers",
+        "merged-spellings",
+        "missing-marker",
+        "mixed-formats",
+        "out-of-range",
+        "truncated-dates",
+        "uncalculated-formulas",
+        "unsupported-column",
+        "unusable-column",
+    ];
+    // A summary of omitted warnings lists their codes.
+    let codes = if note.code == "more-notes" { &note.message } else { &note.code };
+    note.warning && codes.split([' ', ',']).any(|code| CODES.contains(&code))
 }
 
 /// Returns the warning for a table without rows that is about to take `name` from a dataset that has rows.

@@ -60,6 +60,8 @@ pub struct NewDataset<'a> {
     pub max_failed: Option<MaxFailed>,
     /// Refuse a table without rows.
     pub require_rows: bool,
+    /// Refuse a table whose values would be changed.
+    pub strict: bool,
 }
 
 /// Uploads, shows and downloads tables.
@@ -95,6 +97,7 @@ impl Datasets<'_> {
             model,
             require_rows: request.require_rows,
             source: None,
+            strict: request.strict,
         };
         match request.file {
             Some(file) => import.of_file(&cx, file, key).await,

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, sync::Arc};
 
 use dml_core::{
     Digest, ErrorCode,
-    node::{Request, Response},
+    node::{Extended, Request, Response},
     record::RecordKind,
     training::State,
 };
@@ -13,7 +13,7 @@ use dml_net_protocol::{ledger::Consistency, problem::Problem};
 use super::resolved_model::{ModelSource, ResolvedModel};
 use crate::{
     Context,
-    lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
+    lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint, without_owner},
     registry::versions,
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
@@ -55,11 +55,13 @@ pub(crate) async fn resolve_uncached(
     text: &str,
     consistency: Consistency,
 ) -> Result<ResolvedModel, Problem> {
-    if !may_be_registered(text) {
-        return match resolve_trained(cx, text).await {
-            Err(problem) if problem.status == 404 => Err(suggest_version(cx, text, problem).await),
-            resolved => resolved,
-        };
+    if !may_be_registered(without_owner(text)) {
+        match resolve_trained(cx, text).await {
+            // Without isolation, `OWNER:NAME` is the latest registered version if the owner is an email address.
+            Err(_) if may_be_registered(text) && !cx.worker.link.is_isolated().await? => {}
+            Err(problem) if problem.status == 404 => return Err(suggest_version(cx, text, problem).await),
+            resolved => return resolved,
+        }
     }
     // The registry comes first, so that naming a training `NAME@ALIAS` cannot take over an alias.
     match versions::find(cx, text, consistency).await {
@@ -151,24 +153,36 @@ pub(crate) async fn serving_training(
 
 /// Returns the last training that had this name before `latest` and succeeded.
 async fn last_success(cx: &Context, name: &str, latest: Digest) -> Result<Option<TrainingSnapshot>, Problem> {
-    // Every prediction during a retraining comes here, and finding the trainings of a name scans all names.
-    let cache_key = format!("{latest} {name}");
-    let named = match cx.cache.named_trainings(&cache_key) {
-        Ok(named) => named,
-        Err(epoch) => {
-            let named = trainings_named(cx, name).await?.into();
-            cx.cache.insert_named_trainings(&cache_key, &named, epoch);
-            named
-        }
-    };
-    for id in named.iter().filter(|id| **id != latest) {
-        match TrainingSnapshot::fetch(cx, *id, 0, 0).await {
-            Ok(earlier) if earlier.state() == State::Succeeded => return Ok(Some(earlier)),
-            Err(problem) if problem.status != 404 => return Err(problem),
-            Ok(_) | Err(_) => {}
+    // A recurring job gives one name to thousands of trainings, so all of them are listed only as a last resort.
+    for lists_all in [false, true] {
+        // Every prediction during a retraining comes here.
+        let cache_key = format!("{lists_all} {latest} {name}");
+        let named = match cx.cache.named_trainings(&cache_key) {
+            Ok(named) => named,
+            Err(epoch) => {
+                let named =
+                    if lists_all { trainings_named(cx, name).await? } else { latest_named(cx, name).await? };
+                let named = named.into();
+                cx.cache.insert_named_trainings(&cache_key, &named, epoch);
+                named
+            }
+        };
+        for id in named.iter().filter(|id| **id != latest) {
+            match TrainingSnapshot::fetch(cx, *id, 0, 0).await {
+                Ok(earlier) if earlier.state() == State::Succeeded => return Ok(Some(earlier)),
+                Err(problem) if problem.status != 404 => return Err(problem),
+                Ok(_) | Err(_) => {}
+            }
         }
     }
     Ok(None)
+}
+
+/// Returns the last few trainings that received this name, latest first, or none if the db node does not report them.
+async fn latest_named(cx: &Context, text: &str) -> Result<Vec<Digest>, Problem> {
+    let mut find: Extended<Request> = Request::Find { kind: RecordKind::Training, text: text.into() }.into();
+    find.extension.user = Some(cx.user.actor.clone());
+    Ok(cx.worker.link.ask_extended(&find).await?.extension.bearers)
 }
 
 /// Returns the trainings that have this name, starting with the one that received it last.
