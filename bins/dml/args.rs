@@ -474,7 +474,7 @@ pub(crate) struct PredictArgs {
     pub(crate) explain: bool,
     /// Add a prediction interval with this coverage, such as 0.9 (regression only)
     ///
-    /// Its bounds are the columns prediction_lower and prediction_upper.
+    /// Its bounds are the columns lower and upper.
     #[arg(long, value_name = "COVERAGE")]
     pub(crate) interval: Option<dml_core::IntervalCoverage>,
     /// Predict the positive class of a binary target if its probability is at least P

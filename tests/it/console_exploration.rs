@@ -179,3 +179,26 @@ async fn partial_dependence_recovers_an_additive_function() {
     let offset = sampled.means[0][0] - 2.0 * sampled.values[0].as_f64().unwrap();
     assert!((400..600).contains(&sampled.rows) && (offset - 25.0).abs() < 8.0, "{sampled:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_weighted_regression_shows_weighted_dependence_and_its_intervals() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    let rows = Vec::from_iter(
+        (0..200).map(|n| format!("{},{},{},{}", n % 5, n % 2, 1 + n % 2 * 8, n % 5 + n % 2 * 100)),
+    );
+    upload_whole(client, "t", format!("x,z,w,y\n{}\n", rows.join("\n")).into()).await;
+    let training = create(client, "t", "y", json!({"models": [{"kind": "linear"}], "weight": "w"})).await.id;
+    let id = client.watch(&training.to_string(), |_| ()).await.unwrap().best.unwrap().to_string();
+    let mut query = DependenceQuery::default();
+    query.feature = Some("x".into());
+    let found = client.partial_dependence(&id, &query).await.unwrap().dependence;
+    // Nine tenths of the weight is on the rows in which `z` adds 100.
+    assert!(found.weight.as_deref() == Some("w") && (found.means[0][0] - 90.0).abs() < 0.01, "{found:?}");
+
+    let browser = Browser(parts.api.clone());
+    let path =
+        browser.post("/predictions", &format!("model={id}&dataset=t&name=p&interval=0.5")).await.location;
+    client.prediction("p", 60).await.unwrap();
+    assert_shows(&browser.get(&path).await, &[">Lower<", ">Upper<"]);
+}

@@ -78,7 +78,7 @@ pub(crate) enum DeploymentCommand {
         max_failed: Option<dml_net::view::MaxFailed>,
         /// Add a prediction interval with this coverage, such as 0.9 (regression only)
         ///
-        /// Its bounds are the columns prediction_lower and prediction_upper.
+        /// Its bounds are the columns lower and upper.
         #[arg(long, value_name = "COVERAGE")]
         interval: Option<dml_core::IntervalCoverage>,
         #[command(flatten)]
@@ -199,7 +199,7 @@ pub(crate) struct SubmitArgs {
     pub(crate) max_failed: Option<MaxFailed>,
     /// Add a prediction interval with this coverage, such as 0.9 (regression only)
     ///
-    /// Its bounds are the columns prediction_lower and prediction_upper.
+    /// Its bounds are the columns lower and upper.
     #[arg(long, value_name = "COVERAGE")]
     pub(crate) interval: Option<dml_core::IntervalCoverage>,
     #[command(flatten)]

@@ -59,7 +59,7 @@ fn explanations_are_the_same_for_files_datasets_and_model_files() {
     let bounded =
         |model: &str, coverage: &str| dml(here, &["predict", model, PENGUINS, "--interval", coverage]);
     let stored = bounded("mass", "0.9").done();
-    assert!(stored.starts_with("prediction,prediction_lower,prediction_upper\n"), "{stored}");
+    assert!(stored.starts_with("prediction,lower,upper\n"), "{stored}");
     assert_eq!(bounded("mass.dml", "0.9").done(), stored);
     assert!(bounded("mass.dml", "0.99").failed(4).contains("needs 199 validation rows"));
     assert!(bounded("mass.dml", "90").failed(2).contains("such as 0.9"));

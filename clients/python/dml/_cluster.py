@@ -22,7 +22,7 @@ from ._index import for_upload, index_levels, with_levels, without_index
 from ._login import sign_in
 from ._notes import header_notes, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
-from ._predict import batch_size as _most_rows, predict
+from ._predict import batch_size as _most_rows, predict, require_bounds
 from ._progress import Progress
 from ._registry import Registry
 from ._runs import Runs, Workflows
@@ -525,7 +525,7 @@ class Model(_Thing):
         the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
         class) if its probability is at least that.
 
-        For regression, ``interval=0.9`` adds ``prediction_lower`` and ``prediction_upper``, a 90% prediction interval.
+        For regression, ``interval=0.9`` adds ``lower`` and ``upper``, a 90% prediction interval.
 
         With ``max_failed``, that share of the rows in each request may be invalid, and the column ``error`` has the reasons.
         ``reading`` has options as in :meth:`Cluster.upload`, which override the formats in :attr:`signature`.
@@ -534,7 +534,8 @@ class Model(_Thing):
         pairs = [*options.items(), ("interval", interval), ("max_failed", max_failed), *read_options(reading)]
         path = with_query(f"/v1/models/{segment(self._reference)}/predict", pairs)
         table = with_levels(table, self._feature_names)
-        return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
+        predictions = predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
+        return predictions if interval is None else require_bounds(predictions)
 
     @property
     def signature(self) -> dict[str, Any] | None:

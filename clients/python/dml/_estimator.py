@@ -25,6 +25,12 @@ from ._types import ArrayLike, Scalar
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+INTERVAL_FOLDS = 5
+"""With fewer folds, their models are clearly worse than the final one, whose intervals are then too wide."""
+
+_MIN_INTERVAL_ROWS = 19
+"""The rows that a 90% interval needs."""
+
 
 class InvalidInput(Problem, ValueError):
     """The data or a hyperparameter is invalid. scikit-learn's callers expect a ValueError."""
@@ -56,7 +62,7 @@ class DMLEstimator(BaseEstimator):
         self,
         kind: str | None = "gradient_boosting",
         params: dict[str, Any] | None = None,
-        folds: int = 2,
+        folds: int | None = None,
         random_state: Scalar = 0,
         cluster: Cluster | str | Sequence[str] | None = None,
         effort: str | None = None,
@@ -141,7 +147,7 @@ class DMLEstimator(BaseEstimator):
 
     def _train_once(self, samples: Samples, target: str, options: dict[str, Any]) -> dict[str, Any]:
         table, column_options = samples.table(target)
-        options = options | column_options | self._training_options()
+        options = options | column_options | self._training_options(len(table))
         with _as_estimator(), self._training(table, target, options) as training:
             best = training.wait().best
             with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
@@ -154,7 +160,12 @@ class DMLEstimator(BaseEstimator):
         self.model_id_: str = best.id
         return best.view
 
-    def _training_options(self) -> dict[str, Any]:
+    def _fold_count(self, rows: int) -> int:
+        if self.folds is not None:
+            return self.folds
+        return INTERVAL_FOLDS if self._task == "regression" and rows >= _MIN_INTERVAL_ROWS else 2
+
+    def _training_options(self, rows: int) -> dict[str, Any]:
         given = (self.params or {}) | self._hyperparameters
         params = {name: value for name, value in given.items() if value is not None}
         if self.kind is None and params:
@@ -165,7 +176,7 @@ class DMLEstimator(BaseEstimator):
         return {
             "models": [] if self.kind is None else [{"kind": self.kind, "params": params}],
             "task": self._task,
-            "folds": self.folds if self.holdout is None else None,
+            "folds": self._fold_count(rows) if self.holdout is None else None,
             "holdout": self.holdout,
             "seed": seed,
             "effort": self.effort,

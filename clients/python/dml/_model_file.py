@@ -17,7 +17,7 @@ from ._cluster import Cluster
 from ._frames import ARROW_STREAM, Frame, has_pyarrow
 from ._http import Body, Problem, with_query
 from ._notes import read_warned, warn, without_flags
-from ._predict import batch_size
+from ._predict import INTERVAL_IGNORED, batch_size
 from ._upload import in_batches, multipart
 
 
@@ -90,8 +90,8 @@ def _columns(content: bytes, names: Sequence[str]) -> np.ndarray:
 
 def _absent(name: str) -> float:
     """Returns the value of a column that the predictions lack. An earlier release ignores `interval`."""
-    if name.startswith("prediction_"):
-        raise RuntimeError("the cluster returned no prediction intervals: upgrade it")
+    if name in ("lower", "upper"):
+        raise RuntimeError(INTERVAL_IGNORED)
     return 0.0
 
 

@@ -5,6 +5,7 @@ A fit uploads the rows to a cluster, trains there and downloads the model. The e
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -17,8 +18,9 @@ from sklearn.utils.validation import check_array, check_is_fitted
 
 from . import _estimator_input
 from ._cluster import Cluster
-from ._estimator import DMLEstimator
+from ._estimator import INTERVAL_FOLDS, DMLEstimator
 from ._estimator_input import Samples
+from ._notes import DMLWarning
 
 __all__ = ["DMLClassifier", "DMLRegressor"]
 
@@ -35,8 +37,9 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         The algorithm: see ``Cluster.kinds()``. With None, the cluster selects among a portfolio.
     params : dict, optional
         The algorithm's hyperparameters. They can also be keywords, which take precedence: ``max_depth=3``.
-    folds : int, default=2
-        Number of cross-validation folds for ``metrics_``. The model that predicts is trained on all rows.
+    folds : int, optional
+        Number of cross-validation folds for ``metrics_`` and prediction intervals: by default 5 for a regressor with at
+        least 19 rows, and otherwise 2. The model that predicts is trained on all rows.
     random_state : int, RandomState or None, default=0
         The seed. None is the same as 0.
     cluster : str, list of str or dml.Cluster, optional
@@ -88,7 +91,10 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         check_is_fitted(self)
         if not 0.01 <= coverage <= 0.999:
             raise ValueError(f"coverage must be from 0.01 to 0.999, not {coverage}")
-        return self._predict(X, ["prediction_lower", "prediction_upper"], coverage)
+        if self.holdout is None and self.folds is not None and self.folds < INTERVAL_FOLDS:
+            message = f"with {self.folds} folds, the intervals may be too wide: fit with folds={INTERVAL_FOLDS} or more"
+            warnings.warn(DMLWarning(message), stacklevel=2)
+        return self._predict(X, ["lower", "upper"], coverage)
 
 
 class DMLClassifier(ClassifierMixin, DMLEstimator):
@@ -146,7 +152,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
             raise ValueError("sample_weight leaves fewer than two classes: give rows of another class a weight")
         samples = Samples(frame, codes, weights).repeated()
         if rows.min() < _RARE_CLASS_ROWS and self.holdout is None:
-            samples = samples.take(_dealt(samples.y, max(self.folds, 1)))
+            samples = samples.take(_dealt(samples.y, max(self._fold_count(len(samples.y)), 1)))
         values, self._labels = _estimator_input.class_labels(self.classes_)
         options = {} if self.threshold is None else {"threshold": self.threshold, "positive": self._labels[1]}
         model = self._train(replace(samples, y=values[samples.y]), target, **options)

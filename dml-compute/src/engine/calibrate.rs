@@ -194,7 +194,10 @@ fn spread_inputs(model: &Model, registry: &Registry) -> Result<Vec<SpreadInput>,
 }
 
 impl OutOfFold {
-    /// Returns the temperature that is best on all rows, and applies to each part the one that is best on the others.
+    /// Fits a temperature, and applies it to all rows.
+    ///
+    /// Thresholds must be on the final model's scale, so it is not cross-fitted. One parameter makes the log loss
+    /// optimistic by only about 1 / rows.
     pub(super) fn calibrate_probabilities(&mut self) -> Option<Temperature> {
         let losses = self
             .parts
@@ -202,11 +205,35 @@ impl OutOfFold {
             .map(|part| TemperatureLosses::new(&part.scores, &part.truth, part.weights.as_deref()));
         let losses = Vec::from_iter(losses);
         let best = Temperature::fit(&losses)?;
-        for (index, part) in self.parts.iter_mut().enumerate() {
-            if let Some(temperature) = Temperature::fit(losses[..index].iter().chain(&losses[index + 1..])) {
-                temperature.apply(&mut part.scores);
-            }
-        }
+        self.parts.iter_mut().for_each(|part| best.apply(&mut part.scores));
         Some(best)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ndarray::Array2;
+
+    use super::*;
+    use crate::engine::out_of_fold::PartPredictions;
+
+    #[test]
+    fn every_part_is_on_the_scale_of_the_final_model() {
+        // The predicted odds are 3 to 1. They are right in the first part, and far too low in the second.
+        let part = |period: u32| PartPredictions {
+            scores: Scores::Probabilities(Array2::from_shape_fn((400, 2), |(_, class)| [0.25, 0.75][class])),
+            truth: (0..400_u32).map(|row| f64::from(!row.is_multiple_of(period))).collect(),
+            weights: None,
+            blocks: Vec::new(),
+        };
+        let mut predictions = OutOfFold {
+            classes: vec!["no".into(), "yes".into()],
+            is_cross_validation: true,
+            sample_fraction: None,
+            parts: vec![part(4), part(20)],
+        };
+        let mut expected = part(4).scores;
+        predictions.calibrate_probabilities().unwrap().apply(&mut expected);
+        assert!(predictions.parts.iter().all(|part| part.scores == expected));
     }
 }

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, io, ops::Deref};
 use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
 use arrow_select::take::{take, take_record_batch};
-use dml_core::rng::uniform;
+use dml_core::{ColumnType, Recipe, rng::uniform};
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -15,6 +15,7 @@ use super::{Model, PredictError, Predictor};
 use crate::{
     error::WorkError,
     learner::Scores,
+    prepare::ColumnValues,
     table::{Cell, ColumnView, TableError, concat, to_json_rows},
 };
 
@@ -31,8 +32,10 @@ const MAX_CATEGORY_BYTES: usize = 1024;
 pub struct PartialDependence {
     /// The feature.
     pub feature: String,
-    /// The number of rows in each mean. They count equally, even if they have sample weights.
+    /// The number of rows in each mean.
     pub rows: u64,
+    /// The column that weights the means: the model's sample weights, if the table has them.
+    pub weight: Option<String>,
     /// Up to 20 values that occur in those rows: the most frequent categories, or else increasing quantiles.
     pub values: Vec<Json>,
     /// The class labels. Empty for regression.
@@ -55,15 +58,26 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let unused =
             || WorkError::Input(format!("the model uses no feature '{feature}': choose one of its inputs"));
         let position = position.ok_or_else(unused)?;
+        let mut weight = Recipe::from_params(&model.params).and_then(|recipe| recipe.weight);
+        let mut weights: Vec<f64> = Vec::new();
         let mut parts = Vec::new();
         for (seed, batch) in (0_u64..).zip(batches) {
-            let batch = model.cast_inputs(&batch?)?;
+            let batch = batch?;
+            weight = weight.filter(|name| batch.column_by_name(name).is_some());
+            let column = weight.as_deref().map(|name| ColumnValues::by_name(&batch, name, ColumnType::Float));
+            let column = column.transpose()?;
+            let weight_of =
+                |row: &u32| column.map_or(1.0, |column| column.number(*row as usize).unwrap_or(0.0));
             let rows = (0..batch.num_rows() as u32).filter(|row| uniform(seed, u64::from(*row)) < fraction);
-            parts.push(take_record_batch(&batch, &UInt32Array::from_iter_values(rows)).map_err(arrow_error)?);
+            let rows = Vec::from_iter(rows.filter(|row| weight_of(row) > 0.0));
+            weights.extend(rows.iter().map(weight_of));
+            let inputs = model.cast_inputs(&batch)?;
+            parts.push(take_record_batch(&inputs, &UInt32Array::from(rows)).map_err(arrow_error)?);
         }
         let mut dependence = PartialDependence {
             feature: feature.into(),
-            rows: parts.iter().map(|part| part.num_rows() as u64).sum(),
+            rows: weights.len() as u64,
+            weight,
             values: Vec::new(),
             classes: model.classes.clone(),
             means: Vec::new(),
@@ -74,7 +88,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let sample = concat(&parts);
         let column: &dyn Array = sample.column(position).as_ref();
         let alone = sample.project(&[position]).map_err(arrow_error)?;
-        let mean = |scores: ArrayView1<f64>| scores.iter().sum::<f64>() / scores.len() as f64;
+        let total: f64 = weights.iter().sum();
+        let mean = |scores: ArrayView1<f64>| {
+            scores.iter().zip(&weights).map(|(score, weight)| score * weight).sum::<f64>() / total
+        };
         for row in grid_rows(column) {
             let repeated = UInt32Array::from(vec![row as u32; sample.num_rows()]);
             let mut columns = sample.columns().to_vec();

@@ -27,7 +27,7 @@ pub struct OutputOptions {
     pub threshold: Option<DecisionThreshold>,
     /// `true` to append the columns of an [`Explanation`].
     pub explain: bool,
-    /// The coverage of the columns `prediction_lower` and `prediction_upper`. See [`Model::check_interval`].
+    /// The coverage of the columns `lower` and `upper`. See [`Model::check_interval`].
     pub interval: Option<IntervalCoverage>,
 }
 

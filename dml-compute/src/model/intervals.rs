@@ -59,7 +59,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 pub(crate) fn append_bounds(predicted: &RecordBatch, bounds: &[[f64; 2]]) -> RecordBatch {
     let mut fields = predicted.schema().fields().to_vec();
     let mut arrays = predicted.columns().to_vec();
-    for (side, name) in ["prediction_lower", "prediction_upper"].into_iter().enumerate() {
+    for (side, name) in ["lower", "upper"].into_iter().enumerate() {
         fields.push(Arc::new(Field::new(name, DataType::Float64, true)));
         arrays.push(Arc::new(Float64Array::from_iter_values(bounds.iter().map(|row| row[side]))));
     }

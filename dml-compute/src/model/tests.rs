@@ -489,6 +489,6 @@ fn the_section_with_intervals_is_golden() {
     let predictor = model.predictor(&Registry::default()).unwrap();
     let options = OutputOptions { interval: Some(coverage(0.5)), ..OutputOptions::default() };
     let output = predictor.output(&rows, &predictor.scores(&rows).unwrap(), options).unwrap();
-    assert_eq!(numbers(&output, "prediction_lower"), [1.0 - 12.0, 9.0 - 10.0, 1.0 - 4.0]);
-    assert_eq!(numbers(&output, "prediction_upper"), [1.0 + 12.0, 9.0 + 10.0, 1.0 + 4.0]);
+    assert_eq!(numbers(&output, "lower"), [1.0 - 12.0, 9.0 - 10.0, 1.0 - 4.0]);
+    assert_eq!(numbers(&output, "upper"), [1.0 + 12.0, 9.0 + 10.0, 1.0 + 4.0]);
 }

@@ -96,7 +96,8 @@ fn result(dependence: &PartialDependence, output: usize, quantity: &str) -> Mark
     let title = format!("{quantity} by {feature}");
     html! {
         h2 { (title) }
-        p.muted { "Each mean is over " (format::counted(*rows, "row")) ", with the feature set to one value in all of them. It describes the model, "
+        p.muted { "Each mean is over " (format::counted(*rows, "row")) @if let Some(weight) = &dependence.weight { ", weighted by " (weight) }
+            ", with the feature set to one value in all of them. It describes the model, "
             "not a causal effect, and correlated features can make such rows unrealistic." }
         @if numbers.len() > 1 { (line_chart(&numbers, &means, &title)) }
         div.wide tabindex="0" { table {

@@ -123,6 +123,7 @@ pub(super) async fn table(
     let names: Vec<&str> = inputs.into_iter().flat_map(InputColumns::names).collect();
     let outputs = results.first().into_iter().flat_map(Map::keys);
     let classes: Vec<&str> = outputs.filter_map(|name| name.strip_prefix(PROBABILITY_PREFIX)).collect();
+    let has_bounds = results.iter().any(|row| row.contains_key("lower"));
     let has_many_classes = classes.len() > MAX_CLASSES;
     let value = |row: Option<&Map<String, Json>>, name: &str| {
         cell(row.and_then(|row| row.get(name)).unwrap_or(&Json::Null))
@@ -137,6 +138,7 @@ pub(super) async fn table(
                 th.number { "Row" }
                 @for name in &names { th { (name) } }
                 th { "Prediction" }
+                @if has_bounds { th.number { "Lower" } th.number { "Upper" } }
                 @if has_many_classes { th.number { "Probability" } } @else { @for class in &classes { th.number { "P(" (class) ")" } } }
             } }
             tbody {
@@ -145,6 +147,7 @@ pub(super) async fn table(
                         td.number.muted { (format::count(offset + index as u64 + 1)) }
                         @for name in &names { (value(input_rows.get(index), name)) }
                         (value(Some(row), "prediction"))
+                        @if has_bounds { (value(Some(row), "lower")) (value(Some(row), "upper")) }
                         @if has_many_classes {
                             (probability(row, &row.get("prediction").map(plain_value).unwrap_or_default()))
                         } @else { @for class in &classes { (probability(row, class)) } }

@@ -4,7 +4,7 @@
 //! those of other servers.
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use crate::{
     problem::Problem,
@@ -34,6 +34,9 @@ pub struct RequestParameters {
     /// Return binary tensors, except for outputs that set `binary_data`.
     #[serde(default)]
     pub binary_data_output: bool,
+    /// Set if the request asks for a prediction interval, which is refused.
+    #[schemars(skip)]
+    pub interval: Option<IgnoredAny>,
 }
 
 /// A tensor in a request.

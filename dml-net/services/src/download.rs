@@ -135,8 +135,25 @@ impl TableDownload {
 }
 
 impl StoredTable {
+    pub(crate) async fn of_dataset(
+        cx: &Context,
+        id: Digest,
+        format: OutputFormat,
+        options: DownloadOptions,
+    ) -> Result<Self, Problem> {
+        let dataset = cx.dataset(id).await?;
+        let chunks =
+            dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
+        Ok(Self { owner: ChunkOwner::Dataset(id), dataset: id, chunks: chunks.collect(), format, options })
+    }
+
+    /// Streams the whole table. The caller reserves [`Self::working_bytes`].
+    pub(crate) fn read(self, worker: Arc<WorkerState>) -> BoxStream<'static, io::Result<Bytes>> {
+        Arc::new(self).stream(worker, Coding::Identity, &[], 0..u64::MAX).boxed()
+    }
+
     /// Estimates the memory for the chunks that are being encoded and sent.
-    async fn working_bytes(&self, worker: &WorkerState) -> u64 {
+    pub(crate) async fn working_bytes(&self, worker: &WorkerState) -> u64 {
         /// The usual size of a full chunk. The sizes of a prediction's chunks are not recorded.
         const FULL_CHUNK_BYTES: u64 = (table::CHUNK_CELLS * size_of::<f64>()) as u64;
         let dataset = match self.owner {

@@ -97,9 +97,11 @@ impl UploadPermits {
 }
 
 impl UploadPermit {
-    /// Reads a table on this thread, which blocks whenever the reader has to wait for memory.
-    pub(crate) fn read_table<T>(self, read: impl FnOnce() -> T) -> T {
-        self.memory.metered(RECEIVING_BYTES, Some(Handle::current()), read)
+    /// Reads a table on this thread, which blocks whenever the reader has to wait for memory. `source_bytes` is a
+    /// generous estimate of the memory that producing the table takes on this worker.
+    pub(crate) fn read_table<T>(self, source_bytes: u64, read: impl FnOnce() -> T) -> T {
+        let base = RECEIVING_BYTES + source_bytes.min(self.memory.budget().capacity() / 4);
+        self.memory.metered(base, Some(Handle::current()), read)
     }
 
     /// Wraps the upload's bytes so that they fail if it is preempted.

@@ -1,6 +1,7 @@
 //! The [`Client`] calls for predictions with a decision threshold or explanations, and for browsing their results.
 
 use dml_compute::table::{ChunkSink, ChunkSpool};
+use dml_core::ErrorCode;
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
@@ -24,7 +25,16 @@ impl Client {
         options: &PredictOptions,
     ) -> Result<OnlinePredictions, ClientError> {
         let query = options.query(&ReadOptions::default());
-        self.post(&format!("/v1/models/{}/predict{query}", escape(id)), rows).await
+        let response: OnlinePredictions =
+            self.post(&format!("/v1/models/{}/predict{query}", escape(id)), rows).await?;
+        // Earlier releases ignore unknown parameters on this route.
+        let rows = &response.predictions;
+        if options.interval.is_some() && !rows.is_empty() && !rows.iter().any(|row| row.contains_key("lower"))
+        {
+            let detail = "the worker returned no prediction intervals: upgrade the cluster";
+            return Err(Problem::of(ErrorCode::NoIntervals, detail).into());
+        }
+        Ok(response)
     }
 
     /// Creates a batch prediction.

@@ -39,7 +39,7 @@ pub struct PredictionRequest {
     /// request.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub max_failed: Option<MaxFailed>,
-    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    /// Adds `lower` and `upper`, a prediction interval with this coverage, such as 0.9.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub interval: Option<IntervalCoverage>,
 }
@@ -185,7 +185,7 @@ pub struct PredictOptions {
     pub positive: Option<String>,
     /// The share of rows that may fail. With it, the response has the column `error`.
     pub max_failed: Option<MaxFailed>,
-    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    /// Adds `lower` and `upper`, a prediction interval with this coverage, such as 0.9.
     pub interval: Option<IntervalCoverage>,
 }
 
@@ -236,6 +236,6 @@ impl<T> Deref for OnlinePredictions<T> {
 pub struct PredictedRows {
     /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
     /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value` and `contribution_COLUMN`.
-    /// With `interval`, also `prediction_lower` and `prediction_upper`.
+    /// With `interval`, also `lower` and `upper`.
     pub predictions: Vec<serde_json::Map<String, Json>>,
 }

@@ -32,7 +32,7 @@ pub struct NewTask {
     /// The share of queries that may fail, from 0 to 1. If more fail, or all of them, the task fails and has no output.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_failed: Option<MaxFailed>,
-    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    /// Adds `lower` and `upper`, a prediction interval with this coverage, such as 0.9.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<IntervalCoverage>,
     /// The input columns to copy to the output, such as an ID.

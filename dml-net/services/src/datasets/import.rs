@@ -130,12 +130,14 @@ impl TableImport {
             None => TableReader::new(self.options.clone()),
         };
         let runtime = Handle::current();
+        let source_bytes = self.source.as_ref().map_or(0, |source| source.working_bytes);
         let importer = cx.clone();
         let chunks_to = destination.clone();
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
             let uploader = ChunkUploader { quota, ..ChunkUploader::new(&importer, &runtime, &chunks_to) };
-            permit.read_table(|| uploader.read(reader.assuming_json(upload.is_json), upload.body))
+            permit
+                .read_table(source_bytes, || uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
         let import = tokio::task::spawn_blocking(import);
         let (dataset, mut notes, mut formats) = import.await.map_err(internal_error)??;

@@ -21,7 +21,6 @@ use dml_net_protocol::{
         Paging, RetypeRequest, RowsView,
     },
 };
-use dml_net_worker::ChunkOwner;
 use futures_util::{StreamExt, TryStreamExt};
 
 use self::{
@@ -36,7 +35,7 @@ use self::{
 use crate::{
     Context, Requester, Services,
     byte_stream::ByteStream,
-    download::{Coding, StoredChunk, StoredTable, TableDownload},
+    download::{StoredTable, TableDownload},
     idempotency::IdempotencyKey,
     lookup::{check_name, check_writable, internal_error, resolve_id},
     models::{
@@ -105,8 +104,8 @@ impl Datasets<'_> {
         }
     }
 
-    /// Copies a dataset with another type for one column. The rows stream from a download into an upload, so the quotas
-    /// and memory limits of both apply.
+    /// Copies a dataset with another type for one column. The rows stream into an upload, whose memory reservation also
+    /// covers reading them: with a second one, concurrent copies could deadlock.
     pub async fn retype(
         &self,
         user: &Requester,
@@ -116,12 +115,13 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let name = request.name.as_deref().map(check_name).transpose()?;
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
-        let source = RetypeSource::new(fetch(&cx, id).await?, &request.column)?;
+        let details = fetch(&cx, id).await?;
+        let table = StoredTable::of_dataset(&cx, id, OutputFormat::Arrow, DownloadOptions::default()).await?;
+        let working_bytes = table.working_bytes(&cx.worker).await;
+        let source = RetypeSource::new(details, &request.column, working_bytes)?;
         let options = source.read_options(&request)?;
-        let table =
-            self.download(user, &id.to_string(), OutputFormat::Arrow, DownloadOptions::default()).await?;
         let bytes = table
-            .read(Coding::Identity)
+            .read(cx.worker.clone())
             .map_err(|error| error.downcast::<Problem>().unwrap_or_else(internal_error))
             .boxed();
         let import = TableImport { name, options, source: Some(source), ..TableImport::default() };
@@ -223,16 +223,7 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
-        let dataset = cx.dataset(id).await?;
-        let chunks =
-            dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
-        let table = StoredTable {
-            owner: ChunkOwner::Dataset(id),
-            dataset: id,
-            chunks: chunks.collect(),
-            format,
-            options,
-        };
+        let table = StoredTable::of_dataset(&cx, id, format, options).await?;
         TableDownload::new(cx, id.to_string(), table).await
     }
 }

@@ -12,10 +12,12 @@ use dml_net_sql::FeatureSetVersion;
 pub(crate) struct RetypeSource {
     dataset: DatasetDetails,
     position: usize,
+    /// The memory for streaming the stored rows.
+    pub(super) working_bytes: u64,
 }
 
 impl RetypeSource {
-    pub(super) fn new(dataset: DatasetDetails, column: &str) -> Result<Self, Problem> {
+    pub(super) fn new(dataset: DatasetDetails, column: &str, working_bytes: u64) -> Result<Self, Problem> {
         let names: Vec<&str> = dataset.view.columns.iter().map(|column| column.name.as_str()).collect();
         if FeatureSetVersion::find(names.iter().copied()).is_some() {
             let detail = "a feature set derived this dataset, and would not change the type in predictions: cast the \
@@ -23,7 +25,7 @@ impl RetypeSource {
             return Err(Problem::of(ErrorCode::BadField, detail));
         }
         let position = find_columns(&[column.to_string()], &names)?[0];
-        Ok(Self { dataset, position })
+        Ok(Self { dataset, position, working_bytes })
     }
 
     /// Returns the options with which the stored rows are read.

@@ -146,7 +146,7 @@ impl<'a> TaskTables<'a> {
         let runtime = Handle::current();
         let destination = self.destination.clone();
         let parse =
-            move || permit.read_table(|| import::parse(&importer, &runtime, &destination, reader, body));
+            move || permit.read_table(0, || import::parse(&importer, &runtime, &destination, reader, body));
         let (table, notes) = tokio::task::spawn_blocking(parse).await.map_err(internal_error)??;
         self.chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
         Ok((table, notes))

@@ -134,6 +134,13 @@ fn output_options(query: &TableQuery, model: &Model) -> Result<OutputOptions, Pr
     Ok(options)
 }
 
+/// Returns the refusal of an `interval` parameter in the KServe and MLflow protocols.
+pub(super) fn unsupported_interval() -> Problem {
+    let detail =
+        "this protocol has no prediction intervals: use POST /v1/deployments/NAME/predict?interval=0.9";
+    Problem::of(ErrorCode::NoIntervals, detail)
+}
+
 async fn predict_images(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {
     query.allow_only(&["escape"])?;
     let options = query.download_options()?;

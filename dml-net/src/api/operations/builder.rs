@@ -116,7 +116,7 @@ impl Operation<'_> {
         .query(
             "interval",
             json!({ "type": "number", "minimum": 0.01, "maximum": 0.999 }),
-            "Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage.",
+            "Adds `lower` and `upper`, a prediction interval with this coverage.",
         )
     }
 

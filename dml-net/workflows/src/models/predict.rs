@@ -54,7 +54,7 @@ pub(crate) struct PredictArguments {
     /// The share of rows that may fail, from 0 to 1. The step fails if more do, or all of them. Defaults to 0 with
     /// `model`, and to 1 with `deployment`.
     max_failed: Option<MaxFailed>,
-    /// Adds `prediction_lower` and `prediction_upper`, a prediction interval with this coverage, such as 0.9.
+    /// Adds `lower` and `upper`, a prediction interval with this coverage, such as 0.9.
     interval: Option<IntervalCoverage>,
     /// The name of the resulting dataset. Defaults to `WORKFLOW.STEP`.
     name: Option<String>,

@@ -41,8 +41,8 @@ fn every_final_model_has_intervals_that_follow_the_noise() {
                 engine.plan_predict(dataset),
             );
             let output = table::decode_shared(engine.unit(&job, 0, 0, None, inputs).unwrap().into()).unwrap();
-            let [lower, upper] = ["prediction_lower", "prediction_upper"]
-                .map(|name| output[name].as_any().downcast_ref::<Float64Array>().unwrap());
+            let [lower, upper] =
+                ["lower", "upper"].map(|name| output[name].as_any().downcast_ref::<Float64Array>().unwrap());
             // The probability that a new row with the same features is covered.
             let coverage = |row: u64| {
                 let position = |bounds: &Float64Array| {

@@ -6,13 +6,14 @@ use dml_net_protocol::{
     view::Note,
 };
 use dml_net_worker::serving::{ModelSignature, Queries};
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 
 use super::response::PredictMethod;
 use crate::api::online::{
     frame::{Frame, bad_field},
     images,
     json::{Datum, JsonText},
+    predict::unsupported_interval,
     tables,
     tensors::{self, Strings, bad_tensor},
 };
@@ -39,6 +40,7 @@ struct SplitFrame<D> {
 #[derive(Deserialize)]
 struct Params {
     predict_method: Option<String>,
+    interval: Option<IgnoredAny>,
 }
 
 /// The queries of a request, in any of its forms.
@@ -52,6 +54,9 @@ pub(crate) enum Input<'a> {
 /// Returns the queries, and the method if `params` has one.
 pub(crate) fn parse<'a>(text: &'a JsonText<'_>) -> Result<(Input<'a>, Option<PredictMethod>), Problem> {
     let body: Invocation<Datum<'a>> = text.parse(FORMS)?;
+    if body.params.as_ref().is_some_and(|params| params.interval.is_some()) {
+        return Err(unsupported_interval());
+    }
     let method = body.params.and_then(|params| params.predict_method);
     let method = method.as_deref().map(PredictMethod::parse).transpose()?;
     let input = match (body.dataframe_split, body.dataframe_records, body.instances, body.inputs) {

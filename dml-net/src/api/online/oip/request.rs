@@ -12,6 +12,7 @@ use super::response::ResponseForm;
 use crate::api::online::{
     frame::check_size,
     json::{Datum, JsonText, quote},
+    predict::unsupported_interval,
     tensors::{self, Strings, bad_tensor, element_count},
 };
 
@@ -87,6 +88,9 @@ pub(crate) fn parse(
     };
     let text = JsonText::new(json)?;
     let request: InferRequest<Datum<'_>> = text.parse(REQUEST_SHAPE)?;
+    if request.parameters.as_ref().is_some_and(|parameters| parameters.interval.is_some()) {
+        return Err(unsupported_interval());
+    }
     check_size(0, request.inputs.len())?;
     let mut binary = body.slice(json_length..);
     let inputs = request.inputs.into_iter().map(|input| tensor(input, &mut binary, strings));
