@@ -123,9 +123,10 @@ pub(crate) async fn train_within(
     limit: Duration,
 ) -> Result<TrainingDetails, CliError> {
     let mut progress = TrainingProgress::new(session.console);
-    let mut running = None;
+    let mut running: Option<TrainingDetails> = None;
     let show = |training: &TrainingDetails| {
-        if running.replace(training.id).is_some_and(|previous| previous != training.id) {
+        let is_new = running.as_ref().is_none_or(|created| created.id != training.id);
+        if is_new && running.replace(training.clone()).is_some() {
             std::mem::replace(&mut progress, TrainingProgress::new(session.console)).clear();
         }
         progress.show(training);
@@ -138,9 +139,9 @@ pub(crate) async fn train_within(
     if let Some(ended) = ended {
         return Ok(ended?.training);
     }
-    // Nothing else would enforce the limit. This fails only if the training has ended or the cluster is unreachable.
-    if let Some(id) = running {
-        drop(session.client.cancel(&id.to_string()).await);
+    // Nothing else would enforce the limit. This fails only if the cluster is unreachable.
+    if let Some(created) = running {
+        drop(session.client.abandon_training(&created).await);
     }
     Err(CliError::interrupted("stopped. Finished work is kept; repeat the command to resume"))
 }

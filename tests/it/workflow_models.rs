@@ -88,6 +88,21 @@ async fn version_count(client: &Client, name: &str) -> usize {
 }
 
 #[tokio::test]
+async fn a_time_limited_step_states_the_budget_that_reproduces_it() {
+    let (_cluster, client) = with_tables().await;
+    let fit = "dataset = 'customers', target = 'churn', validation = { holdout = 0.2 }, budget = 0.02";
+    let source = format!(
+        "name = 'limits'\n[steps.limited]\ntrain = {{ {fit}, time_limit = '1d' }}\n[steps.plain]\ntrain = {{ {fit} }}"
+    );
+    let run = succeed(&client, &source).await;
+    assert_eq!(text(&run, "limited", "model"), text(&run, "plain", "model"));
+    let notes = &run.steps["limited"].status.notes;
+    assert!(notes.iter().any(|note| note.code == "time-limit-budget" && note.message.ends_with("0.02")));
+    let invalid = format!("train = {{ {fit}, time_limit = 'soon' }}");
+    assert!(crate::workflow_http::error(&client, &invalid).await.contains("time_limit must be a duration"));
+}
+
+#[tokio::test]
 async fn the_better_of_two_models_is_deployed() {
     let (_cluster, client) = with_tables().await;
     let run = succeed(&client, WEEKLY_CHURN).await;

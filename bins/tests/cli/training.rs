@@ -48,10 +48,6 @@ fn assert_contains(text: &str, fragments: &[&str]) {
 fn the_default_effort_selects_and_refits_a_model() {
     let directory = tables();
     let here = directory.path();
-    // A larger table would end in an ensemble.
-    let houses = std::fs::read_to_string(HOUSES).unwrap();
-    std::fs::write(here.join("houses.csv"), String::from_iter(houses.split_inclusive('\n').take(400)))
-        .unwrap();
     let trained = run(here, "train houses.csv -t price --features lotsize,bathrooms --holdout 0.3");
     let training = run(here, "training show houses-price --json").json();
     assert_eq!((&training["recipe"], &training["effort"]), (&json!(3), &json!("default")));

@@ -156,7 +156,7 @@ class Cluster:
         ``recipe=1`` selects the procedure of release 0.1.0, and ``recipe=2`` that of 0.2.0.
 
         ``budget`` scales the work of the portfolio, from 0.01 to 100. With ``time_limit`` in seconds, the call waits, and
-        returns the best training so far. Its attribute ``budget`` reproduces it without a limit."""
+        returns the best training so far or raises TimeoutError. Its attribute ``budget`` reproduces it without a limit."""
         features = None if features is None else list(features)
         dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
         dataset, task = with_task(dataset, target, task)
@@ -165,12 +165,15 @@ class Cluster:
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
 
-        def start(budget: float | None) -> Training:
-            training = Training(self, self._workers.json("POST", "/v1/trainings", _given({**new, "budget": budget})))
-            warn_once(training, training.notes)
-            return training
+        def start(budget: float | None, name: str | None = name) -> Training:
+            request = _given({**new, "budget": budget, "name": name})
+            return Training(self, self._workers.json("POST", "/v1/trainings", request))
 
-        return start(budget) if time_limit is None else train_within(start, 1 if budget is None else budget, time_limit)
+        if time_limit is not None:
+            return train_within(start, 1 if budget is None else budget, time_limit)
+        training = start(budget)
+        warn_once(training, training.notes)
+        return training
 
     def training(self, id: str) -> Training:
         """A training by id or name."""

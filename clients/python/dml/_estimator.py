@@ -55,6 +55,8 @@ class DMLEstimator(BaseEstimator):
     ca: str | None = None
     identity: str | None = None
     keep: bool | None = None
+    budget: float | None = None
+    time_limit: float | None = None
     _hyperparameters: dict[str, Any] = {}
     model_file_: bytes
 
@@ -72,6 +74,8 @@ class DMLEstimator(BaseEstimator):
         ca: str | None = None,
         identity: str | None = None,
         keep: bool | None = None,
+        budget: float | None = None,
+        time_limit: float | None = None,
         **hyperparameters: Scalar,
     ) -> None:
         self.kind = kind
@@ -85,6 +89,8 @@ class DMLEstimator(BaseEstimator):
         self.ca = ca
         self.identity = identity
         self.keep = keep
+        self.budget = budget
+        self.time_limit = time_limit
         self._hyperparameters = hyperparameters
 
     def get_params(self, deep: bool = True) -> dict[str, Any]:
@@ -154,6 +160,7 @@ class DMLEstimator(BaseEstimator):
                 self.model_file_ = answer.read()
         self.metrics_ = best.metrics
         self.notes_ = training.notes
+        self.budget_ = training.budget or self.budget
         if best.view.get("importance"):
             shares = dict(best.view["importance"])
             self.feature_importances_ = np.array([shares.get(name, 0.0) for name in samples.features.names])
@@ -170,6 +177,8 @@ class DMLEstimator(BaseEstimator):
         params = {name: value for name, value in given.items() if value is not None}
         if self.kind is None and params:
             raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
+        if self.kind is not None and (self.budget is not None or self.time_limit is not None):
+            raise ValueError("budget and time_limit apply to a portfolio: set kind=None, or remove them")
         seed = self.random_state
         if seed is not None and not isinstance(seed, numbers.Integral):
             seed = check_random_state(seed).randint(2**31)
@@ -180,6 +189,8 @@ class DMLEstimator(BaseEstimator):
             "holdout": self.holdout,
             "seed": seed,
             "effort": self.effort,
+            "budget": self.budget,
+            "time_limit": self.time_limit,
         }
 
     @contextlib.contextmanager
@@ -243,11 +254,17 @@ def _temporary_training(
     # so that deleting them cannot affect another user or a parallel fit.
     table = table.with_column(name, np.zeros(len(table), dtype=bool))
     excluded = {name, target, options.get("weight"), options.get("group")}
+    dataset = None
     try:
         dataset = cluster.upload(table, name=name)
         features = [column for column in dataset.columns if column not in excluded]
         yield cluster.train(dataset, target, features=features, name=name, **options)
     finally:
+        if dataset is not None and options["time_limit"] is not None:
+            # Each budget has a training of its own.
+            for training in list(cluster.trainings()):
+                if training.view["dataset"] == dataset.id:
+                    _delete(cluster, f"/v1/trainings/{training.id}")
         # By name, because Ctrl-C may have interrupted a request before its response gave the ID.
         for collection in ("trainings", "datasets"):
             _delete(cluster, f"/v1/{collection}/{segment(name)}")

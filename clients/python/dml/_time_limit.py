@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
+import secrets
 import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ._http import Problem
+from ._http import NoAnswer, Problem
 from ._notes import warn_once
 
 if TYPE_CHECKING:
@@ -15,40 +17,59 @@ if TYPE_CHECKING:
 _MIN_BUDGET = 0.01
 _MAX_BUDGET = 100
 _MAX_SECONDS = 86_400
-_LADDER = (0.0625, 0.25, 1.0)
+_LADDER = (0.0, 0.0625, 0.25, 1.0)
 
 
-def train_within(start: Callable[[float], Training], budget: float, seconds: float) -> Training:
-    """Returns the last training that succeeds in time. The first always runs to its end."""
+def train_within(start: Callable[..., Training], budget: float, seconds: float) -> Training:
+    """Returns the last training that succeeds in time. `start` takes a budget and an optional name."""
     if not _MIN_BUDGET <= budget <= _MAX_BUDGET:
         raise ValueError(f"budget must be from {_MIN_BUDGET} to {_MAX_BUDGET}, not {budget}")
     if not 0 < seconds <= _MAX_SECONDS:
         raise ValueError(f"time_limit must be more than 0 and at most {_MAX_SECONDS} seconds, not {seconds}")
     deadline = time.monotonic() + seconds
-    reached, *larger = sorted({max(budget * fraction, _MIN_BUDGET) for fraction in _LADDER})
-    result = start(reached).wait()
-    is_late = time.monotonic() > deadline
-    warning = "even the smallest budget took longer than the time limit" if is_late else None
-    for step in larger:
-        if time.monotonic() >= deadline:
+    result = None
+    for step in sorted({max(budget * fraction, _MIN_BUDGET) for fraction in _LADDER}):
+        temporary_name = f"time-limit-{secrets.token_hex(8)}"
+        training = start(step, temporary_name)
+        if result is not None:
+            # The warnings about the table would repeat for every budget.
+            vars(training)["_issued_notes"] = list(result.notes)
+        if not _ends_in_time(training, temporary_name, deadline):
             break
-        training = start(step)
-        try:
-            training._until_over(max(deadline - time.monotonic(), 0))
-        except TimeoutError:
-            _cancel(training)
-        else:
-            if training.state == "succeeded":
-                result, reached = training, step
-                continue
-            warning = f"the training {training.id}, which has a larger budget, did not succeed"
-        # This moves the name back to the result.
-        result = start(reached)
-        break
-    result.budget = reached
-    if warning:
-        warn_once(result, [{"code": "time-limit-missed", "message": warning, "warning": True}])
+        if result is None:
+            training.wait()
+        if training.state != "succeeded":
+            message = f"the training {training.id} with a larger budget did not succeed"
+            warn_once(training, [{"code": "larger-budget-failed", "message": message, "warning": True}])
+            break
+        named = start(step)
+        if named.id != training.id:
+            raise RuntimeError("the dataset was replaced during the training: repeat the call")
+        training.view = named.view
+        training.budget = step
+        result = training
+        # The training now has another name, so this removes only the name.
+        path = f"/v1/trainings/{temporary_name}"
+        with contextlib.suppress(Problem, NoAnswer), training._cluster._workers.send("DELETE", path):
+            pass
+    if result is None:
+        raise TimeoutError("even the smallest budget exceeded time_limit: raise it, or use fewer rows")
     return result
+
+
+def _ends_in_time(training: Training, temporary_name: str, deadline: float) -> bool:
+    """Waits for a training. At the deadline or on Ctrl-C, cancels it unless another request shares it."""
+    is_joined = any(note["code"] == "training-joined" for note in training.notes)
+    try:
+        training._until_over(max(deadline - time.monotonic(), 0))
+    except (TimeoutError, KeyboardInterrupt) as error:
+        # A later submission would have given it another name.
+        if not is_joined and training._cluster.training(training.id).name == temporary_name:
+            _cancel(training)
+        if isinstance(error, KeyboardInterrupt):
+            raise
+        return False
+    return True
 
 
 def _cancel(training: Training) -> None:

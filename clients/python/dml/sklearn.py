@@ -46,6 +46,10 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         Where to train. The default is that of ``dml.connect``, except that a new embedded cluster stops with the fit.
     effort : {"fast", "default", "best"}, optional
         Trades time for quality.
+    budget : float, optional
+        With ``kind=None``, the factor on the work of the portfolio, from 0.01 to 100.
+    time_limit : float, optional
+        With ``kind=None``, the seconds after which the best model so far is kept. ``budget_`` then reproduces it.
     holdout : float, optional
         Validate on this fraction of the rows instead of folds. At effort "fast", the model is not refitted on them.
     token, ca, identity : str, optional
@@ -122,11 +126,15 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         ca: str | None = None,
         identity: str | None = None,
         keep: bool | None = None,
+        budget: float | None = None,
+        time_limit: float | None = None,
         **hyperparameters: Any,
     ):
         super().__init__(
             kind, params, folds, random_state, cluster, effort, holdout=holdout, token=token, ca=ca, identity=identity, keep=keep
         )
+        self.budget = budget
+        self.time_limit = time_limit
         self.threshold = threshold
         self._hyperparameters = hyperparameters
 

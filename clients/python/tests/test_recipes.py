@@ -51,6 +51,23 @@ def test_a_study_has_a_test_score(cluster, loans):
     study.delete()
 
 
+def test_estimators_take_a_budget_and_a_time_limit(cluster):
+    pytest.importorskip("sklearn")
+    from dml.sklearn import DMLClassifier, DMLRegressor
+    from sklearn.base import clone
+
+    X = [[row % 7, row % 5] for row in range(60)]
+    y = [int(a > b) for a, b in X]
+    limited = clone(DMLClassifier(kind=None, budget=0.02, time_limit=3600, cluster=URL)).fit(X, y)
+    assert limited.budget_ == 0.02
+    with pytest.raises(dml.Problem):
+        cluster.model(limited.model_id_)
+    with pytest.raises(ValueError, match="100"):
+        DMLRegressor(kind=None, budget=101, cluster=URL, keep=False).fit(X, y)
+    with pytest.raises(ValueError, match="kind=None"):
+        DMLRegressor(time_limit=60, cluster=URL).fit(X, y)
+
+
 def test_estimators_take_weights_a_threshold_and_an_effort():
     pytest.importorskip("sklearn")
     import numpy as np

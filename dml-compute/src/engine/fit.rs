@@ -40,7 +40,7 @@ impl Engine {
     ) -> Result<RoundOutcome, WorkError> {
         self.with_fit(job, inputs, |learner, fit, prepared| {
             let state = learner.state(fit, state)?;
-            Ok(match reduce_fit(learner, fit, prepared, round, state, partials)? {
+            Ok(match reduce_fit(job, learner, fit, prepared, round, state, partials)? {
                 Reduced::Done(model) => RoundOutcome { state: model, finished: true },
                 Reduced::Next(state) => RoundOutcome { state: learner.state_bytes(&state)?, finished: false },
             })

@@ -37,7 +37,7 @@ mod permutation;
 mod portfolio;
 mod prepare;
 mod problem;
-mod race;
+pub(crate) mod race;
 mod rounds;
 mod row_split;
 mod rows;

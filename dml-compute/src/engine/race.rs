@@ -4,7 +4,7 @@
 //! hyperparameter optimization") that ranks models by their use to an ensemble.
 
 use dml_core::{
-    Digest, JobSpec, Params, Recipe, Split, Value, Work,
+    Digest, JobSpec, Params, Recipe, Split, TrainingSpec, Value, Work,
     job::LearningProblem,
     recipe::{Candidate, Race, Stage},
 };
@@ -78,6 +78,16 @@ pub(super) fn shorten(kind: &str, params: &mut Params) {
         let value = params.int(name).min(limit);
         params.0.insert(name.into(), Value::Int(value));
     }
+}
+
+/// Returns the hyperparameters with which a model of a race was validated, given the result of the shortlist job.
+pub fn validated_params(spec: &TrainingSpec, index: usize, shortlist: &[u8]) -> Result<Params, WorkError> {
+    let model = &spec.models[index];
+    let mut params = model.params.clone();
+    if !Shortlist::from_json(shortlist)?.finalists.contains(&(index as u32)) {
+        shorten(&model.kind, &mut params);
+    }
+    Ok(params)
 }
 
 /// Lowers the learning rate of a refit as far as `n_estimators` allows, and returns the iterations that it then needs.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_core::{Digest, JobKind, JobSpec};
+use dml_core::{Digest, JobKind, JobSpec, Work};
 
 use super::{
     Engine, Inputs, Preprocessing, check_partial_count, fit::finish_model, kind_of, stage::FitAction,
@@ -88,7 +88,7 @@ impl<'a> FitSession<'a> {
         };
         let state = self.state.clone();
         let reduced = self.engine.with_fit(job, self.inputs, |learner, fit, prepared| {
-            reduce_fit(learner, fit, prepared, self.round, state, partials)
+            reduce_fit(job, learner, fit, prepared, self.round, state, partials)
         })?;
         match reduced {
             Reduced::Done(model) => self.finish(model),
@@ -113,6 +113,7 @@ impl<'a> FitSession<'a> {
 
 /// Reduces a round of a fit to the next state or the serialized model.
 pub(super) fn reduce_fit(
+    job: &JobSpec,
     learner: &dyn AnyLearner,
     fit: &Fit,
     prepared: &Preprocessing,
@@ -127,7 +128,22 @@ pub(super) fn reduce_fit(
         }
         Reduced::Next(state) => Ok(Reduced::Next(state)),
         Reduced::Done(model_bytes) => {
-            Ok(Reduced::Done(finish_model(fit, learner, prepared, model_bytes).to_bytes()))
+            let mut model = finish_model(fit, learner, prepared, model_bytes);
+            if matches!(&job.work, Work::Fit { params, .. } if params.trial_share().is_some()) {
+                // The profile also counts the rows outside the trial's sample.
+                model.rows = count_rows(fit)?;
+            }
+            Ok(Reduced::Done(model.to_bytes()))
         }
     }
+}
+
+fn count_rows(fit: &Fit) -> Result<u64, WorkError> {
+    let mut rows = 0;
+    for chunk in 0..fit.rows.chunks() {
+        for part in fit.rows.part_iter(chunk)? {
+            rows += part?.y.len() as u64;
+        }
+    }
+    Ok(rows)
 }

@@ -7,8 +7,9 @@ use super::{PlanError, TrainingRequest};
 const MIN_BUDGET: f64 = 0.01;
 const MAX_BUDGET: f64 = 100.0;
 
-/// The fractions of its budget with which a time-limited training runs in turn. The Python client has the same.
-const LADDER: [f64; 3] = [0.0625, 0.25, 1.0];
+/// The fractions of its budget with which a time-limited training runs in turn. The first stands for the smallest
+/// budget. The Python client has the same.
+const LADDER: [f64; 4] = [0.0, 0.0625, 0.25, 1.0];
 
 impl TrainingRequest {
     /// Returns requests with growing budgets, up to that of this one. To meet a time limit, run them in turn and keep the

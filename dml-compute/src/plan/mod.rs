@@ -52,4 +52,5 @@ pub mod internal {
         request_body::object_or_array,
         training::MAX_MEMBERS,
     };
+    pub use crate::engine::race::validated_params;
 }

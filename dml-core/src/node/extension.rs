@@ -50,7 +50,8 @@ impl Extended<Request> {
     /// Extends a request that a program built with this version makes directly.
     pub fn from_this_version(request: Request) -> Self {
         let is_current = matches!(request, Request::Claim(_));
-        Self::new(request, Extension { is_current, ..Extension::default() })
+        let level = is_current.then_some(FeatureLevel::CURRENT);
+        Self::new(request, Extension { is_current, level, ..Extension::default() })
     }
 }
 
@@ -101,7 +102,7 @@ pub struct Extension {
     /// to persist for [`Node::restore_names`](super::Node::restore_names).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<NameDigests>,
-    /// With a routing row: the sender's feature level.
+    /// With a routing row, or a claim that states no resources: the sender's feature level.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<FeatureLevel>,
     /// With a routing row: set if the sender's disk is slow.

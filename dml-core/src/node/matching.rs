@@ -58,7 +58,7 @@ impl<'a> ClaimFilter<'a> {
         let can_hold = match &self.extension.resources {
             Some(resources) => resources.can_hold(class),
             None if self.extension.is_current => {
-                class.labels.is_empty() && class.slots == 1 && class.level.is_none()
+                class.labels.is_empty() && class.slots == 1 && class.level <= self.extension.level
             }
             None => class.is_default(),
         };

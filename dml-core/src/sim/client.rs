@@ -20,7 +20,7 @@ use crate::{
     node::{Refusal, Request, Response, Ticket},
     param::Params,
     parent::Parent,
-    recipe::{ENSEMBLE, Effort, Recipe},
+    recipe::{ENSEMBLE, Effort, Race, Recipe},
     record::{Body, Metadata, RecordKind},
     seeded_rng::SeededRng,
     study::{Strategy, Study, StudySpec},
@@ -418,14 +418,19 @@ fn training(rng: &mut SeededRng, dataset: Digest) -> TrainingSpec {
     // A quarter of the trainings have a recipe, whose later jobs depend on the results of all models.
     if seed.is_multiple_of(4) {
         let effort = Effort::ALL[(seed / 4 % 3) as usize];
-        if effort == Effort::Best {
+        let recipe = if effort != Effort::Fast && (seed / 12).is_multiple_of(2) {
+            Recipe { race: Some(Race::new(1, 500)), ..Recipe::current(effort) }
+        } else {
+            Recipe::new(effort)
+        };
+        if recipe.has_ensemble() {
             models.push(ModelSpec {
                 kind: ENSEMBLE.into(),
                 params: Params::default(),
                 plan: Plan::sequential(1),
             });
         }
-        models.iter_mut().for_each(|model| model.params = Recipe::new(effort).apply(&model.params));
+        models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
     }
     TrainingSpec { problem, models, validation, seed, prepare, evaluate, ensemble: None, metric: None }
 }

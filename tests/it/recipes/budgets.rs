@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use dml::view::{NewValidation, TrainingRequest};
+use dml::{
+    core::training::State,
+    view::{NewValidation, TrainingRequest},
+};
 use serde_json::{Value, json};
 
 use super::{models, post, submit, with_loans};
-use crate::common::{cluster, houses, upload};
 
 #[tokio::test]
 async fn a_small_table_is_raced_only_with_a_larger_budget() {
@@ -34,23 +36,53 @@ async fn a_budget_that_is_invalid_or_would_be_ignored_is_rejected() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_time_limited_result_has_a_request_that_reproduces_it() {
-    let cluster = cluster(1, 2);
-    let client = &cluster.client;
-    upload(client, "houses", houses()).await;
-    let mut request = TrainingRequest::new("houses", "price");
-    request.options.budget = Some(0.04);
+/// Returns a request whose ladder ends in a race if the budget exceeds 1.
+fn request(budget: f64) -> TrainingRequest {
+    let mut request = TrainingRequest::new("loans", "bad");
+    request.options.budget = Some(budget);
     request.options.validation = Some(NewValidation::Holdout(0.2));
-    for (seconds, budget, is_missed) in [(0, 0.01, true), (86_400, 0.04, false)] {
-        let result = client.train_within(&request, Duration::from_secs(seconds), |_| ()).await.unwrap();
-        let training = &result.training;
-        assert_eq!(result.request.options.budget, Some(budget));
-        assert_eq!(training.notes.iter().any(|note| note.code == "time-limit-missed"), is_missed);
-        assert!(training.best.is_some());
-        assert_eq!(client.get_training("houses-price").await.unwrap().id, training.id);
-        for repeated in [result.request.clone(), training.to_request("houses").into()] {
-            assert_eq!(client.create_training(&repeated).await.unwrap().id, training.id);
-        }
-    }
+    request
+}
+
+#[tokio::test]
+async fn a_time_limit_keeps_the_last_result_and_cancels_the_next() {
+    let cluster = with_loans(1).await;
+    let client = &cluster.client;
+    let ample = client.train_within(&request(1.0), Duration::from_secs(86_400), |_| ()).await.unwrap();
+    assert_eq!((ample.training.state, ample.request.options.budget), (State::Succeeded, Some(1.0)));
+
+    cluster.running[0].abort();
+    let mut last = String::new();
+    let result =
+        client.train_within(&request(2.0), Duration::ZERO, |seen| last = seen.id.to_string()).await.unwrap();
+    assert_eq!(result.request.options.budget, Some(0.5));
+    assert_eq!(client.get_training("loans-bad").await.unwrap().id, ample.training.id);
+    assert_eq!(client.create_training(&result.request).await.unwrap().id, ample.training.id);
+    let race = client.get_training(&last).await.unwrap();
+    assert_eq!(race.state, State::Cancelled);
+    assert_eq!(client.create_training(&race.to_request("loans").into()).await.unwrap().id, race.id);
+}
+
+#[tokio::test]
+async fn a_time_limit_cancels_only_what_nobody_else_has_submitted() {
+    let cluster = with_loans(0).await;
+    let client = &cluster.client;
+    let time_out = async || {
+        let mut states = Vec::new();
+        let result =
+            client.train_within(&request(1.0), Duration::ZERO, |seen| states.push(seen.clone())).await;
+        assert!(result.unwrap_err().to_string().contains("time limit"));
+        states.remove(0)
+    };
+    let created = time_out().await;
+    let state = async || client.get_training(&created.id.to_string()).await.unwrap().state;
+    assert_eq!(state().await, State::Cancelled);
+    time_out().await;
+    assert_eq!(state().await, State::Cancelled, "it was resumed by the limited request");
+
+    client.create_training(&request(1.0)).await.unwrap();
+    client.abandon_training(&created).await.unwrap();
+    assert_eq!(state().await, State::Queued, "another request came later");
+    time_out().await;
+    assert_eq!(state().await, State::Queued, "another request came earlier");
 }

@@ -124,7 +124,7 @@ pub(super) const BEST: Level = Level {
 };
 
 /// The number of rows up to which a table gets the models of recipe 2, unless the budget exceeds 1.
-pub(super) const MAX_UNRACED_ROWS: u64 = 400;
+pub(super) const MAX_UNRACED_ROWS: u64 = 600;
 /// The maximum number of entrants per finalist.
 pub(super) const ENTRANTS_PER_FINALIST: f64 = 2.0;
 /// The minimum numbers of rows, and of rows outside the largest class, in the sample of a trial.

@@ -69,6 +69,10 @@ impl Finished {
 
 /// Returns 600 rows whose target is the sum of a line and a step, so that linear models and trees complement each other.
 fn line_and_step() -> Fixture {
+    Fixture::new(&line_and_step_csv(600), Task::Regression, "y")
+}
+
+fn line_and_step_csv(rows: u64) -> Vec<u8> {
     let x = |row, column| rng::uniform(rng::draw(1, column), row);
     let y = |row| {
         4.0 * (x(row, 0) + x(row, 1) + x(row, 2))
@@ -76,7 +80,7 @@ fn line_and_step() -> Fixture {
             + x(row, 9)
     };
     let cell = |row, column| format!("{:.4}", if column < 4 { x(row, column) } else { y(row) });
-    Fixture::new(&generate_csv(600, 4, cell), Task::Regression, "y")
+    generate_csv(rows, 4, cell)
 }
 
 #[test]
@@ -263,7 +267,15 @@ fn only_a_finalist_is_trained_beyond_its_trial() {
     assert!(rates[0] > rates[1] && rates[1] >= rates[2], "{rates:?}");
     assert_eq!(sampled.model(2).rows, 600);
 
+    let shortlist = result(&sampled, "select/finalists");
+    let listed = |shortlist: &[u8]| {
+        crate::plan::internal::validated_params(&sampled.spec, 1, shortlist).unwrap().float("learning_rate")
+    };
+    assert_eq!([listed(br#"{"finalists": [0]}"#), listed(&shortlist)], [rates[0], rates[1]]);
+
     let whole = run(1000);
+    let share = sampled.model(0).rows as f64 / model(&whole, "fit/0/0").rows as f64;
+    assert!((0.4..0.6).contains(&share), "an eliminated model states {share} of the rows");
     assert_ne!(model(&sampled, "fit/1/trial-0").learner, model(&whole, "fit/1/trial-0").learner);
     assert_eq!(model(&sampled, "fit/1/0").learner, model(&whole, "fit/1/0").learner);
 }
@@ -271,7 +283,7 @@ fn only_a_finalist_is_trained_beyond_its_trial() {
 #[test]
 fn the_default_race_beats_recipe_2_and_keeps_its_model_names() {
     let [old, new] = [2, 3].map(|version| {
-        let fixture = line_and_step();
+        let fixture = Fixture::new(&line_and_step_csv(601), Task::Regression, "y");
         let mut request = crate::plan::TrainingRequest::new("table", "y");
         request.options.recipe = Some(version);
         request.options.validation = Some(crate::plan::NewValidation::Folds(2));

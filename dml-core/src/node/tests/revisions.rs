@@ -21,7 +21,9 @@ fn start_recipe(seed: u64, recipe: &Recipe) -> (TestCluster, Digest) {
 }
 
 fn next_unit(net: &mut TestCluster, node: u8) -> Option<Assignment> {
-    let Response::Work(mut work) = net.request(node, claim("w", 1, 0)) else { panic!("no work") };
+    let claim = Extended::from_this_version(claim("w", 1, 0));
+    let ticket = net.send_extended(node, claim.value, claim.extension);
+    let Some(Response::Work(mut work)) = net.replies.remove(&ticket) else { panic!("no work") };
     work.pop()
 }
 

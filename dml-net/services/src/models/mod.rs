@@ -373,7 +373,7 @@ impl ResolvedModel {
             task: spec.problem.task,
             target: spec.problem.target.clone(),
             kind: spec.models[index].kind.clone(),
-            params: spec.models[index].params.clone(),
+            params: snapshot.model_params(cx, index).await?,
             metrics: leaderboard.metrics(index),
             importance: report.and_then(|report| report.importance.clone()),
             permutation: report.and_then(|report| report.permutation.clone()),

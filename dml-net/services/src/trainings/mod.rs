@@ -52,8 +52,11 @@ impl Trainings<'_> {
         request: TrainingRequest,
     ) -> Result<Created<TrainingDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
-        let StartedTraining { id, replicas, note } = start(&cx, key, request).await?;
+        let StartedTraining { id, replicas, note, is_joined } = start(&cx, key, request).await?;
         let mut view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        if is_joined && !view.state.is_final() {
+            view.notes.push(Note::info("training-joined", "an identical training was already running"));
+        }
         view.notes = warnings_first(note.into_iter().chain(view.notes));
         Ok(Created { view, replicas })
     }
@@ -111,6 +114,8 @@ pub(super) struct StartedTraining {
     replicas: u32,
     /// The reason why the recipe differs from the one that was asked for.
     note: Option<Note>,
+    /// Set if the request has a budget and neither created nor resumed the training, so a time limit must not cancel it.
+    is_joined: bool,
 }
 
 /// Creates a training, which then runs in the background.
@@ -134,8 +139,16 @@ pub(super) async fn start(
     // Register the request before admission, whose choice of plan depends on the current workers.
     cx.idempotency.register(key, &("training", body.id(), &name))?;
     let requirements = admission::admit(cx, &mut body, &request.options.requires).await?;
+    let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
-    Ok(StartedTraining { id, replicas, note })
+    Ok(StartedTraining { id, replicas, note, is_joined })
+}
+
+/// Returns `true` if a training exists and is not cancelled.
+async fn is_submitted(cx: &Context, body: &Body) -> Result<bool, Problem> {
+    let record = cx.worker.link.record(body.id_for(cx.new_owner().await?)).await?;
+    let training = record.and_then(|record| record.body?.into_training());
+    Ok(training.is_some_and(|training| !training.is_cancelled()))
 }
 
 /// Fetches the dataset of a training or study, and makes its formats the default. If a feature set derived it, adds that

@@ -5,10 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use dml_compute::{
     engine::Selection,
     metrics::primary,
-    plan::internal::{Leaderboard, default_metric, race_note, result_notes, warnings_first},
+    plan::internal::{
+        Leaderboard, default_metric, race_note, result_notes, validated_params, warnings_first,
+    },
 };
 use dml_core::{
-    Digest, Effort, Job, Recipe, Training, Validation,
+    Digest, Effort, Job, Params, Recipe, Training, Validation,
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
@@ -73,6 +75,17 @@ impl TrainingSnapshot {
         });
         let reports = reports.buffered(FETCH_CONCURRENCY).try_collect().await?;
         Ok(Leaderboard::new(&self.training.spec, statuses, reports))
+    }
+
+    fn shortlist(&self) -> Option<Digest> {
+        self.job(&self.training.spec.shortlist_id(self.id)?)?.result()
+    }
+
+    /// Returns the hyperparameters that a model's metrics belong to: those of its trial, if a race has eliminated it.
+    pub(crate) async fn model_params(&self, cx: &Context, index: usize) -> Result<Params, Problem> {
+        let spec = &self.training.spec;
+        let Some(shortlist) = self.shortlist() else { return Ok(spec.models[index].params.clone()) };
+        validated_params(spec, index, &cx.worker.blob(shortlist).await?).map_err(internal_error)
     }
 
     /// Returns the number of fitted models.
@@ -280,7 +293,7 @@ impl LongRunning for TrainingSnapshot {
             notes: Vec::new(),
         });
         let notes = [result_notes(spec, leaderboard), column_notes, metric_notes(&details)];
-        let eliminated = match spec.shortlist_id(self.id).and_then(|id| self.job(&id)?.result()) {
+        let eliminated = match self.shortlist() {
             Some(shortlist) => race_note(spec, &cx.worker.blob(shortlist).await?).map_err(internal_error)?,
             None => None,
         };

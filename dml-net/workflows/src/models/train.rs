@@ -172,8 +172,8 @@ async fn affordable_request(
     let show = |training: &TrainingDetails| {
         if running.replace(training.id) != Some(training.id) {
             let client = context.client().clone();
-            let id = training.id.to_string();
-            context.on_cancel(async move { drop(client.cancel(&id).await) });
+            let created = training.clone();
+            context.on_cancel(async move { drop(client.abandon_training(&created).await) });
         }
         context.progress(format!("training: {:.0}%", training.progress * 100.0));
     };
