@@ -83,30 +83,29 @@ impl CopySurvey {
         (rows * (set + 32.0), rows.min(SAMPLED_KEYS as f64) * set)
     }
 
+    /// Surveys a chunk, given the [`column_codes`] of its target. Also returns its [`row_keys`].
     pub(super) fn of_chunk(
         dataset: &Dataset,
         problem: &LearningProblem,
         batch: &RecordBatch,
-    ) -> Result<Self, WorkError> {
-        let rows = Vec::from_iter(0..batch.num_rows());
-        let target = column_values(dataset, batch, &problem.target)?;
-        let is_numeric = dataset.column(&problem.target).is_some_and(|column| is_number(column.r#type));
-        let targets = cell_codes(&target, is_numeric, &rows);
-        let count = rows.len() as u64;
+        targets: &[u64],
+    ) -> Result<(Self, Vec<u64>), WorkError> {
+        let count = targets.len() as u64;
         let sampled =
             Vec::from_iter((0..count).take(CHANCE_ROWS).map(|at| rng::permute(0, at, count) as usize));
         let mut chance = 1.0;
         let keys = hash_rows(dataset, problem, batch, |codes| {
             chance *= collision_probability(sampled.iter().map(|row| codes[*row]).collect());
         })?;
-        let mut sample = Vec::with_capacity(rows.len());
-        let labeled = keys.into_iter().zip(targets).filter(|(_, target)| *target != MISSING);
+        let mut sample = Vec::with_capacity(targets.len());
+        let labeled =
+            keys.iter().copied().zip(targets.iter().copied()).filter(|(_, target)| *target != MISSING);
         sample.extend(labeled.map(|(key, target)| EqualRows { key, rows: 1, target: Some(target) }));
         merge_equal(&mut sample);
         let within_chunks = Repeats::count(&sample);
         sample.truncate(SAMPLED_KEYS);
         sample.shrink_to_fit();
-        Ok(Self { sample, within_chunks, chance: Some(chance) })
+        Ok((Self { sample, within_chunks, chance: Some(chance) }, keys))
     }
 
     pub(super) fn merge(&mut self, other: Self) {
@@ -183,7 +182,18 @@ fn is_row_id(column: &Column, rows: u64) -> bool {
 }
 
 /// The code of a missing value. No finite number has these bits.
-const MISSING: u64 = u64::MAX;
+pub(super) const MISSING: u64 = u64::MAX;
+
+/// Returns the [`cell_codes`] of one column of a chunk.
+pub(super) fn column_codes(
+    dataset: &Dataset,
+    batch: &RecordBatch,
+    name: &str,
+) -> Result<Vec<u64>, WorkError> {
+    let is_numeric = dataset.column(name).is_some_and(|column| is_number(column.r#type));
+    let rows = Vec::from_iter(0..batch.num_rows());
+    Ok(cell_codes(&column_values(dataset, batch, name)?, is_numeric, &rows))
+}
 
 /// Returns a code for each of `rows` that is equal for equal values.
 fn cell_codes(values: &ColumnValues, is_numeric: bool, rows: &[usize]) -> Vec<u64> {

@@ -23,6 +23,7 @@ use super::{
     copies::CopySurvey,
     evaluation_budget::MAX_PERMUTATIONS,
     shape,
+    stratify::RareClasses,
 };
 use crate::{
     algorithm::Encoding,
@@ -215,6 +216,7 @@ impl MemoryEstimator<'_> {
         let table = TableBounds::new(self.dataset, &training.problem, true);
         let (hashing, _) = CopySurvey::bytes(self.chunk_rows as f64);
         let (_, sample) = CopySurvey::bytes(self.dataset.rows as f64);
+        let sample = sample + 2.0 * RareClasses::bytes(table.shape.classes);
         let window = self.unit_chunks(plan).min(self.threads) as f64;
         (BASE_BYTES + self.survey(&table, plan) + window * hashing + f64::from(plan.units + 3) * sample)
             as u64

@@ -1,11 +1,10 @@
 //! Execution of a fit: sets up the learner with its training rows and preprocessing.
 
-use dml_core::{Digest, JobSpec, Recipe, Split, Work};
+use dml_core::{Digest, JobSpec, Recipe, Work};
 
 use super::{
     Engine, Inputs, RoundOutcome,
     rounds::reduce_fit,
-    row_split::SplitRule,
     rows::{Preprocessing, TrainingRows},
 };
 use crate::{
@@ -72,12 +71,7 @@ impl Engine {
         if let Some(window) = prepared.window {
             window.store(&mut params);
         }
-        let mut rule = SplitRule::new(*split, &params);
-        rule.groups_copies = prepared.structure.has_copies;
-        if rule.groups_copies && *split != Split::All {
-            // The model records which rows it can be evaluated on.
-            params.mark_copies();
-        }
+        let rule = prepared.structure.split_rule(*split, &mut params);
         let rows = TrainingRows {
             dataset: inputs.dataset(problem.dataset)?,
             problem,

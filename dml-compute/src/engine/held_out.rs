@@ -4,7 +4,10 @@
 //! the dataset, so every worker uses the same rows. Taking the first rows instead would be biased for a
 //! sorted table.
 
-use std::{ops::Deref, sync::Arc};
+use std::{
+    ops::Deref,
+    sync::{Arc, OnceLock},
+};
 
 use dml_core::{Dataset, Method, Params, Split, job::LearningProblem, rng};
 use ndarray::Array1;
@@ -24,10 +27,23 @@ use crate::{
 };
 
 /// A sample of the rows that no member of an ensemble was trained on.
+///
+/// The test rows of a split depend on the recipe, so the first member that is [scored](Self::scores) determines the sample.
 pub struct HeldOut {
     dataset: Arc<Dataset>,
     problem: LearningProblem,
     classes: Vec<String>,
+    split: Split,
+    most: usize,
+    /// The sample for members from before recipe 3.
+    plain: Sample,
+    /// The sample for the first member that was scored.
+    chosen: OnceLock<Sample>,
+}
+
+/// Sampled test rows of one rule.
+#[derive(Clone)]
+struct Sample {
     rule: SplitRule,
     /// The sampled chunks, each with the indices of its sampled rows.
     rows: Vec<(usize, Vec<usize>)>,
@@ -50,7 +66,7 @@ const SAMPLED_CHUNKS: usize = 8;
 
 impl HeldOut {
     /// Samples at most `most` test rows of `split`. `learned` lists the classes that the members were trained
-    /// on. Members of recipe 3 may have other test rows, and need [`Self::of_member`].
+    /// on.
     pub fn read(
         dataset: Arc<Dataset>,
         problem: LearningProblem,
@@ -59,30 +75,84 @@ impl HeldOut {
         most: usize,
         inputs: &dyn Inputs,
     ) -> Result<Self, WorkError> {
-        Self::sample(dataset, problem, SplitRule::new(*split, &Params::default()), learned, most, inputs)
-    }
-
-    /// Samples at most `most` of the rows that were held out when `member` was fitted on `split`.
-    pub fn of_member(
-        dataset: Arc<Dataset>,
-        problem: LearningProblem,
-        split: &Split,
-        member: &Model,
-        most: usize,
-        inputs: &dyn Inputs,
-    ) -> Result<Self, WorkError> {
-        Self::sample(dataset, problem, SplitRule::new(*split, &member.params), &member.classes, most, inputs)
-    }
-
-    fn sample(
-        dataset: Arc<Dataset>,
-        problem: LearningProblem,
-        rule: SplitRule,
-        learned: &[String],
-        most: usize,
-        inputs: &dyn Inputs,
-    ) -> Result<Self, WorkError> {
         let classes = class_labels(&dataset, &problem, learned.to_vec());
+        let rule = SplitRule::new(*split, &Params::default());
+        let plain = Sample::read(&dataset, &problem, &classes, rule, most, inputs)?;
+        Ok(Self { dataset, problem, classes, split: *split, most, plain, chosen: OnceLock::new() })
+    }
+
+    /// Returns the sample, which follows `rule` unless a member has already been scored.
+    fn choose(&self, rule: &SplitRule, inputs: &dyn Inputs) -> Result<&Sample, WorkError> {
+        let sample = match self.chosen.get() {
+            Some(chosen) => return Ok(chosen),
+            None if *rule == self.plain.rule => self.plain.clone(),
+            None => {
+                Sample::read(&self.dataset, &self.problem, &self.classes, rule.clone(), self.most, inputs)?
+            }
+        };
+        Ok(self.chosen.get_or_init(|| sample))
+    }
+
+    /// Returns a member's predictions for the sampled rows. Fails if its recipe trains on some of them.
+    pub fn scores<M: Deref<Target = Model> + Sync>(
+        &self,
+        member: &Predictor<M>,
+        inputs: &dyn Inputs,
+    ) -> Result<Scores, WorkError> {
+        let model = member.model();
+        let rule = if model.params.is_v3() {
+            SplitRule::new(self.split, &model.params)
+        } else {
+            self.plain.rule.clone()
+        };
+        let sample = self.choose(&rule, inputs)?;
+        let mut parts = Vec::new();
+        for (chunk, rows) in &sample.rows {
+            let batch = read_chunk(&self.dataset, *chunk, inputs)?;
+            if rule != sample.rule {
+                let splitter = RowSplitter::new(&self.dataset, &self.problem, &rule, *chunk, &batch)?;
+                if rows.iter().any(|row| splitter.side(*row) == Side::Training) {
+                    let why = "the members have different test rows: train them with the same recipe";
+                    return Err(WorkError::Input(why.into()));
+                }
+            }
+            let scores = member.score_rows(&batch, rows, &|| inputs.check_interrupt())?;
+            parts.push(align_classes(scores, &model.classes, &self.classes));
+        }
+        Ok(model::concat_scores(self.problem.task, self.classes.len(), parts))
+    }
+
+    /// Computes the members' weights and evaluates their combined predictions, given each member's scores.
+    /// Stacking fits the weights on about half of the rows and is evaluated on the rest; other methods are
+    /// evaluated on all rows. Returns `None` if there are no members or their scores differ in shape.
+    pub fn evaluate(&self, method: Method, members: &[&Scores]) -> Option<EnsembleEvaluation> {
+        let sample = self.chosen.get().unwrap_or(&self.plain);
+        let stacked = method == Method::Stacking;
+        let weights = if stacked {
+            stacking_weights(members, &sample.truth, |row| sample.fits_weights[row])
+        } else {
+            uniform_weights(members.len())
+        };
+        let combined = combine(method, &weights, members)?;
+        let rows = sample.truth.iter().zip(&sample.fits_weights);
+        let truth =
+            rows.map(|(truth, fits_weights)| if stacked && *fits_weights { f64::NAN } else { *truth });
+        let truth: Array1<f64> = truth.collect();
+        let mut tally = Tally::new(self.problem.task, self.classes.len());
+        tally.record(&combined, truth.view());
+        Some(EnsembleEvaluation { weights, report: Metrics::summarize(&[tally.metrics()], &self.classes) })
+    }
+}
+
+impl Sample {
+    fn read(
+        dataset: &Dataset,
+        problem: &LearningProblem,
+        classes: &[String],
+        rule: SplitRule,
+        most: usize,
+        inputs: &dyn Inputs,
+    ) -> Result<Self, WorkError> {
         let order_seed = sampling_seed(dataset.id(), "held-out");
         let stacking_seed = sampling_seed(dataset.id(), "stacking");
         let mut chunks: Vec<usize> = (0..dataset.chunks.len()).collect();
@@ -92,9 +162,9 @@ impl HeldOut {
         let mut truth = Vec::new();
         let mut fits_weights = Vec::new();
         for chunk in chunks {
-            let batch = read_chunk(&dataset, chunk, inputs)?;
-            let all = true_targets(&dataset, &problem, &classes, &batch)?;
-            let splitter = RowSplitter::new(&dataset, &problem, &rule, chunk, &batch)?;
+            let batch = read_chunk(dataset, chunk, inputs)?;
+            let all = true_targets(dataset, problem, classes, &batch)?;
+            let splitter = RowSplitter::new(dataset, problem, &rule, chunk, &batch)?;
             let is_held = |row: &usize| !all[*row].is_nan() && splitter.side(*row) == Side::Test;
             let mut held: Vec<usize> = (0..all.len()).filter(is_held).collect();
             let first = dataset.first_row(chunk);
@@ -109,48 +179,6 @@ impl HeldOut {
                 break;
             }
         }
-        Ok(Self { dataset, problem, classes, rule, rows, truth: Array1::from_vec(truth), fits_weights })
-    }
-
-    /// Returns a member's predictions for the sampled rows.
-    pub fn scores<M: Deref<Target = Model> + Sync>(
-        &self,
-        member: &Predictor<M>,
-        inputs: &dyn Inputs,
-    ) -> Result<Scores, WorkError> {
-        let model = member.model();
-        let method =
-            |rule: &SplitRule| (rule.groups_copies, rule.is_stratified(&self.dataset, &self.problem));
-        if method(&SplitRule::new(self.rule.split, &model.params)) != method(&self.rule) {
-            let why = "the member was trained on some of these rows: sample them with HeldOut::of_member";
-            return Err(WorkError::Input(why.into()));
-        }
-        let mut parts = Vec::new();
-        for (chunk, rows) in &self.rows {
-            let batch = read_chunk(&self.dataset, *chunk, inputs)?;
-            let scores = member.score_rows(&batch, rows, &|| inputs.check_interrupt())?;
-            parts.push(align_classes(scores, &model.classes, &self.classes));
-        }
-        Ok(model::concat_scores(self.problem.task, self.classes.len(), parts))
-    }
-
-    /// Computes the members' weights and evaluates their combined predictions, given each member's scores.
-    /// Stacking fits the weights on about half of the rows and is evaluated on the rest; other methods are
-    /// evaluated on all rows. Returns `None` if there are no members or their scores differ in shape.
-    pub fn evaluate(&self, method: Method, members: &[&Scores]) -> Option<EnsembleEvaluation> {
-        let stacked = method == Method::Stacking;
-        let weights = if stacked {
-            stacking_weights(members, &self.truth, |row| self.fits_weights[row])
-        } else {
-            uniform_weights(members.len())
-        };
-        let combined = combine(method, &weights, members)?;
-        let rows = self.truth.iter().zip(&self.fits_weights);
-        let truth =
-            rows.map(|(truth, fits_weights)| if stacked && *fits_weights { f64::NAN } else { *truth });
-        let truth: Array1<f64> = truth.collect();
-        let mut tally = Tally::new(self.problem.task, self.classes.len());
-        tally.record(&combined, truth.view());
-        Some(EnsembleEvaluation { weights, report: Metrics::summarize(&[tally.metrics()], &self.classes) })
+        Ok(Self { rule, rows, truth: Array1::from_vec(truth), fits_weights })
     }
 }

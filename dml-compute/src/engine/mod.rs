@@ -40,6 +40,7 @@ mod problem;
 pub(crate) mod race;
 mod rounds;
 mod row_split;
+mod row_survey;
 mod rows;
 mod select;
 mod stage;

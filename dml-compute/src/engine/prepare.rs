@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     Inputs,
-    copies::{CopySurvey, copies_note},
+    copies::copies_note,
     read_chunk,
     row_split::{RowSplitter, Side, SplitRule, column_values},
+    row_survey::{RowFindings, RowSurvey},
     time_split::{TimeSample, TimeWindow},
     trailer,
 };
@@ -26,21 +27,26 @@ use crate::{
 pub struct Survey {
     times: TimeSample,
     plan: FeaturePlan,
-    /// The share of the rows that are copies, if there are any. It is stored as a trailer.
+    /// Stored as a trailer.
     #[serde(skip)]
-    copied_share: Option<f64>,
+    rows: RowFindings,
 }
 
 impl Survey {
     /// Parses the result of a survey job.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let (survey, copied_share) = parse::<Self, f64>(bytes, SURVEY)?;
-        Ok(Self { copied_share, ..survey })
+        let (survey, rows) = parse::<Self, RowFindings>(bytes, SURVEY)?;
+        Ok(Self { rows: rows.unwrap_or_default(), ..survey })
+    }
+
+    /// Returns the number of groups with a target, or `None` if there are thousands or they were not counted.
+    pub fn groups(&self) -> Option<u64> {
+        self.rows.groups
     }
 
     /// Returns warnings about columns that are left out, and notes about how others are used.
     pub fn notes(&self) -> Vec<Note> {
-        self.plan.notes().into_iter().chain(self.copied_share.map(copies_note)).collect()
+        self.plan.notes().into_iter().chain(self.rows.copied_share.map(copies_note)).collect()
     }
 }
 
@@ -75,23 +81,24 @@ impl<'a> Scan<'a> {
     pub(super) fn survey_unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
         let Self { dataset, inputs, .. } = *self;
         let time = self.recipe().time;
-        // Copies have the same time and group, so those splits already keep them together.
-        let seeks_copies = self.params.is_v3() && time.is_none() && self.problem.group.is_none();
+        // A split by time is not stratified, and already keeps copies together.
+        let surveys_rows = self.params.is_v3() && time.is_none();
         let limits = FeatureLimits::new(dataset, self.problem);
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
             let times = time.as_ref().map(|time| self.sample_times(time, chunk, &batch)).transpose()?;
-            let copies =
-                seeks_copies.then(|| CopySurvey::of_chunk(dataset, self.problem, &batch)).transpose()?;
+            let rows = surveys_rows
+                .then(|| RowSurvey::of_chunk(dataset, self.problem, chunk, &batch))
+                .transpose()?;
             Ok(PartialSurvey {
-                copies,
+                rows,
                 times: times.unwrap_or_default(),
                 table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
             })
         };
         let mut survey = PartialSurvey::default();
         // The column summaries alone decide about numbers and a few categories.
-        if seeks_copies || time.is_some() || !limits.candidates.is_empty() {
+        if surveys_rows || time.is_some() || !limits.candidates.is_empty() {
             let chunks = self.plan.unit_range(index, dataset.chunks.len());
             let merge = |part| {
                 survey.merge(part, &limits);
@@ -99,7 +106,7 @@ impl<'a> Scan<'a> {
             };
             map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
         }
-        Ok(trailer::append(serialize(&survey), survey.copies))
+        Ok(trailer::append(serialize(&survey), survey.rows))
     }
 
     fn sample_times(&self, time: &str, chunk: usize, batch: &RecordBatch) -> Result<TimeSample, WorkError> {
@@ -119,12 +126,12 @@ impl<'a> Scan<'a> {
         let mut survey = PartialSurvey::default();
         for bytes in partials {
             self.inputs.check_interrupt()?;
-            let (part, copies) = parse::<PartialSurvey, CopySurvey>(bytes, SURVEY)?;
-            survey.merge(PartialSurvey { copies, ..part }, &limits);
+            let (part, rows) = parse::<PartialSurvey, RowSurvey>(bytes, SURVEY)?;
+            survey.merge(PartialSurvey { rows, ..part }, &limits);
         }
         let plan = survey.table.decide(&limits, self.dataset.rows, self.recipe().time.as_deref());
-        let copied_share = survey.copies.as_ref().and_then(CopySurvey::copied_share);
-        Ok(trailer::append(serialize(&Survey { times: survey.times, plan, copied_share }), copied_share))
+        let bytes = serialize(&Survey { times: survey.times, plan, rows: RowFindings::default() });
+        Ok(trailer::append(bytes, survey.rows.map(RowSurvey::findings)))
     }
 
     /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
@@ -147,11 +154,15 @@ impl<'a> Scan<'a> {
         survey: Option<Digest>,
     ) -> Result<(FeaturePlan, Option<TimeWindow>, RowStructure), WorkError> {
         let Some(survey) = survey else { return Ok(Default::default()) };
-        let Survey { times, plan, copied_share } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
+        let Survey { times, plan, rows } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
         let recipe = self.recipe();
         let window = times.window(self.split, recipe.is_nested);
         let time_quantiles = if recipe.is_v3() { times.training_quantiles(window) } else { Vec::new() };
-        let structure = RowStructure { has_copies: copied_share.is_some(), time_quantiles };
+        let structure = RowStructure {
+            has_copies: rows.copied_share.is_some(),
+            rare_rows: rows.rare_rows,
+            time_quantiles,
+        };
         match recipe.time {
             Some(time) if window.is_none() && self.split != Split::All => Err(WorkError::Input(format!(
                 "the time column '{time}' has too few distinct values in the rows that have a target: choose \
@@ -169,10 +180,7 @@ impl<'a> Scan<'a> {
         if let Some(window) = window {
             window.store(&mut params);
         }
-        if structure.has_copies {
-            params.mark_copies();
-        }
-        let rule = SplitRule::new(self.split, &params);
+        let rule = structure.split_rule(self.split, &mut params);
         let mut empty = Profile::new(dataset, problem, &self.split, self.seed)?;
         for feature in plan.text_features() {
             empty
@@ -248,14 +256,14 @@ struct PartialSurvey {
     table: TableSurvey,
     /// Stored as a trailer.
     #[serde(skip)]
-    copies: Option<CopySurvey>,
+    rows: Option<RowSurvey>,
 }
 
 impl PartialSurvey {
     fn merge(&mut self, other: Self, limits: &FeatureLimits) {
         self.times.merge(other.times);
-        if let Some(copies) = other.copies {
-            self.copies.get_or_insert_default().merge(copies);
+        if let Some(rows) = other.rows {
+            self.rows.get_or_insert_default().merge(rows);
         }
         self.table.merge(other.table, limits);
     }
@@ -264,9 +272,27 @@ impl PartialSurvey {
 /// The dependencies between training rows, which splits within a fit must respect. From recipe 3.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct RowStructure {
-    pub(super) has_copies: bool,
+    has_copies: bool,
+    rare_rows: Vec<Vec<u32>>,
     /// Empty without a time column.
     pub(super) time_quantiles: Vec<f64>,
+}
+
+impl RowStructure {
+    /// Returns the rule of a fit, and records in `params` which rows its model can be evaluated on.
+    pub(super) fn split_rule(&self, split: Split, params: &mut Params) -> SplitRule {
+        if split != Split::All {
+            if self.has_copies {
+                params.mark_copies();
+            }
+            if !self.rare_rows.is_empty() {
+                params.add_rare_rows(&self.rare_rows);
+            }
+        }
+        let mut rule = SplitRule::new(split, params);
+        rule.groups_copies = self.has_copies;
+        rule
+    }
 }
 
 /// The result of a prepare job or a profile stage. A prepare job has only the profile.

@@ -35,6 +35,8 @@ pub(super) struct SplitRule {
     /// `true` if rows with identical features form a group.
     pub(super) groups_copies: bool,
     may_stratify: bool,
+    /// See [`Params::rare_rows`].
+    rare_rows: Vec<Vec<u32>>,
 }
 
 impl SplitRule {
@@ -49,6 +51,7 @@ impl SplitRule {
             weight: recipe.weight,
             groups_copies: params.groups_copies(),
             may_stratify: params.is_v3(),
+            rare_rows: params.rare_rows(),
         };
         if let (true, Split::Holdout { seed, .. } | Split::Fold { seed, .. }) =
             (recipe.is_nested, &mut rule.split)
@@ -60,8 +63,28 @@ impl SplitRule {
         rule
     }
 
-    /// Returns `true` if each class is split on its own. Groups may mix classes, and copies must stay together across chunks.
-    pub(super) fn is_stratified(&self, dataset: &Dataset, problem: &LearningProblem) -> bool {
+    /// Removes the reserved rows and the test rows from the rows of each class, and passes them to `assign`.
+    fn split_classes<T: Copy>(&self, classes: &mut [Vec<T>], chunk: usize, mut assign: impl FnMut(T, Side)) {
+        // The outer split comes first, so that it takes the same rows as it does on its own.
+        for (split, side) in [(self.outer.unwrap_or(Split::All), Side::Unused), (self.split, Side::Test)] {
+            for row in take_test_rows(classes, split, chunk) {
+                assign(row, side);
+            }
+        }
+    }
+
+    /// Returns the side of each row of a rare class, by its key.
+    fn rare_sides(&self) -> BTreeMap<u32, Side> {
+        let mut classes = self.rare_rows.clone();
+        let mut sides = BTreeMap::from_iter(classes.iter().flatten().map(|key| (*key, Side::Training)));
+        self.split_classes(&mut classes, 0, |key, side| {
+            sides.insert(key, side);
+        });
+        sides
+    }
+
+    /// Returns `true` if each chunk is stratified. Groups may mix classes, and copies must stay together across chunks.
+    fn is_stratified(&self, dataset: &Dataset, problem: &LearningProblem) -> bool {
         self.may_stratify
             && self.split != Split::All
             && problem.task == Task::Classification
@@ -83,6 +106,8 @@ pub(super) struct RowSplitter<'a> {
     copy_keys: Option<Vec<u64>>,
     /// The side of each row, if the split is stratified.
     sides: Option<Vec<Side>>,
+    /// See [`SplitRule::rare_sides`]. They take precedence.
+    rare_sides: BTreeMap<u32, Side>,
 }
 
 struct GroupColumn<'a> {
@@ -131,16 +156,23 @@ impl<'a> RowSplitter<'a> {
             weights: rule.weight.as_ref().map(|name| column_values(dataset, batch, name)).transpose()?,
             copy_keys: rule.groups_copies.then(|| row_keys(dataset, problem, batch)).transpose()?,
             sides: None,
+            rare_sides: rule.rare_sides(),
         };
         if rule.is_stratified(dataset, problem) {
             let target = column_values(dataset, batch, &problem.target)?;
-            splitter.sides = Some(splitter.stratify(&target, chunk, batch.num_rows())?);
+            splitter.sides = Some(splitter.stratify(rule, &target, chunk, batch.num_rows())?);
         }
         Ok(splitter)
     }
 
     /// Returns the side of each of the chunk's `count` rows in a stratified split.
-    fn stratify(&self, target: &ColumnValues, chunk: usize, count: usize) -> Result<Vec<Side>, WorkError> {
+    fn stratify(
+        &self,
+        rule: &SplitRule,
+        target: &ColumnValues,
+        chunk: usize,
+        count: usize,
+    ) -> Result<Vec<Side>, WorkError> {
         let rows = Vec::from_iter((0..count).filter(|row| self.weight(*row) > 0.0));
         let mut codes = BTreeMap::<String, usize>::new();
         let labels = target.labels(&rows, |label| {
@@ -163,12 +195,7 @@ impl<'a> RowSplitter<'a> {
             }
         }
         let mut sides = vec![Side::Training; count];
-        // The outer split comes first, so that it takes the same rows as it does on its own.
-        for (split, side) in [(self.outer.unwrap_or(Split::All), Side::Unused), (self.split, Side::Test)] {
-            for row in take_test_rows(&mut classes, split, chunk) {
-                sides[row] = side;
-            }
-        }
+        rule.split_classes(&mut classes, chunk, |row, side| sides[row] = side);
         for (row, original) in copies {
             sides[row] = sides[original];
         }
@@ -186,6 +213,9 @@ impl<'a> RowSplitter<'a> {
     pub(super) fn side(&self, row: usize) -> Side {
         if self.weights.is_some() && self.weight(row) <= 0.0 {
             return Side::Unused;
+        }
+        if let Some(side) = self.rare_sides.get(&(self.ungrouped_key(row) as u32)) {
+            return *side;
         }
         if let Some(sides) = &self.sides {
             return sides[row];

@@ -17,6 +17,9 @@ const FEW_BLOCKS: usize = 10;
 /// 2004, "No unbiased estimator of the variance of k-fold cross-validation"). The factor was chosen by simulation.
 const WIDENING: f64 = 1.35;
 
+/// Scores whose distance from 1 behaves like a loss, and which have no Wilson interval that allows for it.
+const SKEWED_SCORES: [&str; 4] = ["r2", "roc_auc", "mcc", "macro_f1"];
+
 /// Replaces the intervals of `metrics`, which are those of all `blocks` together. One block gives no intervals.
 pub(super) fn set_intervals(
     metrics: &mut Metrics,
@@ -49,7 +52,7 @@ pub(super) fn set_intervals(
         // A sample that lacks the largest errors underestimates both a loss and its variance.
         if is_loss(name) && value > 0.0 {
             above *= 1.0 + above / value;
-        } else if name == "r2" && value < 1.0 {
+        } else if SKEWED_SCORES.contains(&name.as_str()) && value < 1.0 {
             below *= 1.0 + below / (1.0 - value);
         }
         if (below + above).is_normal() {
@@ -108,6 +111,39 @@ mod tests {
             assert!((low - (5.5 - factor * half)).abs() < 1e-2, "{low}");
         }
         assert_eq!(mae_interval(&[1.0], false), None);
+    }
+
+    /// Each of 100 rows is copied three times, and 5% are misclassified. The number of errors is binomial, so coverage is
+    /// a sum over its values.
+    #[test]
+    fn the_metrics_of_a_good_classifier_are_covered() {
+        let params = Recipe::current(Effort::Fast).apply(&Params::default());
+        let scoring = Scoring::new(Task::Classification, &["0".into(), "1".into()], &params);
+        let scores = Scores::Probabilities(array![[0.95, 0.05], [0.05, 0.95]]);
+        let truth = [("roc_auc", 0.95), ("macro_f1", 0.95), ("mcc", 0.9), ("brier", 0.0475)];
+        let mut coverage = [0.0; 4];
+        let mut probability = libm::pow(0.95, 100.0);
+        for errors in 1..10_usize {
+            probability *= (101 - errors) as f64 / errors as f64 * (0.05 / 0.95);
+            let mut tallies = vec![PartTally::new(&scoring); JACKKNIFE_BLOCKS];
+            for row in 0..100_usize {
+                let class = row % 2;
+                let predicted = if row < errors { 1 - class } else { class };
+                tallies[row % JACKKNIFE_BLOCKS].record(
+                    &scoring,
+                    &scores,
+                    predicted,
+                    class as f64,
+                    Weight::unweighted(3),
+                );
+            }
+            let report = scoring.summarize_blocks(tallies, JACKKNIFE_BLOCKS, false).report;
+            for ((name, value), covered) in truth.iter().zip(&mut coverage) {
+                let [low, high] = report.interval[*name];
+                *covered += probability * f64::from((low..=high).contains(value));
+            }
+        }
+        assert!(coverage.iter().all(|covered| *covered > 0.93), "{coverage:?}");
     }
 
     #[test]

@@ -62,6 +62,7 @@ pub(crate) use selection_loss::SelectionLoss;
 pub use threshold::{DecisionThreshold, THRESHOLD_METRICS};
 pub(crate) use threshold::{decide, positive_class};
 pub use threshold_curve::ThresholdCurve;
+pub(crate) use warnings::joint_leakage_warning;
 pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use weights::{Weight, WeightScale};
 

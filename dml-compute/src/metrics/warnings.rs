@@ -6,8 +6,18 @@ use crate::table::Note;
 /// Minimum score, and minimum share of the total permutation importance, for a leakage warning.
 const LEAKAGE_THRESHOLD: f64 = 0.99;
 
-/// Returns the warning `target-leakage` if a model is almost perfect and relies on only one or two of more features.
+/// Returns the warning `target-leakage` if a model is almost perfect and relies on only one of several features.
 pub fn leakage_warning(target: &str, report: &Report, permutation: &PermutationImportance) -> Option<Note> {
+    joint_leakage_warning(target, report, permutation, 1)
+}
+
+/// Like [`leakage_warning`], for up to `max_columns` features together.
+pub(crate) fn joint_leakage_warning(
+    target: &str,
+    report: &Report,
+    permutation: &PermutationImportance,
+    max_columns: usize,
+) -> Option<Note> {
     let score = report.get("r2").or(report.get("accuracy")).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
     let importance = &permutation.worse;
     let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
@@ -18,7 +28,7 @@ pub fn leakage_warning(target: &str, report: &Report, permutation: &PermutationI
     };
     let mut ranked = Vec::from_iter(importance);
     ranked.sort_by(|a, b| b.1.total_cmp(a.1));
-    let count = (1..ranked.len().min(3)).find(|count| {
+    let count = (1..ranked.len().min(max_columns + 1)).find(|count| {
         let value: f64 = ranked[..*count].iter().map(|(_, value)| **value).sum();
         value >= LEAKAGE_THRESHOLD * total && value > errors
     })?;

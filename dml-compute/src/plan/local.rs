@@ -7,7 +7,7 @@ use dml_core::{Digest, ErrorCode, Job, Training, TrainingSpec, training::reconci
 use super::{
     PlanError, TrainingRequest,
     leaderboard::{Leaderboard, StoredReport},
-    notes::{dataset_notes, race_note, result_notes, warnings_first},
+    notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
 };
 use crate::{
     Engine, Inputs, MemoryInputs, Model, WorkError,
@@ -94,7 +94,9 @@ fn collect_notes(
 ) -> Result<Vec<Note>, PlanError> {
     let mut notes = result_notes(spec, leaderboard);
     if let Some(survey) = survey {
-        notes.extend(Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?.notes());
+        let survey = Survey::from_bytes(&inputs.blob(survey)?).map_err(PlanError::internal)?;
+        notes.extend(survey.notes());
+        notes.extend(group_note(spec, survey.groups()));
     }
     notes.extend(dataset_notes(&*inputs.dataset(spec.problem.dataset)?, spec, spec.recipe().as_ref()));
     for (model, status) in spec.models.iter().zip(&leaderboard.statuses) {

@@ -46,7 +46,7 @@ pub use training_request::{
 pub mod internal {
     pub use super::{
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
-        notes::{dataset_notes, race_note, result_notes, warnings_first},
+        notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
         options::RequestedRecipe,
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,

@@ -8,8 +8,8 @@ use super::{
 };
 use crate::{
     WorkError,
-    engine::{Shortlist, max_folds, target_notes},
-    metrics::{baseline_warning, leakage_warning},
+    engine::{Shortlist, target_notes},
+    metrics::{baseline_warning, joint_leakage_warning},
     table::{Note, counted},
 };
 
@@ -30,21 +30,6 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         );
         notes.push(Note::info("target-missing", message));
     }
-    if let Some(group) = problem.group.as_ref().filter(|_| recipe.is_some_and(Recipe::is_v3)) {
-        let (share, remedy) = match spec.validation {
-            Validation::Holdout(fraction) => (fraction, "use folds or add groups"),
-            Validation::Folds(_) => (1.0, "add groups"),
-        };
-        let groups = (share * max_folds(dataset, problem) as f64).round().max(1.0);
-        if groups < MIN_VALIDATION_GROUPS {
-            let message = format!(
-                "the models are validated on about {}, so scores on new groups may lie outside the confidence \
-                 intervals; {remedy}",
-                counted(groups as u64, "group")
-            );
-            notes.push(Note::warning("few-groups", message).in_column(group));
-        }
-    }
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();
@@ -57,13 +42,30 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     notes
 }
 
+/// Returns the warning `few-groups`, given the number of groups that the survey has counted.
+pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
+    let column = spec.problem.group.as_ref()?;
+    let (share, remedy) = match spec.validation {
+        Validation::Holdout(fraction) => (fraction, "use folds or add groups"),
+        Validation::Folds(_) => (1.0, "add groups"),
+    };
+    let validated = (share * groups? as f64).round().max(1.0);
+    let message = format!(
+        "the models are validated on about {}, so scores on new groups may lie outside the confidence \
+         intervals; {remedy}",
+        counted(validated as u64, "group")
+    );
+    (validated < MIN_VALIDATION_GROUPS).then(|| Note::warning("few-groups", message).in_column(column))
+}
+
 /// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
 pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
     // An ensemble is not permuted itself, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
     let leakage = single.and_then(|index| {
         let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;
-        leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation)
+        let max_columns = if spec.models[index].params.is_v3() { 2 } else { 1 };
+        joint_leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation, max_columns)
     });
     let no_gain = leaderboard.winner.and_then(|winner| {
         baseline_warning(ranking_metric(spec), leaderboard.report(winner)?, leaderboard.baseline()?)

@@ -26,6 +26,7 @@ const NESTED_KEY: &str = "dml.nested";
 const FORMATS_KEY: &str = "dml.formats";
 const STAGE_KEY: &str = "dml.stage";
 const COPIES_KEY: &str = "dml.copies";
+const RARE_ROWS_KEY: &str = "dml.rare_rows";
 const TEST_FROM_KEY: &str = "dml.test_from";
 const TEST_UNTIL_KEY: &str = "dml.test_until";
 
@@ -204,6 +205,20 @@ impl Params {
     #[doc(hidden)]
     pub fn mark_copies(&mut self) {
         self.0.insert(COPIES_KEY.into(), Value::Bool(true));
+    }
+
+    /// Returns the row keys of each class that a model's split stratified across chunks.
+    #[doc(hidden)]
+    pub fn rare_rows(&self) -> Vec<Vec<u32>> {
+        let Some(Value::Text(json)) = self.0.get(RARE_ROWS_KEY) else { return Vec::new() };
+        serde_json::from_str(json).unwrap_or_default()
+    }
+
+    /// Sets [`Self::rare_rows`].
+    #[doc(hidden)]
+    pub fn add_rare_rows(&mut self, classes: &[Vec<u32>]) {
+        let json = serde_json::to_string(classes).expect("keys are plain data");
+        self.0.insert(RARE_ROWS_KEY.into(), Value::Text(json));
     }
 
     /// Adds a [test period](Self::test_period).

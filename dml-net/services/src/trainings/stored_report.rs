@@ -17,7 +17,14 @@ const MAX_CACHED_BYTES: usize = 2 << 20;
 #[derive(Default)]
 pub(crate) struct ReportCache {
     reports: ParsedBlobs<StoredReport>,
-    surveys: ParsedBlobs<Vec<Note>>,
+    surveys: ParsedBlobs<SurveyNotes>,
+}
+
+/// The parts of a survey that views show.
+pub(crate) struct SurveyNotes {
+    pub(crate) notes: Vec<Note>,
+    /// See [`Survey::groups`].
+    pub(crate) groups: Option<u64>,
 }
 
 impl ReportCache {
@@ -34,9 +41,10 @@ impl ReportCache {
         &self,
         worker: &WorkerState,
         digest: Digest,
-    ) -> Result<Arc<Vec<Note>>, Problem> {
+    ) -> Result<Arc<SurveyNotes>, Problem> {
         let parse = |bytes: &[u8]| {
-            Ok(Survey::from_bytes(bytes).map_err(|error| Problem::internal(error.to_string()))?.notes())
+            let survey = Survey::from_bytes(bytes).map_err(|error| Problem::internal(error.to_string()))?;
+            Ok(SurveyNotes { notes: survey.notes(), groups: survey.groups() })
         };
         self.surveys.fetch(worker, digest, parse).await
     }

@@ -1,6 +1,6 @@
 //! Collects the notes on the columns of a training or study.
 
-use dml_compute::plan::internal::dataset_notes;
+use dml_compute::plan::internal::{dataset_notes, group_note};
 use dml_core::{Digest, Recipe, TrainingSpec};
 use dml_net_protocol::{problem::Problem, view::Note};
 use dml_net_worker::WorkerState;
@@ -15,10 +15,12 @@ pub(super) async fn column_notes(
     recipe: Option<&Recipe>,
     survey: Option<Digest>,
 ) -> Result<Vec<Note>, Problem> {
-    let mut notes = match survey {
-        Some(survey) => reports.survey_notes(worker, survey).await?.to_vec(),
-        None => Vec::new(),
-    };
+    let mut notes = Vec::new();
+    if let Some(survey) = survey {
+        let survey = reports.survey_notes(worker, survey).await?;
+        notes.extend_from_slice(&survey.notes);
+        notes.extend(group_note(spec, survey.groups));
+    }
     // A training stays visible when its dataset is deleted or unreachable.
     if let Ok(dataset) = worker.dataset(spec.problem.dataset).await {
         notes.extend(dataset_notes(&dataset, spec, recipe));

@@ -119,6 +119,31 @@ fn a_leak_in_two_columns_and_few_groups_are_noted() {
     let columns = |code: &str| notes.iter().find(|note| note.code == code).unwrap().columns.join(",");
     assert_eq!(columns("target-leakage"), "a,b");
     assert_eq!(columns("few-groups"), "site");
+    let earlier = train(&table, "linear", serde_json::json!({"group": "site", "recipe": 2})).notes;
+    assert!(!earlier.iter().any(|note| note.code == "target-leakage" || note.code == "few-groups"));
+}
+
+#[test]
+fn numeric_groups_are_counted() {
+    let table =
+        csv("a,b,c,site,y", 300, |row| format!("{},{},{}", features(row), row % 100 * 37, noise(3, row)));
+    for (holdout, count) in [(0.2, 1), (0.4, 0)] {
+        let body = serde_json::json!({"group": "site", "validation": {"holdout": holdout}});
+        let notes = train(&table, "linear", body).notes;
+        assert_eq!(notes.iter().filter(|note| note.code == "few-groups").count(), count);
+    }
+}
+
+#[test]
+fn rare_classes_are_stratified_across_chunks() {
+    for copies in [1, 3] {
+        // Ten classes have five distinct rows each.
+        let table =
+            csv("a,b,c,y", 200 * copies, |row| format!("{},c{}", features(row % 200), (row % 40).min(10)));
+        let report = trainer(Task::Classification, &table).evaluate("gaussian_nb").report;
+        let matrix = report.confusion.unwrap().matrix;
+        assert_eq!(matrix.iter().filter(|row| row.iter().sum::<u64>() == copies).count(), 10, "{matrix:?}");
+    }
 }
 
 #[test]
@@ -127,12 +152,13 @@ fn an_ensemble_is_evaluated_on_the_test_rows_of_its_members() {
     let mut stratified = trainer(Task::Classification, &table);
     let expected = stratified.evaluate("decision_tree").report.confusion;
     let model = stratified.model("decision_tree", HOLDOUT);
+    stratified.recipe = Recipe::default();
+    let earlier = stratified.model("decision_tree", HOLDOUT);
     let Fixture { engine, inputs, dataset, problem } = &stratified.fixture;
     let member = model.predictor(engine.registry()).unwrap();
-    let rows = HeldOut::of_member(dataset.clone(), problem.clone(), &HOLDOUT, &model, 300, inputs).unwrap();
+    let rows =
+        HeldOut::read(dataset.clone(), problem.clone(), &HOLDOUT, &model.classes, 300, inputs).unwrap();
     let scores = rows.scores(&member, inputs).unwrap();
     assert_eq!(rows.evaluate(Method::Bagging, &[&scores]).unwrap().report.confusion, expected);
-    let others =
-        HeldOut::read(dataset.clone(), problem.clone(), &HOLDOUT, &model.classes, 300, inputs).unwrap();
-    assert!(others.scores(&member, inputs).is_err());
+    assert!(rows.scores(&earlier.predictor(engine.registry()).unwrap(), inputs).is_err());
 }

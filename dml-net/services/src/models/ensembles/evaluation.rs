@@ -202,8 +202,10 @@ impl EnsembleEvaluator {
                 let max_rows = (MAX_SCORES / scores_per_row).clamp(MIN_ROWS, MAX_ROWS);
                 let split = spec.splits()[0];
                 let problem = spec.problem.clone();
-                let rows = Arc::new(HeldOut::of_member(dataset, problem, &split, first, max_rows, inputs)?);
-                self.state().rows.insert(rows).clone()
+                let classes = &first.classes;
+                let rows = Arc::new(HeldOut::read(dataset, problem, &split, classes, max_rows, inputs)?);
+                // The cached scores belong to the first sample.
+                self.state().rows.get_or_insert(rows).clone()
             }
         };
         let mut scores = Vec::new();
