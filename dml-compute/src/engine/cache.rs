@@ -14,7 +14,7 @@ use std::{
 
 use dml_core::Digest;
 
-use super::rows::Preprocessing;
+use super::{feature_cache::FeatureCache, rows::Preprocessing};
 use crate::{
     error::WorkError,
     learner::{Block, CachedValue},
@@ -34,6 +34,7 @@ pub(super) struct Cache {
     /// The highest value that the limit can take.
     max_limit: usize,
     state: Mutex<CacheState>,
+    pub(super) features: FeatureCache,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -75,7 +76,13 @@ impl Cache {
 
     /// Creates a cache that [`Cache::set_limit`] can enlarge up to `max_limit`.
     pub(super) fn with_max_limit(budget: CacheBudget, max_limit: usize) -> Self {
-        Self { budget, limit: AtomicUsize::new(budget.total_bytes), max_limit, state: Mutex::default() }
+        Self {
+            budget,
+            limit: AtomicUsize::new(budget.total_bytes),
+            max_limit,
+            state: Mutex::default(),
+            features: FeatureCache::default(),
+        }
     }
 
     /// Sets the limit for all entries, and evicts those that exceed it.

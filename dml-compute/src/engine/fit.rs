@@ -85,7 +85,7 @@ impl Engine {
             cache: &self.cache,
             recent_weights: Default::default(),
         };
-        let rows = rows.with_generated(kind, &params)?;
+        let rows = rows.with_generated(kind, &params, *seed)?;
         let classes = prepared.classes.len();
         let fit =
             Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };

@@ -28,6 +28,7 @@ mod ensemble_selection;
 mod estimate;
 mod evaluate;
 mod evaluation_budget;
+mod feature_cache;
 mod finish;
 mod fit;
 mod held_out;

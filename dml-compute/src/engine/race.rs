@@ -168,6 +168,7 @@ impl<'a> Shortlister<'a> {
         let first_model = self.trials.first().and_then(|(_, models)| models.get(..1)).unwrap_or_default();
         let params =
             load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
+        SelectionLoss::balance(self.metric, &params, rows.iter_mut().map(|(truth, weight)| (*truth, weight)));
         let selection_loss = SelectionLoss::new(self.problem.task, self.metric, &params);
         let row_loss = |row: usize, prediction: f64| {
             let (truth, weight): (f64, f64) = rows[row];

@@ -25,10 +25,11 @@ use crate::{
     explain,
     features::{
         Derived, fit_pipelines,
-        generated::{Generated, GenerationOptions, generate},
+        generated::{Generated, GeneratedColumns, GenerationOptions, generate},
         inner_fold,
     },
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
+    learners::trees::early_stopping::StoppingSplit,
     pipeline::Pipeline,
     prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
     table,
@@ -75,23 +76,13 @@ impl Preprocessing {
         })
     }
 
-    /// Returns a copy with generated features, which are selected from the `rows` that this one encodes.
-    fn with_generated(&self, options: &GenerationOptions, rows: &dyn Rows) -> Result<Self, WorkError> {
-        // The selection is small and costly, so it is cached apart from the large copy, which may be evicted.
-        let key = Digest::of_value(&("generated", options));
-        let cached = rows.recall(key).and_then(|cached| cached.downcast().ok());
-        let (generated, out_of_fold): (Vec<Generated>, Vec<Generated>) = match cached {
-            Some(cached) => Arc::unwrap_or_clone(cached),
-            None => generate(options, &self.pipeline, rows)?,
-        };
-        let bytes = generated.iter().chain(&out_of_fold).map(Generated::bytes).sum();
-        rows.keep(key, bytes, Arc::new((generated.clone(), out_of_fold.clone())));
-        Ok(Self {
-            pipeline: self.pipeline.with_generated(generated),
-            out_of_fold: Some(self.training_pipeline().with_generated(out_of_fold)),
+    fn with_generated(&self, columns: &GeneratedColumns) -> Self {
+        Self {
+            pipeline: self.pipeline.with_generated(columns.model.clone()),
+            out_of_fold: Some(self.training_pipeline().with_generated(columns.out_of_fold.clone())),
             sample: OnceLock::new(),
             ..self.clone()
-        })
+        }
     }
 
     fn training_pipeline(&self) -> &Pipeline {
@@ -153,17 +144,23 @@ struct TrainingChunk {
 
 impl TrainingRows<'_> {
     /// Adds the generated features that a fit's hyperparameters request.
-    pub(super) fn with_generated(self, kind: &str, params: &Params) -> Result<Self, WorkError> {
+    pub(super) fn with_generated(self, kind: &str, params: &Params, seed: u64) -> Result<Self, WorkError> {
         let used = self.prepared.pipeline.columns().iter().filter(|column| column.code.width() > 0);
         let named_codes = used.filter(|column| GenerationOptions::is_named_code(&column.name, column.r#type));
         let options = GenerationOptions::new(kind, params, named_codes.count());
         if options.max_width() == 0 {
             return Ok(self);
         }
-        let key = Digest::of_value(&(self.key, "generated", &options));
-        let prepared = self.cache.get_or_prepare(key, || self.prepared.with_generated(&options, &self))?;
+        let stopping = StoppingSplit::new(params, seed);
+        let key = Digest::of_value(&(self.key, "generated", &options, stopping));
+        let search = || generate(&options, &self.prepared.pipeline, &self, stopping);
+        let columns = self.cache.features.get_or_search(key, search)?;
         // Without new columns, the fit shares its cached rows with other fits.
-        Ok(if prepared.pipeline.generated().is_empty() { self } else { Self { prepared, key, ..self } })
+        if columns.model.is_empty() {
+            return Ok(self);
+        }
+        let prepared = self.cache.get_or_prepare(key, || Ok(self.prepared.with_generated(&columns)))?;
+        Ok(Self { prepared, key, ..self })
     }
 
     fn open(&self, chunk: usize) -> Result<TrainingChunk, WorkError> {

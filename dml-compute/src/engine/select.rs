@@ -250,6 +250,11 @@ impl<'a> Selector<'a> {
             let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
             rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (index, *truth, weight(row))));
         }
+        SelectionLoss::balance(
+            self.metric,
+            params,
+            rows.iter_mut().map(|(_, truth, weight)| (*truth, weight)),
+        );
         let loss = SelectionLoss::new(self.problem.task, self.metric, params);
         let folds = self.splits.len();
         let footprint = |partial: &CandidatePredictions| match is_bagged {

@@ -1,6 +1,8 @@
 //! The loss by which predictions are compared row by row, in model selection and permutation importance.
 
-use dml_core::{Params, Task};
+use std::collections::BTreeMap;
+
+use dml_core::{Params, Recipe, Task};
 
 use super::objective::ObjectiveLoss;
 use crate::learner::Scores;
@@ -32,6 +34,30 @@ impl SelectionLoss {
     /// Returns the loss that a model with these hyperparameters was trained for.
     pub(crate) fn from_params(task: Task, params: &Params) -> Self {
         Self::new(task, ObjectiveLoss::from_params(params).map_or("rmse", ObjectiveLoss::metric), params)
+    }
+
+    /// Returns `true` if `metric` is the mean recall of the classes, and no threshold accounts for their sizes.
+    pub(crate) fn is_balanced(metric: &str, recipe: &Recipe) -> bool {
+        let is_mean_recall =
+            metric == "balanced_accuracy" || (metric == "recall" && recipe.positive.is_none());
+        is_mean_recall && recipe.is_v3() && recipe.threshold.is_none()
+    }
+
+    /// Gives all classes the same total weight if the metric [is balanced](Self::is_balanced). Otherwise the log loss
+    /// would favor the models that neglect rare classes. `rows` has the class and the weight of each row.
+    pub(crate) fn balance<'a>(metric: &str, params: &Params, rows: impl Iterator<Item = (f64, &'a mut f64)>) {
+        if !Recipe::from_params(params).is_some_and(|recipe| Self::is_balanced(metric, &recipe)) {
+            return;
+        }
+        let mut classes: BTreeMap<u64, Vec<&mut f64>> = BTreeMap::new();
+        for (class, weight) in rows.filter(|(_, weight)| **weight > 0.0) {
+            classes.entry(class.to_bits()).or_default().push(weight);
+        }
+        let share = classes.values().flatten().map(|weight| **weight).sum::<f64>() / classes.len() as f64;
+        for weights in classes.into_values() {
+            let total: f64 = weights.iter().map(|weight| **weight).sum();
+            weights.into_iter().for_each(|weight| *weight *= share / total);
+        }
     }
 
     /// Returns the loss of a predicted value, or of the probability of the true class.
@@ -68,5 +94,25 @@ impl SelectionLoss {
             Self::Squared => mean.sqrt(),
             Self::Objective(loss) => loss.to_metric(mean),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dml_core::Effort;
+
+    use super::*;
+
+    #[test]
+    fn classes_count_equally_for_a_mean_recall_from_recipe_3() {
+        let weights = |metric: &str, recipe: Recipe| {
+            let mut weights = [1.0_f64, 3.0, 1.0, 1.0];
+            let rows = [0.0, 0.0, 1.0, 2.0].into_iter().zip(&mut weights);
+            SelectionLoss::balance(metric, &recipe.apply(&Params::default()), rows);
+            weights
+        };
+        assert_eq!(weights("recall", Recipe::current(Effort::Best)), [0.5, 1.5, 2.0, 2.0]);
+        assert_eq!(weights("accuracy", Recipe::current(Effort::Best)), [1.0, 3.0, 1.0, 1.0]);
+        assert_eq!(weights("recall", Recipe::default()), [1.0, 3.0, 1.0, 1.0]);
     }
 }

@@ -1,15 +1,16 @@
 //! The objectives, class weights and thresholds that follow from the ranking metric in recipe 3.
 
-use dml_core::{ErrorCode, Params, Recipe, Summary, Task, Threshold, Value};
+use dml_core::{ErrorCode, Params, Recipe, Summary, Task, Threshold, TrainingSpec, Value};
 
 use super::{
-    PlanError,
+    PlanError, TrainingRequest,
     planner::{BOOSTING, Planner},
 };
 use crate::{
     Engine,
     learners::trees::regression_loss::ObjectiveKind,
-    metrics::{THRESHOLD_METRICS, ranking_metrics},
+    metrics::{SelectionLoss, THRESHOLD_METRICS, ranking_metrics},
+    table::Note,
 };
 
 const OBJECTIVE: &str = "objective";
@@ -54,10 +55,10 @@ impl MetricDefaults {
         }
         // A request that sets a hyperparameter for one model compares it with the usual default of the others.
         let is_unset = |name: &str| named.iter().all(|params| !params.0.contains_key(name));
-        let is_balanced = planner.task == Task::Classification && metric == "balanced_accuracy";
+        let is_balanced = planner.task == Task::Classification && SelectionLoss::is_balanced(metric, recipe);
         Ok(Self {
             objective: objective.filter(|_| is_unset(OBJECTIVE)),
-            balances_classes: is_balanced && recipe.threshold.is_none() && is_unset(CLASS_WEIGHT),
+            balances_classes: is_balanced && is_unset(CLASS_WEIGHT),
         })
     }
 
@@ -72,7 +73,9 @@ impl MetricDefaults {
         let is_monotone =
             params.0.keys().chain(searched.iter().copied()).any(|name| name.starts_with("monotone."));
         let needs_histograms = is_monotone || params.int("shards") > 1;
-        let objective = self.objective.filter(|objective| !(needs_histograms && objective.renews_leaves()));
+        let objective = self
+            .objective
+            .map(|objective| if needs_histograms { objective.approximation() } else { objective });
         let has_class_weight = || {
             let learner = engine.registry().get(kind);
             learner.is_ok_and(|learner| learner.kind().params.iter().any(|param| param.name == CLASS_WEIGHT))
@@ -87,6 +90,51 @@ impl MetricDefaults {
         }
         params
     }
+}
+
+impl TrainingRequest {
+    /// Replaces the defaults in this request's `spec` that keep a booster from being sharded, but nothing that the request
+    /// states. Returns `true` if there were any.
+    #[doc(hidden)]
+    pub fn make_shardable(&self, spec: &mut TrainingSpec) -> bool {
+        let is_default = |name: &str| self.models.iter().all(|model| !model.params.0.contains_key(name));
+        let mut has_changed = false;
+        for model in spec.models.iter_mut().filter(|model| model.kind == BOOSTING) {
+            let objective = ObjectiveKind::from_params(&model.params);
+            if objective.approximation() != objective && is_default(OBJECTIVE) {
+                model.params.0.insert(OBJECTIVE.into(), Value::Text(objective.approximation().name().into()));
+                has_changed = true;
+            }
+            for name in ["linear_trend", "random_strength"] {
+                has_changed |= is_default(name) && model.params.0.remove(name).is_some();
+            }
+        }
+        has_changed
+    }
+}
+
+/// Returns a note if the models are ranked by a metric that they are not trained for.
+pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> {
+    let metric = spec.metric.as_deref().filter(|_| recipe.is_v3() && recipe.threshold.is_none())?;
+    if let Some(exact) = ObjectiveKind::for_metric(metric).filter(|objective| objective.renews_leaves()) {
+        let nearest = exact.approximation().name();
+        let is_approximated = spec.models.iter().any(|model| model.params.text(OBJECTIVE) == nearest);
+        let message = format!(
+            "objective={nearest} only approximates {metric}; objective={} minimizes it, but must fit on one worker \
+             and allows no monotone constraints",
+            exact.name()
+        );
+        return is_approximated.then(|| Note::info("metric-approximated", message));
+    }
+    let remedy = match (metric, recipe.positive.is_some()) {
+        ("precision" | "recall", true) => "set a threshold, or use the metric f1",
+        ("precision" | "macro_f1" | "mcc", false) => {
+            "if rare classes matter, also try the metric balanced_accuracy"
+        }
+        _ => return None,
+    };
+    let message = format!("{metric} only ranks the models, which predict the most probable class; {remedy}");
+    Some(Note::info("metric-only-ranks", message))
 }
 
 fn check_target(planner: &Planner<'_>, metric: &str, objective: ObjectiveKind) -> Result<(), PlanError> {
@@ -105,13 +153,17 @@ fn check_target(planner: &Planner<'_>, metric: &str, objective: ObjectiveKind) -
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use dml_core::Dataset;
     use serde_json::{Value as Json, json};
 
     use super::*;
     use crate::{
-        Registry,
+        MemoryInputs, Registry,
         learners::testing::noise,
-        plan::{self, LocalTraining},
+        plan::{self, LocalTraining, StudyRequest},
+        table::{ReadOptions, TableReader},
     };
 
     /// Trains a small booster on one feature, unless `request` names other models.
@@ -165,6 +217,67 @@ mod tests {
         let request = json!({"metric": "balanced_accuracy", "task": "classification"});
         let multiclass = train(|row| (row % 3) as f64, request).unwrap();
         assert_eq!(multiclass.model.params.text(CLASS_WEIGHT), "balanced");
+    }
+
+    fn skewed_dataset() -> Arc<Dataset> {
+        let rows = Vec::from_iter((0..600).map(|row| format!("{},{}", noise(row, 0), skewed(row))));
+        let table = format!("x,y\n{}\n", rows.join("\n"));
+        let mut chunks = Vec::new();
+        let summary = TableReader::new(ReadOptions::default()).read(table.as_bytes(), &mut chunks).unwrap();
+        MemoryInputs::default().put_table(&chunks, summary.columns)
+    }
+
+    #[test]
+    fn a_study_fixes_the_objective_of_its_metric_unless_it_searches_one() {
+        let plan = |metric: &str, models: Json| {
+            let request = json!({"dataset": "table", "target": "y", "metric": metric, "models": models});
+            let request: StudyRequest = serde_json::from_value(request).unwrap();
+            request.plan(&Engine::new(Registry::default()), &skewed_dataset()).unwrap().spaces.remove(0).fixed
+        };
+        assert_eq!(plan("mae", json!([])).text(OBJECTIVE), "absolute_error");
+        assert_eq!(plan("rmsle", json!([])).text(OBJECTIVE), "squared_log_error");
+        let searched =
+            plan("mape", json!([{"kind": BOOSTING, "space": {"objective": ["huber", "poisson"]}}]));
+        assert!(!searched.0.contains_key(OBJECTIVE));
+        assert_eq!(Recipe::from_params(&searched).unwrap().metric.as_deref(), Some("mape"));
+    }
+
+    #[test]
+    fn only_a_default_objective_gives_way_to_shards() {
+        let engine = Engine::new(Registry::default());
+        let mut dataset = Arc::unwrap_or_clone(skewed_dataset());
+        dataset.rows *= 50_000;
+        dataset.chunks[0].rows *= 500;
+        dataset.chunks = vec![dataset.chunks.clone(); 100].concat();
+        let plan = |params: Json| {
+            let request =
+                json!({"dataset": "table", "target": "y", "metric": "mae", "models": booster(params)});
+            let request: TrainingRequest = serde_json::from_value(request).unwrap();
+            (request.plan(&engine, &dataset).unwrap(), request)
+        };
+        let (sharded, _) = plan(json!({"shards": 4}));
+        assert_eq!((sharded.models[0].params.text(OBJECTIVE), sharded.models[0].plan.units), ("huber", 4));
+
+        let (mut spec, request) = plan(json!({}));
+        let estimator = engine.memory_estimator(&dataset, 2);
+        let budget = estimator.fit(&spec, &spec.models[0]) / 2;
+        assert_eq!(estimator.sharded_plan(&spec, &spec.models[0], budget), None);
+        assert!(request.make_shardable(&mut spec));
+        assert!(estimator.sharded_plan(&spec, &spec.models[0], budget).is_some());
+        assert!(metric_note(&spec, &spec.recipe().unwrap()).unwrap().message.contains("approximates mae"));
+
+        let (mut spec, request) = plan(json!({"objective": "absolute_error"}));
+        assert!(!request.make_shardable(&mut spec));
+    }
+
+    #[test]
+    fn a_multiclass_metric_balances_the_classes_or_gets_a_note() {
+        for (metric, is_balanced) in [("recall", true), ("macro_f1", false)] {
+            let trained =
+                train(|row| (row % 3) as f64, json!({"metric": metric, "task": "classification"})).unwrap();
+            assert_eq!(trained.model.params.text(CLASS_WEIGHT) == "balanced", is_balanced);
+            assert_ne!(trained.notes.iter().any(|note| note.message.contains("only ranks")), is_balanced);
+        }
     }
 
     #[test]

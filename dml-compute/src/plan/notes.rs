@@ -4,6 +4,7 @@ use dml_core::{Dataset, Recipe, TrainingSpec, Validation};
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
+    metric::metric_note,
     options::is_usable_date,
 };
 use crate::{
@@ -30,6 +31,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         );
         notes.push(Note::info("target-missing", message));
     }
+    notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();

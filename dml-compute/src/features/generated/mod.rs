@@ -16,6 +16,21 @@ pub(crate) use search::generate;
 /// The maximum number of columns in a cross.
 const MAX_KEYS: usize = 3;
 
+/// The result of a feature search.
+pub(crate) struct GeneratedColumns {
+    /// The columns that the model stores.
+    pub(crate) model: Vec<Generated>,
+    /// The same columns for the training rows, with a table for each inner fold.
+    pub(crate) out_of_fold: Vec<Generated>,
+}
+
+impl GeneratedColumns {
+    /// Returns the approximate size in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.model.iter().chain(&self.out_of_fold).map(Generated::bytes).sum()
+    }
+}
+
 /// One generated column. Its inputs are the indices of encoded columns that are not generated.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 
 use dml_core::rng;
 
-use crate::{error::WorkError, features::inner_fold, learner::Rows};
+use crate::{
+    error::WorkError, features::inner_fold, learner::Rows, learners::trees::early_stopping::StoppingSplit,
+};
 
 /// The approximate number of rows that are read. Of a larger table, evenly spaced chunks are read.
 const MAX_SCANNED_ROWS: u64 = 1 << 20;
@@ -37,15 +39,25 @@ fn chunk_step(rows: &dyn Rows) -> usize {
     rows.max_rows(0..rows.chunks()).unwrap_or(0).div_ceil(MAX_SCANNED_ROWS).max(1) as usize
 }
 
-/// Passes the training rows to `visit` in table order.
-pub(super) fn scan(rows: &dyn Rows, mut visit: impl FnMut(TrainingRow)) -> Result<(), WorkError> {
+/// Passes the training rows to `visit` in table order. It skips those for early stopping, whose loss would otherwise
+/// keep falling while the model overfits.
+pub(super) fn scan(
+    rows: &dyn Rows,
+    stopping: Option<StoppingSplit>,
+    mut visit: impl FnMut(TrainingRow),
+) -> Result<(), WorkError> {
     for chunk in (0..rows.chunks()).step_by(chunk_step(rows)) {
         for part in rows.part_iter(chunk)? {
             let part = part?;
             let weights = rows.weights(&part.rows)?;
             let split_keys = if part.together.is_empty() { &part.rows } else { &part.together };
+            let held_out =
+                stopping.map(|split| split.held_out(rows, &part.rows, &part.together)).transpose()?;
             let (cells, y) = part.cells();
             for (at, x) in cells.chunks_exact(part.x.ncols()).enumerate() {
+                if held_out.as_ref().is_some_and(|held_out| held_out[at]) {
+                    continue;
+                }
                 let weight = weights.as_ref().map_or(1.0, |weights| weights[at]);
                 let fold = usize::from(inner_fold(split_keys[at]));
                 visit(TrainingRow { index: part.rows[at], x, y: y[at], weight, fold });
@@ -68,25 +80,29 @@ pub(super) struct SearchSample {
 }
 
 impl SearchSample {
-    pub(super) fn read(rows: &dyn Rows) -> Result<Self, WorkError> {
+    pub(super) fn read(rows: &dyn Rows, stopping: Option<StoppingSplit>) -> Result<Self, WorkError> {
         let class_rows = rows.class_rows();
         let training_rows: u64 =
             rows.target().map_or_else(|| class_rows.iter().sum(), |moments| moments.count);
         let capacity = capacity(rows.width()) as f64;
         let share = capacity * chunk_step(rows) as f64 / training_rows.max(1) as f64;
-        let sample = Self::read_share(rows, share)?;
+        let sample = Self::read_share(rows, stopping, share)?;
         // A bag or a trial has only some of the profiled rows.
         let shortfall = capacity / sample.y.len().max(1) as f64;
-        if share < 1.0 && shortfall > 2.0 { Self::read_share(rows, share * shortfall) } else { Ok(sample) }
+        if share < 1.0 && shortfall > 2.0 {
+            Self::read_share(rows, stopping, share * shortfall)
+        } else {
+            Ok(sample)
+        }
     }
 
-    fn read_share(rows: &dyn Rows, share: f64) -> Result<Self, WorkError> {
+    fn read_share(rows: &dyn Rows, stopping: Option<StoppingSplit>, share: f64) -> Result<Self, WorkError> {
         let mut sample = Self {
             columns: vec![Vec::new(); rows.width()],
             classes: output_classes(&rows.class_rows()),
             ..Self::default()
         };
-        scan(rows, |row| {
+        scan(rows, stopping, |row| {
             if rng::uniform(SAMPLE_SEED, row.index) < share {
                 sample.columns.iter_mut().zip(row.x).for_each(|(column, value)| column.push(*value));
                 sample.y.push(row.y);

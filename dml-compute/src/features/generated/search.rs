@@ -7,7 +7,7 @@ use std::ops::Range;
 use dml_core::ColumnType;
 
 use super::{
-    Generated, GenerationOptions, Key, Lookup, Operator,
+    Generated, GeneratedColumns, GenerationOptions, Key, Lookup, Operator,
     options::MAX_INDICATORS,
     residuals::{Partition, Residuals},
     sample::SearchSample,
@@ -16,6 +16,7 @@ use super::{
 use crate::{
     error::WorkError,
     learner::{Rows, map_ordered},
+    learners::trees::early_stopping::StoppingSplit,
     pipeline::{EncodedFeature, FeatureEncoding, Pipeline},
 };
 
@@ -36,16 +37,19 @@ const ADDITIVE_STEPS: [f64; 4] = [0.1, 0.2, 0.4, 0.8];
 /// The share of a selected feature's effect that is removed from the residuals, which discourages near duplicates.
 const SELECTION_STEP: f64 = 0.3;
 
+/// The maximum number of proposals that are scored again to select one.
+const MAX_RESCORED: usize = 64;
+
 const CANDIDATES_PER_THREAD: usize = 64;
 
-/// Returns the generated columns of a model, and those that encode its training rows out of fold. `rows` must be
-/// encoded with `pipeline`, which has no generated columns yet.
+/// Selects and fits generated columns. `rows` must be encoded with `pipeline`, which has none yet.
 pub(crate) fn generate(
     options: &GenerationOptions,
     pipeline: &Pipeline,
     rows: &dyn Rows,
-) -> Result<(Vec<Generated>, Vec<Generated>), WorkError> {
-    let sample = SearchSample::read(rows)?;
+    stopping: Option<StoppingSplit>,
+) -> Result<GeneratedColumns, WorkError> {
+    let sample = SearchSample::read(rows, stopping)?;
     let mut residuals: Vec<_> = sample.classes.iter().map(|class| Residuals::new(&sample, *class)).collect();
     let mut sources = read_sources(pipeline, &sample);
     fit_additive_model(&mut sources, &mut residuals, rows)?;
@@ -58,8 +62,8 @@ pub(crate) fn generate(
     generated.extend(search.select(search.deviations(), options.deviations)?);
     generated.extend(search.select(search.integers(options.tries_all_integers), options.integers)?);
     generated.extend(search.indicators(options.one_hot_size));
-    let out_of_fold = fit_targets(&mut generated, rows)?;
-    Ok((generated, out_of_fold))
+    let out_of_fold = fit_targets(&mut generated, rows, stopping)?;
+    Ok(GeneratedColumns { model: generated, out_of_fold })
 }
 
 /// The first encoded column of a feature, which is a number or an ordinal code.
@@ -311,22 +315,26 @@ impl<'a> Search<'a> {
             enqueue,
         )?;
         queue.retain(|(gain, _)| *gain > min_gain);
-        queue.sort_by(|a, b| a.0.total_cmp(&b.0));
 
-        // A selection mostly lowers the other gains, so only the proposal that seems best is scored again.
-        while selected.len() < limit {
-            let Some((_, at)) = queue.pop() else { break };
+        // A selection mostly lowers the other gains, so only the proposals that seem best are scored again.
+        while selected.len() < limit && !queue.is_empty() {
             self.rows.check_interrupt()?;
+            queue.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let mut best = None;
+            let mut best_gain = min_gain;
+            for (gain, at) in queue.iter_mut().rev().take(MAX_RESCORED) {
+                if *gain <= best_gain {
+                    break;
+                }
+                *gain = proposals[*at].gain(sample, &residuals);
+                if *gain > best_gain {
+                    best_gain = *gain;
+                    best = Some(*at);
+                }
+            }
+            queue.retain(|(gain, at)| *gain > min_gain && Some(*at) != best);
+            let Some(at) = best else { continue };
             let proposal = &proposals[at];
-            let gain = proposal.gain(sample, &residuals);
-            if gain <= min_gain {
-                continue;
-            }
-            let position = queue.partition_point(|(other, _)| *other <= gain);
-            if position < queue.len() {
-                queue.insert(position, (gain, at));
-                continue;
-            }
             let partition = proposal.partition(sample);
             for output in &mut residuals[proposal.outputs(sample)] {
                 output.absorb(&partition, SELECTION_STEP);

@@ -11,6 +11,7 @@ use crate::{
     error::WorkError,
     features::{INNER_FOLDS, fit::CATEGORY_SMOOTHING},
     learner::Rows,
+    learners::trees::early_stopping::StoppingSplit,
     prepare::WeightedMoments,
 };
 
@@ -21,7 +22,11 @@ const WELL_POPULATED_ROWS: u32 = 20;
 const CROSS_STEPS: f64 = 4.0;
 
 /// Fills in the values of the target encodings. Returns the same columns with a table for each inner fold.
-pub(super) fn fit_targets(generated: &mut [Generated], rows: &dyn Rows) -> Result<Vec<Generated>, WorkError> {
+pub(super) fn fit_targets(
+    generated: &mut [Generated],
+    rows: &dyn Rows,
+    stopping: Option<StoppingSplit>,
+) -> Result<Vec<Generated>, WorkError> {
     let mut out_of_fold = generated.to_vec();
     let mut tallies = Vec::new();
     for (at, column) in generated.iter().enumerate() {
@@ -30,7 +35,7 @@ pub(super) fn fit_targets(generated: &mut [Generated], rows: &dyn Rows) -> Resul
         }
     }
     if !tallies.is_empty() {
-        scan(rows, |row| tallies.iter_mut().for_each(|(_, tally)| tally.add(&row)))?;
+        scan(rows, stopping, |row| tallies.iter_mut().for_each(|(_, tally)| tally.add(&row)))?;
     }
     let folds: [_; INNER_FOLDS] = std::array::from_fn(Some);
     for (at, tally) in tallies {

@@ -17,7 +17,10 @@ use super::{
     objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH},
     stats::quantization_scale,
 };
-use crate::{error::WorkError, learner::Fit};
+use crate::{
+    error::WorkError,
+    learner::{Fit, Rows},
+};
 
 /// The number of bits that residuals are scaled to before they are squared and rounded.
 const RESIDUAL_BITS: i32 = 25;
@@ -46,19 +49,40 @@ pub(crate) struct ValidationLoss {
     training_rows: u64,
 }
 
+/// The rule by which a fit chooses its [`ValidationSet`].
+#[derive(Clone, Copy, Serialize)]
+pub(crate) struct StoppingSplit {
+    seed: u64,
+    fraction: f64,
+}
+
+impl StoppingSplit {
+    /// Returns the rule of a fit, or `None` if early stopping is disabled.
+    pub(crate) fn new(params: &Params, fit_seed: u64) -> Option<Self> {
+        let seed = rng::draw(fit_seed, u64::MAX);
+        params.bool("early_stopping").then(|| Self { seed, fraction: params.float("validation_fraction") })
+    }
+
+    /// Returns for each row whether it is held out. `group_keys` is empty if the rows are not grouped.
+    pub(crate) fn held_out(
+        self,
+        rows: &dyn Rows,
+        row_ids: &[u64],
+        group_keys: &[u64],
+    ) -> Result<Vec<bool>, WorkError> {
+        if let Some(are_latest) = rows.are_latest(row_ids, self.fraction)? {
+            return Ok(are_latest);
+        }
+        let keys = if group_keys.is_empty() { row_ids } else { group_keys };
+        Ok(keys.iter().map(|&key| rng::uniform(self.seed, key) < self.fraction).collect())
+    }
+}
+
 impl ValidationSet {
     /// Selects the validation rows, or returns `None` if early stopping is disabled.
     pub(crate) fn new(fit: &Fit, table: &BinnedTable) -> Result<Option<Self>, WorkError> {
-        if !fit.params.bool("early_stopping") {
-            return Ok(None);
-        }
-        let fraction = fit.params.float("validation_fraction");
-        if let Some(is_held_out) = fit.rows.are_latest(&table.row_ids, fraction)? {
-            return Ok(Some(Self { is_held_out }));
-        }
-        let seed = rng::draw(fit.seed, u64::MAX);
-        let keys = if table.group_keys.is_empty() { &table.row_ids } else { &table.group_keys };
-        Ok(Some(Self { is_held_out: keys.iter().map(|&key| rng::uniform(seed, key) < fraction).collect() }))
+        let Some(split) = StoppingSplit::new(fit.params, fit.seed) else { return Ok(None) };
+        Ok(Some(Self { is_held_out: split.held_out(fit.rows, &table.row_ids, &table.group_keys)? }))
     }
 
     /// Returns the validation loss for these raw scores. See [`BoostingObjective`].

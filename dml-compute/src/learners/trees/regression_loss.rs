@@ -72,6 +72,20 @@ impl ObjectiveKind {
         matches!(self, Self::AbsoluteError | Self::Quantile | Self::AbsolutePercentageError)
     }
 
+    /// Returns the nearest objective to a metric's that needs only histograms, as shards and monotone constraints do.
+    pub(crate) fn approximation(self) -> Self {
+        match self {
+            Self::AbsoluteError => Self::Huber,
+            Self::AbsolutePercentageError => Self::SquaredLogError,
+            Self::SquaredError
+            | Self::Huber
+            | Self::Quantile
+            | Self::Poisson
+            | Self::Tweedie
+            | Self::SquaredLogError => self,
+        }
+    }
+
     /// Returns true if the trees are fitted to a logarithm of the target.
     pub(crate) fn is_relative(self) -> bool {
         matches!(self, Self::SquaredLogError | Self::AbsolutePercentageError)

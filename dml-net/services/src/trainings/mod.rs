@@ -13,7 +13,7 @@ pub(super) mod training_status;
 use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
-use dml_core::{Body, Dataset, Digest, Recipe, RecordKind, Scope, Training};
+use dml_core::{Body, Dataset, Digest, ErrorCode, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -138,7 +138,14 @@ pub(super) async fn start(
     };
     // Register the request before admission, whose choice of plan depends on the current workers.
     cx.idempotency.register(key, &("training", body.id(), &name))?;
-    let requirements = admission::admit(cx, &mut body, &request.options.requires).await?;
+    let mut admitted = admission::admit(cx, &mut body, &request.options.requires).await;
+    if admitted.as_ref().is_err_and(|problem| problem.is(ErrorCode::NotEnoughMemory))
+        && let Body::Training(training) = &mut body
+        && request.make_shardable(&mut training.spec)
+    {
+        admitted = admission::admit(cx, &mut body, &request.options.requires).await;
+    }
+    let requirements = admitted?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
     Ok(StartedTraining { id, replicas, note, is_joined })

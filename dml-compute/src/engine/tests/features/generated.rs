@@ -129,6 +129,23 @@ fn the_targets_of_test_rows_affect_nothing() {
 }
 
 #[test]
+fn the_targets_of_early_stopping_rows_do_not_affect_generated_features() {
+    let pipeline = |factor: f64, stops_early: bool| {
+        let table = csv("time,store_id,y", 600, |row| {
+            format!("{row},{},{}", row % 100, noise(0, row % 100) * if row >= 580 { factor } else { 1.0 })
+        });
+        let mut trainer = current(Task::Regression, &table);
+        trainer.recipe.time = Some("time".into());
+        let given = [("n_estimators", Value::Int(1)), ("early_stopping", Value::Bool(stops_early))];
+        boost(&mut trainer, &given, Split::All).pipeline
+    };
+    let original = pipeline(1.0, true);
+    assert_eq!(original.generated().len(), 1);
+    assert_eq!(original, pipeline(2.0, true));
+    assert_ne!(pipeline(1.0, false), pipeline(2.0, false));
+}
+
+#[test]
 fn neither_threads_nor_the_cache_change_a_model() {
     let table = interactions(|_, y| format!("c{}", (y as u64).clamp(1, 3)));
     let models = [(1, 0), (3, 1 << 26)].map(|(threads, cache)| {
