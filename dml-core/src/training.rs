@@ -83,7 +83,7 @@ impl TrainingSpec {
     pub fn bytes(&self, models: usize) -> u64 {
         let features = self.problem.features.iter().map(|name| name.len() as u64 + 1).sum::<u64>();
         let jobs = (models as u64 + 1).saturating_mul(self.splits().len() as u64 + 1);
-        features.saturating_mul(jobs)
+        features.saturating_mul(jobs).saturating_mul(if self.is_race() { 2 } else { 1 })
     }
 
     /// Returns `true` if a db node can create and schedule the jobs, whose number grows with models times folds.
@@ -115,8 +115,17 @@ impl TrainingSpec {
         splits
     }
 
-    fn has_final_stage(&self) -> bool {
-        self.recipe().is_some_and(|recipe| recipe.has_final_stage())
+    /// Returns `true` if the final models get prediction intervals.
+    pub fn has_intervals(&self) -> bool {
+        self.problem.task == crate::Task::Regression
+            && self.models.first().is_some_and(|model| model.params.is_v3())
+    }
+
+    /// Returns `true` if the final models depend on the results of validation.
+    pub fn has_final_stage(&self) -> bool {
+        // A model that is fitted on a holdout calibrates its own intervals, but a refit needs the folds' models.
+        let needs_fold_models = self.has_intervals() && matches!(self.validation, Validation::Folds(_));
+        self.recipe().is_some_and(|recipe| recipe.has_final_stage() || needs_fold_models)
     }
 
     /// Returns the seed for sampling rows.
@@ -180,11 +189,12 @@ impl TrainingSpec {
         let splits = 0..self.splits().len();
         let prepare = splits.clone().map(|split| training.child(&Self::prepare_role(split)));
         let prepare = self.survey_id(training).into_iter().chain(prepare).collect();
-        let selection = self.selection_id(training);
+        let selection = self.shortlist_id(training).into_iter().chain(self.selection_id(training));
         if self.ensemble_index() == Some(model) {
-            return [prepare, alloc::vec![self.model_id(training, model)], selection.into_iter().collect()];
+            return [prepare, alloc::vec![self.model_id(training, model)], selection.collect()];
         }
         let fit = splits.map(|split| training.child(&Self::fit_role(model, split)));
+        let fit = self.trial_ids(training, model).into_iter().chain(fit);
         let evaluate = [self.evaluation_id(training, model)].into_iter().chain(selection);
         [prepare, fit.collect(), evaluate.collect()]
     }
@@ -268,9 +278,13 @@ pub fn reconcile<'a>(
 ) -> Vec<JobSpec> {
     let mut missing = MissingJobs::new(id, job);
     let recipe = spec.recipe();
-    let final_stage = recipe.as_ref().filter(|recipe| recipe.has_final_stage());
+    let final_stage = recipe.as_ref().filter(|_| spec.has_final_stage());
     let candidates = &spec.models[..spec.candidate_count()];
     missing.survey(spec, recipe.as_ref());
+    if let Some(recipe) = final_stage.filter(|recipe| recipe.race.is_some()) {
+        missing.race(spec, recipe);
+        return missing.jobs;
+    }
     for (s, &split) in spec.splits().iter().enumerate() {
         let Some(prepared) = missing.prepare(spec, recipe.as_ref(), s, split) else { continue };
         if split == Split::All && final_stage.is_some() {

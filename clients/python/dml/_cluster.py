@@ -22,11 +22,12 @@ from ._index import for_upload, index_levels, with_levels, without_index
 from ._login import sign_in
 from ._notes import header_notes, read_warned, warn, warn_once, warned
 from ._operations import Admin, Logs
-from ._predict import batch_size as _most_rows, predict
+from ._predict import batch_size as _most_rows, predict, require_bounds
 from ._progress import Progress
 from ._registry import Registry
 from ._runs import Runs, Workflows
 from ._tables import Downloadable, Library, as_frame, infer_type, library_of, read_frame
+from ._time_limit import train_within
 from ._training_request import read_options, recipe_options, with_task
 from ._upload import Table, encode_frame, encode_table, json_rows, tracked
 
@@ -133,6 +134,8 @@ class Cluster:
         ensemble: str | None = None,
         min_members: int | None = None,
         effort: str | None = None,
+        budget: float | None = None,
+        time_limit: float | None = None,
         weight: str | None = None,
         time: str | None = None,
         threshold: float | str | None = None,
@@ -150,7 +153,10 @@ class Cluster:
         column ``time``, models are validated on later rows. ``weight`` is a column of sample weights. ``threshold`` is the
         probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
         ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see Training.predict.
-        ``recipe=1`` selects the procedure of release 0.1.0."""
+        ``recipe=1`` selects the procedure of release 0.1.0, and ``recipe=2`` that of 0.2.0.
+
+        ``budget`` scales the work of the portfolio, from 0.01 to 100. With ``time_limit`` in seconds, the call waits, and
+        returns the best training so far or raises TimeoutError. Its attribute ``budget`` reproduces it without a limit."""
         features = None if features is None else list(features)
         dataset = for_upload(dataset, [target, group, weight, time, *(features or ())])
         dataset, task = with_task(dataset, target, task)
@@ -158,7 +164,14 @@ class Cluster:
         new |= {"task": task, "seed": seed, "name": name, "metric": metric, "priority": priority, "requires": requires}
         new |= {"effort": effort, **recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
-        training = Training(self, self._workers.json("POST", "/v1/trainings", _given(new)))
+
+        def start(budget: float | None, name: str | None = name) -> Training:
+            request = _given({**new, "budget": budget, "name": name})
+            return Training(self, self._workers.json("POST", "/v1/trainings", request))
+
+        if time_limit is not None:
+            return train_within(start, 1 if budget is None else budget, time_limit)
+        training = start(budget)
         warn_once(training, training.notes)
         return training
 
@@ -386,6 +399,9 @@ class Training(_Thing):
 
     _kind = "trainings"
 
+    budget: float | None = None
+    """For the result of a call with ``time_limit``, the budget that reproduces it."""
+
     @property
     def models(self) -> list[dict[str, Any]]:
         """What is known of each model, the best first."""
@@ -499,6 +515,7 @@ class Model(_Thing):
         table: Table,
         *,
         explain: bool = False,
+        interval: float | None = None,
         threshold: float | None = None,
         positive: str | None = None,
         max_failed: float | None = None,
@@ -511,14 +528,17 @@ class Model(_Thing):
         the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
         class) if its probability is at least that.
 
+        For regression, ``interval=0.9`` adds ``lower`` and ``upper``, a 90% prediction interval.
+
         With ``max_failed``, that share of the rows in each request may be invalid, and the column ``error`` has the reasons.
         ``reading`` has options as in :meth:`Cluster.upload`, which override the formats in :attr:`signature`.
         """
         options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
-        pairs = [*options.items(), ("max_failed", max_failed), *read_options(reading)]
+        pairs = [*options.items(), ("interval", interval), ("max_failed", max_failed), *read_options(reading)]
         path = with_query(f"/v1/models/{segment(self._reference)}/predict", pairs)
         table = with_levels(table, self._feature_names)
-        return predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
+        predictions = predict(self._cluster._workers, path, table, lambda: self._output_types, _most_rows)
+        return predictions if interval is None else require_bounds(predictions)
 
     @property
     def signature(self) -> dict[str, Any] | None:
@@ -580,10 +600,17 @@ class Model(_Thing):
         return self.view.get("classes") or []
 
     def predict_dataset(
-        self, dataset: Dataset | Table, name: str | None = None, *, max_failed: float | None = None, **reading: Any
+        self,
+        dataset: Dataset | Table,
+        name: str | None = None,
+        *,
+        interval: float | None = None,
+        max_failed: float | None = None,
+        **reading: Any,
     ) -> Prediction:
-        """Predicts a whole dataset, as a job of the cluster. ``max_failed`` and ``reading`` are as in :meth:`predict`."""
+        """Predicts a whole dataset, as a job of the cluster. The options are as in :meth:`predict`."""
         new = _given({"model": self._reference, "dataset": self._input(dataset, reading, max_failed), "max_failed": max_failed})
+        new |= _given({"interval": interval})
         view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
         return Prediction(self._cluster, view, self)
 

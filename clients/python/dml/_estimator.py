@@ -25,6 +25,12 @@ from ._types import ArrayLike, Scalar
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+INTERVAL_FOLDS = 5
+"""With fewer folds, their models are clearly worse than the final one, whose intervals are then too wide."""
+
+_MIN_INTERVAL_ROWS = 19
+"""The rows that a 90% interval needs."""
+
 
 class InvalidInput(Problem, ValueError):
     """The data or a hyperparameter is invalid. scikit-learn's callers expect a ValueError."""
@@ -49,6 +55,8 @@ class DMLEstimator(BaseEstimator):
     ca: str | None = None
     identity: str | None = None
     keep: bool | None = None
+    budget: float | None = None
+    time_limit: float | None = None
     _hyperparameters: dict[str, Any] = {}
     model_file_: bytes
 
@@ -56,7 +64,7 @@ class DMLEstimator(BaseEstimator):
         self,
         kind: str | None = "gradient_boosting",
         params: dict[str, Any] | None = None,
-        folds: int = 2,
+        folds: int | None = None,
         random_state: Scalar = 0,
         cluster: Cluster | str | Sequence[str] | None = None,
         effort: str | None = None,
@@ -66,6 +74,8 @@ class DMLEstimator(BaseEstimator):
         ca: str | None = None,
         identity: str | None = None,
         keep: bool | None = None,
+        budget: float | None = None,
+        time_limit: float | None = None,
         **hyperparameters: Scalar,
     ) -> None:
         self.kind = kind
@@ -79,6 +89,8 @@ class DMLEstimator(BaseEstimator):
         self.ca = ca
         self.identity = identity
         self.keep = keep
+        self.budget = budget
+        self.time_limit = time_limit
         self._hyperparameters = hyperparameters
 
     def get_params(self, deep: bool = True) -> dict[str, Any]:
@@ -141,34 +153,44 @@ class DMLEstimator(BaseEstimator):
 
     def _train_once(self, samples: Samples, target: str, options: dict[str, Any]) -> dict[str, Any]:
         table, column_options = samples.table(target)
-        options = options | column_options | self._training_options()
+        options = options | column_options | self._training_options(len(table))
         with _as_estimator(), self._training(table, target, options) as training:
             best = training.wait().best
             with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
                 self.model_file_ = answer.read()
         self.metrics_ = best.metrics
         self.notes_ = training.notes
+        self.budget_ = training.budget or self.budget
         if best.view.get("importance"):
             shares = dict(best.view["importance"])
             self.feature_importances_ = np.array([shares.get(name, 0.0) for name in samples.features.names])
         self.model_id_: str = best.id
         return best.view
 
-    def _training_options(self) -> dict[str, Any]:
+    def _fold_count(self, rows: int) -> int:
+        if self.folds is not None:
+            return self.folds
+        return INTERVAL_FOLDS if self._task == "regression" and rows >= _MIN_INTERVAL_ROWS else 2
+
+    def _training_options(self, rows: int) -> dict[str, Any]:
         given = (self.params or {}) | self._hyperparameters
         params = {name: value for name, value in given.items() if value is not None}
         if self.kind is None and params:
             raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
+        if self.kind is not None and (self.budget is not None or self.time_limit is not None):
+            raise ValueError("budget and time_limit apply to a portfolio: set kind=None, or remove them")
         seed = self.random_state
         if seed is not None and not isinstance(seed, numbers.Integral):
             seed = check_random_state(seed).randint(2**31)
         return {
             "models": [] if self.kind is None else [{"kind": self.kind, "params": params}],
             "task": self._task,
-            "folds": self.folds if self.holdout is None else None,
+            "folds": self._fold_count(rows) if self.holdout is None else None,
             "holdout": self.holdout,
             "seed": seed,
             "effort": self.effort,
+            "budget": self.budget,
+            "time_limit": self.time_limit,
         }
 
     @contextlib.contextmanager
@@ -195,16 +217,16 @@ class DMLEstimator(BaseEstimator):
             raise ValueError("cluster is a dml.Cluster: pass token, ca and identity to that instead")
         return self.cluster
 
-    def _predict(self, X: ArrayLike, outputs: Sequence[str]) -> np.ndarray:
+    def _predict(self, X: ArrayLike, outputs: Sequence[str], interval: float | None = None) -> np.ndarray:
         """Returns the named columns of the model's predictions."""
         rows = _estimator_input.features(self, X, reset=False)
         program = _program.find()
         with _as_estimator():
             if program is not None and hasattr(self, "model_file_"):
-                return _model_file.predict_with_program(program, self.model_file_, rows, outputs)
-            return self._predict_on_cluster(rows, outputs)
+                return _model_file.predict_with_program(program, self.model_file_, rows, outputs, interval)
+            return self._predict_on_cluster(rows, outputs, interval)
 
-    def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str]) -> np.ndarray:
+    def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str], interval: float | None) -> np.ndarray:
         cluster = self._find_cluster()
         if cluster is None:
             reason = f"no cluster is running, and {_program.NOT_INSTALLED}"
@@ -212,14 +234,14 @@ class DMLEstimator(BaseEstimator):
         if not hasattr(self, "model_file_"):
             # A pickle of release 0.1.0 has only the ID of a model whose features are numbered.
             rows = rows.renamed([f"x{at}" for at in range(len(rows.names))])
-            return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs)
+            return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs, interval)
         if self._is_kept:
             try:
-                return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs)
+                return _model_file.predict_on_cluster(cluster, self.model_id_, rows, outputs, interval)
             except Problem as problem:
                 if problem.status != 404:
                     raise
-        return _model_file.predict_on_cluster(cluster, self.model_file_, rows, outputs)
+        return _model_file.predict_on_cluster(cluster, self.model_file_, rows, outputs, interval)
 
 
 @contextlib.contextmanager
@@ -232,11 +254,17 @@ def _temporary_training(
     # so that deleting them cannot affect another user or a parallel fit.
     table = table.with_column(name, np.zeros(len(table), dtype=bool))
     excluded = {name, target, options.get("weight"), options.get("group")}
+    dataset = None
     try:
         dataset = cluster.upload(table, name=name)
         features = [column for column in dataset.columns if column not in excluded]
         yield cluster.train(dataset, target, features=features, name=name, **options)
     finally:
+        if dataset is not None and options["time_limit"] is not None:
+            # Each budget has a training of its own.
+            for training in list(cluster.trainings()):
+                if training.view["dataset"] == dataset.id:
+                    _delete(cluster, f"/v1/trainings/{training.id}")
         # By name, because Ctrl-C may have interrupted a request before its response gave the ID.
         for collection in ("trainings", "datasets"):
             _delete(cluster, f"/v1/{collection}/{segment(name)}")

@@ -17,10 +17,17 @@ mod recipe;
 mod smallest;
 mod table;
 
-use super::{Engine, assess::HOLDOUT_PARTS, evaluation_budget::MAX_PERMUTATIONS, shape};
+use super::{
+    Engine,
+    assess::{HOLDOUT_PARTS, blocks_per_part},
+    copies::CopySurvey,
+    evaluation_budget::MAX_PERMUTATIONS,
+    shape,
+    stratify::RareClasses,
+};
 use crate::{
     algorithm::Encoding,
-    features::INNER_FOLDS,
+    features::{INNER_FOLDS, generated::GenerationOptions},
     learner::{CHUNKS_PER_THREAD, Shape, SizeError},
     memory::{FitMemory, FitSize, GROWTH, LeafBounds},
     metrics::MAX_AUC_CLASSES,
@@ -167,11 +174,13 @@ impl MemoryEstimator<'_> {
     /// Returns the estimate for a training's survey and prepare jobs.
     pub fn prepare(&self, training: &TrainingSpec) -> u64 {
         self.prepare_with(training, training.recipe().is_some())
+            .max(self.copy_survey(training, training.recipe()))
     }
 
     /// Returns the estimate for a study's survey and prepare jobs.
     pub fn prepare_study(&self, study: &StudySpec) -> u64 {
         self.prepare_with(&study.training, study.recipe().is_some())
+            .max(self.copy_survey(&study.training, study.recipe()))
     }
 
     fn prepare_with(&self, training: &TrainingSpec, has_recipe: bool) -> u64 {
@@ -198,6 +207,21 @@ impl MemoryEstimator<'_> {
         (BASE_BYTES + mapping.max(reducing).max(self.survey(&table, training.prepare))) as u64
     }
 
+    /// Returns the estimate for a survey that also looks for copied rows, or 0 if the recipe does not.
+    fn copy_survey(&self, training: &TrainingSpec, recipe: Option<Recipe>) -> u64 {
+        if recipe.is_none_or(|recipe| !recipe.is_v3()) {
+            return 0;
+        }
+        let plan = training.prepare;
+        let table = TableBounds::new(self.dataset, &training.problem, true);
+        let (hashing, _) = CopySurvey::bytes(self.chunk_rows as f64);
+        let (_, sample) = CopySurvey::bytes(self.dataset.rows as f64);
+        let sample = sample + 2.0 * RareClasses::bytes(table.shape.classes);
+        let window = self.unit_chunks(plan).min(self.threads) as f64;
+        (BASE_BYTES + self.survey(&table, plan) + window * hashing + f64::from(plan.units + 3) * sample)
+            as u64
+    }
+
     /// Returns the bytes of any step of a survey.
     fn survey(&self, table: &TableBounds, plan: Plan) -> f64 {
         let unit_chunks = self.unit_chunks(plan);
@@ -212,7 +236,9 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the fit jobs of a model.
     pub fn fit(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
-        self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64
+        let peak =
+            self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64;
+        if training.has_final_stage() { peak } else { peak.max(self.calibrate(training, model)) }
     }
 
     /// Returns the estimate for the evaluate job of a model.
@@ -227,7 +253,7 @@ impl MemoryEstimator<'_> {
         let classes = table.shape.classes;
         let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
         let entries_of = |rows: f64| match Recipe::from_params(&model.params) {
-            Some(_) => assessment_entries(classes, folds, rows * test_share),
+            Some(recipe) => assessment_entries(&recipe, classes, folds, rows * test_share),
             None => folds * tally_entries(classes, rows * test_share),
         };
         let unit_entries = entries_of(unit_rows);
@@ -254,7 +280,7 @@ impl MemoryEstimator<'_> {
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
         let entries = match study.recipe() {
-            Some(_) => assessment_entries(classes, folds, test_rows),
+            Some(recipe) => assessment_entries(&recipe, classes, folds, test_rows),
             None => tally_entries(classes, test_rows),
         };
         let tally = entries * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
@@ -314,8 +340,9 @@ impl MemoryEstimator<'_> {
         let slices = (plan.units as usize / self.dataset.chunks.len().max(1)).max(1);
         let rows = (self.rows_in(self.unit_chunks(plan)) / slices as f64).ceil();
         let label = model.classes.iter().map(|class| 4 + 2 * class.len()).max().unwrap_or(8);
+        let bounds = if model.pipeline.sections.intervals.is_some() { 32 } else { 0 };
         // The output columns are copied to a buffer that may grow.
-        let output = (1.0 + GROWTH) * rows * (8 * classes + label) as f64;
+        let output = (1.0 + GROWTH) * rows * (8 * classes + label + bounds) as f64;
         // Categories may need another spelling, and other features a cast.
         let types: BTreeMap<_, _> =
             self.dataset.columns.iter().map(|column| (&column.name, column.r#type)).collect();
@@ -379,7 +406,8 @@ impl MemoryEstimator<'_> {
     fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {
         let learner = self.engine.registry.get(kind).ok();
         let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
-        let width = table.width(encoding);
+        let generated = GenerationOptions::new(kind, params, table.named_codes);
+        let width = table.width(encoding) + generated.max_width();
         let size = FitSize {
             shape: table.shape,
             width,
@@ -389,14 +417,18 @@ impl MemoryEstimator<'_> {
             leaves: table.leaves,
         };
         let memory = self.learner_memory(learner, params, &size);
-        let metadata = table.metadata_bytes(encoding);
+        let metadata = table.metadata_bytes(encoding) + generated.model_bytes(self.dataset.rows);
         let model = memory.parameters as f64 + metadata;
 
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         // Tree learners choose their bins from the encoded sample, which then stays with the profile.
         let sample = if encoding == Encoding::Codes { size.sample_bytes() as f64 } else { 0.0 };
         let out_of_fold = table.derived.pipeline_bytes(INNER_FOLDS);
-        let preprocessing = profile.serialized + profile.loaded + metadata + out_of_fold + sample;
+        // A fit with generated features has its own copy of the preprocessing.
+        let copy = if generated.max_width() > 0 { profile.loaded + metadata + out_of_fold } else { 0.0 };
+        let generating = copy + generated.search_bytes(self.dataset.rows, table.width(encoding));
+        let preprocessing =
+            profile.serialized + profile.loaded + metadata + out_of_fold + sample + generating;
         let readers = self.threads.min(table.shape.chunks);
         // Each reader opens its chunk a second time for the sample weights.
         let is_weighted = Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some());
@@ -453,16 +485,23 @@ fn training_share(training: &TrainingSpec) -> f64 {
 }
 
 /// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows.
-fn assessment_entries(classes: usize, folds: f64, rows: f64) -> f64 {
+fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) -> f64 {
     /// Typical upper bound on the buckets of the baseline's targets. Each takes as much as four entries.
     const TARGET_BUCKETS: f64 = 4096.0;
     if classes == 0 {
         return folds * 4.0 * rows.min(TARGET_BUCKETS);
     }
     let parts = if folds > 1.0 { folds } else { HOLDOUT_PARTS as f64 };
-    let rows = rows * folds / parts;
-    // A part has a second confusion matrix and one more histogram.
-    parts * (tally_entries(classes, rows) + rows.min((classes * classes) as f64) + tally_entries(2, rows))
+    let blocks = blocks_per_part(&recipe.apply(&Params::default()), folds as usize) as f64;
+    // Only blocks of time cut across the parts of a holdout.
+    let tallies = if recipe.time.is_some() { parts * blocks } else { parts.max(folds * blocks) };
+    // A tally has a second confusion matrix and one more histogram.
+    let entries = |rows: f64| {
+        tally_entries(classes, rows) + rows.min((classes * classes) as f64) + tally_entries(2, rows)
+    };
+    // The jackknife holds a merged tally at each level of its recursion.
+    let merged = if recipe.is_v3() { 4.0 * entries(rows * folds) } else { 0.0 };
+    tallies * entries(rows * folds / tallies) + merged
 }
 
 /// Returns the number of confusion counts and score levels in a tally of `rows` rows.

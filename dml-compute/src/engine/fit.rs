@@ -5,7 +5,6 @@ use dml_core::{Digest, JobSpec, Recipe, Work};
 use super::{
     Engine, Inputs, RoundOutcome,
     rounds::reduce_fit,
-    row_split::SplitRule,
     rows::{Preprocessing, TrainingRows},
 };
 use crate::{
@@ -40,7 +39,7 @@ impl Engine {
     ) -> Result<RoundOutcome, WorkError> {
         self.with_fit(job, inputs, |learner, fit, prepared| {
             let state = learner.state(fit, state)?;
-            Ok(match reduce_fit(learner, fit, prepared, round, state, partials)? {
+            Ok(match reduce_fit(job, learner, fit, prepared, round, state, partials)? {
                 Reduced::Done(model) => RoundOutcome { state: model, finished: true },
                 Reduced::Next(state) => RoundOutcome { state: learner.state_bytes(&state)?, finished: false },
             })
@@ -62,29 +61,35 @@ impl Engine {
         let learner = self.registry.get(kind).map_err(|error| WorkError::Unavailable(error.to_string()))?;
         let encoding = learner.kind().encoding;
         let recipe = Recipe::from_params(params).unwrap_or_default();
-        let row_options = (&recipe.weight, &recipe.time, recipe.is_nested);
+        let trial_share = params.trial_share();
+        let row_options = (trial_share, &recipe.weight, &recipe.time, recipe.is_nested);
         let key = Digest::of_value(&(problem, split, prepared, encoding_name(encoding), bag, row_options));
         let prepared =
             self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
         let mut params = params.clone();
+        params.unmark_trial();
         if let Some(window) = prepared.window {
             window.store(&mut params);
         }
+        let rule = prepared.structure.split_rule(*split, &mut params);
         let rows = TrainingRows {
             dataset: inputs.dataset(problem.dataset)?,
             problem,
-            rule: SplitRule::new(*split, &params),
+            rule,
+            time: recipe.time.as_deref(),
             bag: *bag,
+            trial_share,
             prepared: prepared.clone(),
             key,
             inputs,
             cache: &self.cache,
             recent_weights: Default::default(),
         };
+        let rows = rows.with_generated(kind, &params, *seed)?;
         let classes = prepared.classes.len();
         let fit =
             Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };
-        step(learner, &fit, &prepared)
+        step(learner, &fit, &rows.prepared)
     }
 }
 

@@ -15,17 +15,20 @@
 
 use std::time::Duration;
 
-use dml_core::{Body, Dataset, JobKind, JobSpec, Params, Plan, Training, Value, Work};
+use dml_core::{Body, Dataset, IntervalCoverage, JobKind, JobSpec, Params, Plan, Training, Value, Work};
 use rayon::prelude::*;
 
 mod assess;
 mod assessment;
 mod cache;
+mod calibrate;
+mod copies;
 mod diagnostics;
 mod ensemble_selection;
 mod estimate;
 mod evaluate;
 mod evaluation_budget;
+mod feature_cache;
 mod finish;
 mod fit;
 mod held_out;
@@ -35,15 +38,19 @@ mod permutation;
 mod portfolio;
 mod prepare;
 mod problem;
+pub(crate) mod race;
 mod rounds;
 mod row_split;
+mod row_survey;
 mod rows;
 mod select;
 mod stage;
+mod stratify;
 mod study;
 #[cfg(test)]
 mod tests;
 mod time_split;
+mod trailer;
 mod unit_rows;
 mod weights;
 
@@ -52,7 +59,7 @@ use crate::{
     error::WorkError,
     learner::Shape,
     memory,
-    model::{Model, PredictError, batches::ScoreBuffer},
+    model::{Model, PredictError, append_bounds, batches::ScoreBuffer},
     registry::{AlgorithmError, Registry},
     search::History,
     table,
@@ -71,6 +78,7 @@ pub use problem::{
     MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
     suggested_task, target_notes, with_group_column,
 };
+pub(crate) use race::Shortlist;
 pub use rounds::FitSession;
 use rows::{Preprocessing, read_chunk};
 pub use select::Selection;
@@ -222,7 +230,7 @@ impl Engine {
             JobKind::Predict { model, .. } => {
                 let model = Model::from_bytes(&inputs.blob(model)?)?;
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
-                self.predict(&model, &dataset, &unit, inputs)
+                self.predict(&model, &dataset, &unit, job.interval(), inputs)
             }
             _ => Err(unknown_stage()),
         }
@@ -234,6 +242,7 @@ impl Engine {
         model: &Model,
         dataset: &Dataset,
         unit: &UnitRows,
+        interval: Option<IntervalCoverage>,
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let predictor = model.predictor(&self.registry)?;
@@ -241,6 +250,7 @@ impl Engine {
         let rows = chunks.iter().map(|chunk| unit.within_chunk(chunk.rows as usize).len()).sum();
         let mut scores = ScoreBuffer::new(model, rows);
         let mut errors = Vec::new();
+        let mut bounds = Vec::new();
         let error_column = dataset
             .columns
             .iter()
@@ -251,11 +261,19 @@ impl Engine {
             let first = dataset.first_row(chunk) + rows.start as u64;
             let batch = batch.slice(rows.start, rows.len());
             errors.extend(error_column.and_then(|at| batch.project(&[at]).ok()));
+            let (valid, _) = table::RowErrors::split(&batch);
             predictor
-                .collect_scores(&table::RowErrors::split(&batch).0, &|| inputs.check_interrupt(), &mut scores)
+                .collect_scores(&valid, &|| inputs.check_interrupt(), &mut scores)
                 .map_err(|error| chunk_error(error, first))?;
+            if let Some(coverage) = interval {
+                let found = predictor.bounds(&valid, &scores.values()[bounds.len()..], coverage);
+                bounds.extend(found.map_err(|error| chunk_error(error, first))?);
+            }
         }
         let mut output = model.output(&scores.finish(model));
+        if interval.is_some() {
+            output = append_bounds(&output, &bounds);
+        }
         if !errors.is_empty() {
             output = table::RowErrors::split(&table::concat(&errors)).1.merge(&output);
         }
@@ -298,9 +316,13 @@ impl Engine {
                 let dataset = inputs.dataset(job.work.dataset())?;
                 Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
             }
-            JobKind::Fit => self.fit_reduce(job, round, state, partials, inputs),
+            JobKind::Fit => {
+                let outcome = self.fit_reduce(job, round, state, partials, inputs)?;
+                self.calibrate_outcome(job, outcome, inputs)
+            }
             JobKind::Stage { stage, recipe, .. } => {
-                StageRunner { engine: self, job, stage, recipe, inputs }.reduce(round, state, partials)
+                let runner = StageRunner { engine: self, job, stage, recipe, inputs };
+                self.calibrate_outcome(job, runner.reduce(round, state, partials)?, inputs)
             }
             JobKind::Evaluate { problem, models, .. } => {
                 let dataset = inputs.dataset(problem.dataset)?;
@@ -396,6 +418,8 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         }
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
-        PredictError::Explain { .. } => WorkError::Input(error.to_string()),
+        PredictError::Explain { .. } | PredictError::NoIntervals { .. } => {
+            WorkError::Input(error.to_string())
+        }
     }
 }

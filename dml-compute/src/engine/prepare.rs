@@ -5,9 +5,13 @@ use dml_core::{Dataset, Digest, JobSpec, Params, Plan, Recipe, Split, Work, job:
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Inputs, read_chunk,
+    Inputs,
+    copies::copies_note,
+    read_chunk,
     row_split::{RowSplitter, Side, SplitRule, column_values},
+    row_survey::{RowFindings, RowSurvey},
     time_split::{TimeSample, TimeWindow},
+    trailer,
 };
 use crate::{
     error::WorkError,
@@ -23,17 +27,26 @@ use crate::{
 pub struct Survey {
     times: TimeSample,
     plan: FeaturePlan,
+    /// Stored as a trailer.
+    #[serde(skip)]
+    rows: RowFindings,
 }
 
 impl Survey {
     /// Parses the result of a survey job.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        parse(bytes, SURVEY)
+        let (survey, rows) = parse::<Self, RowFindings>(bytes, SURVEY)?;
+        Ok(Self { rows: rows.unwrap_or_default(), ..survey })
+    }
+
+    /// Returns the number of groups with a target, or `None` if there are thousands or they were not counted.
+    pub fn groups(&self) -> Option<u64> {
+        self.rows.groups
     }
 
     /// Returns warnings about columns that are left out, and notes about how others are used.
     pub fn notes(&self) -> Vec<Note> {
-        self.plan.notes()
+        self.plan.notes().into_iter().chain(self.rows.copied_share.map(copies_note)).collect()
     }
 }
 
@@ -68,18 +81,24 @@ impl<'a> Scan<'a> {
     pub(super) fn survey_unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
         let Self { dataset, inputs, .. } = *self;
         let time = self.recipe().time;
+        // A split by time is not stratified, and already keeps copies together.
+        let surveys_rows = self.params.is_v3() && time.is_none();
         let limits = FeatureLimits::new(dataset, self.problem);
         let survey_chunk = |chunk| {
             let batch = read_chunk(dataset, chunk, inputs)?;
             let times = time.as_ref().map(|time| self.sample_times(time, chunk, &batch)).transpose()?;
+            let rows = surveys_rows
+                .then(|| RowSurvey::of_chunk(dataset, self.problem, chunk, &batch))
+                .transpose()?;
             Ok(PartialSurvey {
+                rows,
                 times: times.unwrap_or_default(),
                 table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
             })
         };
         let mut survey = PartialSurvey::default();
         // The column summaries alone decide about numbers and a few categories.
-        if time.is_some() || !limits.candidates.is_empty() {
+        if surveys_rows || time.is_some() || !limits.candidates.is_empty() {
             let chunks = self.plan.unit_range(index, dataset.chunks.len());
             let merge = |part| {
                 survey.merge(part, &limits);
@@ -87,7 +106,7 @@ impl<'a> Scan<'a> {
             };
             map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
         }
-        Ok(serialize(&survey))
+        Ok(trailer::append(serialize(&survey), survey.rows))
     }
 
     fn sample_times(&self, time: &str, chunk: usize, batch: &RecordBatch) -> Result<TimeSample, WorkError> {
@@ -107,10 +126,12 @@ impl<'a> Scan<'a> {
         let mut survey = PartialSurvey::default();
         for bytes in partials {
             self.inputs.check_interrupt()?;
-            survey.merge(parse(bytes, SURVEY)?, &limits);
+            let (part, rows) = parse::<PartialSurvey, RowSurvey>(bytes, SURVEY)?;
+            survey.merge(PartialSurvey { rows, ..part }, &limits);
         }
         let plan = survey.table.decide(&limits, self.dataset.rows, self.recipe().time.as_deref());
-        Ok(serialize(&Survey { times: survey.times, plan }))
+        let bytes = serialize(&Survey { times: survey.times, plan, rows: RowFindings::default() });
+        Ok(trailer::append(bytes, survey.rows.map(RowSurvey::findings)))
     }
 
     /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
@@ -127,30 +148,39 @@ impl<'a> Scan<'a> {
         Recipe::from_params(&self.params).unwrap_or_default()
     }
 
-    /// Reads the result of the survey. Returns its plan, and the split's test period if the rows are split by time.
-    fn read_survey(&self, survey: Option<Digest>) -> Result<(FeaturePlan, Option<TimeWindow>), WorkError> {
+    /// Reads the result of the survey. Returns its plan, the split's test period if it has one, and the structure of its rows.
+    fn read_survey(
+        &self,
+        survey: Option<Digest>,
+    ) -> Result<(FeaturePlan, Option<TimeWindow>, RowStructure), WorkError> {
         let Some(survey) = survey else { return Ok(Default::default()) };
-        let Survey { times, plan } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
+        let Survey { times, plan, rows } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
         let recipe = self.recipe();
         let window = times.window(self.split, recipe.is_nested);
+        let time_quantiles = if recipe.is_v3() { times.training_quantiles(window) } else { Vec::new() };
+        let structure = RowStructure {
+            has_copies: rows.copied_share.is_some(),
+            rare_rows: rows.rare_rows,
+            time_quantiles,
+        };
         match recipe.time {
             Some(time) if window.is_none() && self.split != Split::All => Err(WorkError::Input(format!(
                 "the time column '{time}' has too few distinct values in the rows that have a target: choose \
                  another column, or validate on random rows"
             ))),
-            Some(_) | None => Ok((plan, window)),
+            Some(_) | None => Ok((plan, window, structure)),
         }
     }
 
     /// Profiles the training rows of one unit. `survey` is `None` for recipe version 1.
     pub(super) fn profile_unit(&self, survey: Option<Digest>, index: u32) -> Result<Vec<u8>, WorkError> {
         let Self { dataset, problem, inputs, .. } = *self;
-        let (plan, window) = self.read_survey(survey)?;
+        let (plan, window, structure) = self.read_survey(survey)?;
         let mut params = self.params.clone();
         if let Some(window) = window {
             window.store(&mut params);
         }
-        let rule = SplitRule::new(self.split, &params);
+        let rule = structure.split_rule(self.split, &mut params);
         let mut empty = Profile::new(dataset, problem, &self.split, self.seed)?;
         for feature in plan.text_features() {
             empty
@@ -161,7 +191,7 @@ impl<'a> Scan<'a> {
         }
         let limits = FeatureLimits::new(dataset, problem);
         let target = dataset.column(&problem.target).expect("the profile has found the target");
-        let reader = StatisticsReader::new(&plan, &limits, target);
+        let reader = StatisticsReader::new(&plan, &limits, target).for_recipe(&self.recipe(), dataset);
         let profile_chunk = |chunk| {
             let mut part = empty.clone();
             let batch = read_chunk(dataset, chunk, inputs)?;
@@ -185,7 +215,14 @@ impl<'a> Scan<'a> {
             return Ok(profile.to_bytes());
         }
         statistics.retain_sample(&profile);
-        Ok(Prepared { window: None, plan: FeaturePlan::default(), statistics, profile }.to_bytes())
+        Ok(Prepared {
+            window: None,
+            structure: RowStructure::default(),
+            plan: FeaturePlan::default(),
+            statistics,
+            profile,
+        }
+        .to_bytes())
     }
 
     pub(super) fn profile_reduce(
@@ -207,7 +244,7 @@ impl<'a> Scan<'a> {
             return Ok(all.profile.to_bytes());
         }
         all.statistics.retain_sample(&all.profile);
-        (all.plan, all.window) = self.read_survey(survey)?;
+        (all.plan, all.window, all.structure) = self.read_survey(survey)?;
         Ok(all.to_bytes())
     }
 }
@@ -217,12 +254,44 @@ impl<'a> Scan<'a> {
 struct PartialSurvey {
     times: TimeSample,
     table: TableSurvey,
+    /// Stored as a trailer.
+    #[serde(skip)]
+    rows: Option<RowSurvey>,
 }
 
 impl PartialSurvey {
     fn merge(&mut self, other: Self, limits: &FeatureLimits) {
         self.times.merge(other.times);
+        if let Some(rows) = other.rows {
+            self.rows.get_or_insert_default().merge(rows);
+        }
         self.table.merge(other.table, limits);
+    }
+}
+
+/// The dependencies between training rows, which splits within a fit must respect. From recipe 3.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct RowStructure {
+    has_copies: bool,
+    rare_rows: Vec<Vec<u32>>,
+    /// Empty without a time column.
+    pub(super) time_quantiles: Vec<f64>,
+}
+
+impl RowStructure {
+    /// Returns the rule of a fit, and records in `params` which rows its model can be evaluated on.
+    pub(super) fn split_rule(&self, split: Split, params: &mut Params) -> SplitRule {
+        if split != Split::All {
+            if self.has_copies {
+                params.mark_copies();
+            }
+            if !self.rare_rows.is_empty() {
+                params.add_rare_rows(&self.rare_rows);
+            }
+        }
+        let mut rule = SplitRule::new(split, params);
+        rule.groups_copies = self.has_copies;
+        rule
     }
 }
 
@@ -230,6 +299,7 @@ impl PartialSurvey {
 pub(super) struct Prepared {
     /// The test period, if the rows are split by time.
     pub(super) window: Option<TimeWindow>,
+    pub(super) structure: RowStructure,
     pub(super) plan: FeaturePlan,
     pub(super) statistics: FoldStatistics,
     pub(super) profile: Profile,
@@ -238,16 +308,61 @@ pub(super) struct Prepared {
 /// Starts the result of a profile stage. A bare [`Profile`] cannot start with this byte.
 const MARKER: [u8; 5] = *b"\xffDML2";
 
+/// Starts the weights of the sampled rows, which precede the rest of a weighted result.
+const WEIGHTS_MARKER: [u8; 5] = *b"\xffDMLW";
+
+/// Starts a [`RowStructure`] other than the default, which precedes everything else.
+const STRUCTURE_MARKER: [u8; 5] = *b"\xffDMLR";
+
 impl Prepared {
     pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let (structure, rest) = match bytes.strip_prefix(&STRUCTURE_MARKER) {
+            Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
+            None => (RowStructure::default(), bytes),
+        };
+        Ok(Self { structure, ..Self::from_weighted_bytes(rest)? })
+    }
+
+    fn from_weighted_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let Some(weighted) = bytes.strip_prefix(&WEIGHTS_MARKER) else {
+            return Self::from_unweighted_bytes(bytes);
+        };
+        let (weights, rest) =
+            postcard::take_from_bytes(weighted).map_err(|error| corrupt(PROFILE, &error))?;
+        let mut prepared = Self::from_unweighted_bytes(rest)?;
+        prepared.statistics.sample_weights = weights;
+        Ok(prepared)
+    }
+
+    fn from_unweighted_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let ((window, plan, statistics), rest) = match bytes.strip_prefix(&MARKER) {
             Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
             None => (Default::default(), bytes),
         };
-        Ok(Self { window, plan, statistics, profile: Profile::from_bytes(rest)? })
+        Ok(Self {
+            window,
+            structure: RowStructure::default(),
+            plan,
+            statistics,
+            profile: Profile::from_bytes(rest)?,
+        })
     }
 
     fn to_bytes(&self) -> Vec<u8> {
+        let rest = self.to_weighted_bytes();
+        if self.structure == RowStructure::default() {
+            return rest;
+        }
+        [serialize(&(STRUCTURE_MARKER, &self.structure)), rest].concat()
+    }
+
+    fn to_weighted_bytes(&self) -> Vec<u8> {
+        let weights = &self.statistics.sample_weights;
+        let rest = self.to_unweighted_bytes();
+        if weights.is_empty() { rest } else { [serialize(&(WEIGHTS_MARKER, weights)), rest].concat() }
+    }
+
+    fn to_unweighted_bytes(&self) -> Vec<u8> {
         serialize(&(MARKER, self.window, &self.plan, &self.statistics, &self.profile))
     }
 }
@@ -259,8 +374,11 @@ fn serialize(value: &impl Serialize) -> Vec<u8> {
     exact::to_vec(value).expect("statistics are plain data")
 }
 
-fn parse<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, WorkError> {
-    postcard::from_bytes(bytes).map_err(|error| corrupt(what, &error))
+fn parse<T: DeserializeOwned, U: DeserializeOwned>(
+    bytes: &[u8],
+    what: &'static str,
+) -> Result<(T, Option<U>), WorkError> {
+    trailer::parse(bytes).map_err(|error| corrupt(what, &error))
 }
 
 fn corrupt(what: &'static str, error: &postcard::Error) -> WorkError {

@@ -8,35 +8,45 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Task, job::LearningProblem};
+use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, rng};
 use ndarray::Array1;
 
 use super::{
     Inputs,
     cache::{Cache, CacheItem},
-    prepare::Prepared,
+    prepare::{Prepared, RowStructure},
     row_split::{RowSplitter, Side, SplitRule},
-    time_split::TimeWindow,
-    weights::{RecentWeights, WeightColumn},
+    time_split::{TimeWindow, latest_from},
+    weights::{NumberColumn, RecentWeights},
 };
 use crate::{
     algorithm::Encoding,
     error::WorkError,
     explain,
-    features::{Derived, fit_pipelines, inner_fold},
+    features::{
+        Derived, fit_pipelines,
+        generated::{Generated, GeneratedColumns, GenerationOptions, generate},
+        inner_fold,
+    },
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
+    learners::trees::early_stopping::StoppingSplit,
     pipeline::Pipeline,
     prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
     table,
 };
 
+/// The seed of the row sample that all trials of a race share.
+const TRIAL_SEED: u64 = u64::from_be_bytes(*b"racerows");
+
 /// A profile and the pipeline derived from it.
+#[derive(Clone)]
 pub(super) struct Preprocessing {
     pub(super) profile: Profile,
     pub(super) pipeline: Pipeline,
     pub(super) classes: Vec<String>,
     /// The test period, if the rows are split by time.
     pub(super) window: Option<TimeWindow>,
+    pub(super) structure: RowStructure,
     class_indices: BTreeMap<String, u32>,
     /// The pipeline for the training rows, if it has target encodings, which must then be out of fold.
     out_of_fold: Option<Pipeline>,
@@ -48,7 +58,7 @@ pub(super) struct Preprocessing {
 
 impl Preprocessing {
     pub(super) fn new(bytes: &[u8], encoding: Encoding) -> Result<Self, WorkError> {
-        let Prepared { window, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
+        let Prepared { window, structure, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
         let (pipeline, out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding)?;
         let sample_folds = statistics.sample_folds();
         let classes = profile.classes();
@@ -58,11 +68,21 @@ impl Preprocessing {
             pipeline,
             classes,
             window,
+            structure,
             class_indices,
             out_of_fold,
             sample_folds,
             sample: OnceLock::new(),
         })
+    }
+
+    fn with_generated(&self, columns: &GeneratedColumns) -> Self {
+        Self {
+            pipeline: self.pipeline.with_generated(columns.model.clone()),
+            out_of_fold: Some(self.training_pipeline().with_generated(columns.out_of_fold.clone())),
+            sample: OnceLock::new(),
+            ..self.clone()
+        }
     }
 
     fn training_pipeline(&self) -> &Pipeline {
@@ -89,7 +109,8 @@ impl Preprocessing {
     pub(super) fn bytes(&self) -> usize {
         let derived = self.out_of_fold.iter().chain([&self.pipeline]).flat_map(Pipeline::derived).flatten();
         let sample = 3 * self.profile.sample().rows().len() * (self.pipeline.width() + 2) * size_of::<f64>();
-        sample + derived.map(Derived::bytes).sum::<usize>()
+        let generated = self.out_of_fold.iter().chain([&self.pipeline]).flat_map(Pipeline::generated);
+        sample + derived.map(Derived::bytes).chain(generated.map(Generated::bytes)).sum::<usize>()
     }
 }
 
@@ -98,8 +119,12 @@ pub(super) struct TrainingRows<'a> {
     pub(super) dataset: Arc<Dataset>,
     pub(super) problem: &'a LearningProblem,
     pub(super) rule: SplitRule,
+    /// The time column.
+    pub(super) time: Option<&'a str>,
     /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
+    /// The share of the training rows that a trial samples, or `None` for all.
+    pub(super) trial_share: Option<f64>,
     pub(super) prepared: Arc<Preprocessing>,
     /// Digest of the inputs, other than the chunk, that determine an encoded block.
     pub(super) key: Digest,
@@ -113,9 +138,31 @@ struct TrainingChunk {
     batch: RecordBatch,
     indices: Vec<usize>,
     y: Vec<f64>,
+    /// See [`Block::together`].
+    together: Vec<u64>,
 }
 
 impl TrainingRows<'_> {
+    /// Adds the generated features that a fit's hyperparameters request.
+    pub(super) fn with_generated(self, kind: &str, params: &Params, seed: u64) -> Result<Self, WorkError> {
+        let used = self.prepared.pipeline.columns().iter().filter(|column| column.code.width() > 0);
+        let named_codes = used.filter(|column| GenerationOptions::is_named_code(&column.name, column.r#type));
+        let options = GenerationOptions::new(kind, params, named_codes.count());
+        if options.max_width() == 0 {
+            return Ok(self);
+        }
+        let stopping = StoppingSplit::new(params, seed);
+        let key = Digest::of_value(&(self.key, "generated", &options, stopping));
+        let search = || generate(&options, &self.prepared.pipeline, &self, stopping);
+        let columns = self.cache.features.get_or_search(key, search)?;
+        // Without new columns, the fit shares its cached rows with other fits.
+        if columns.model.is_empty() {
+            return Ok(self);
+        }
+        let prepared = self.cache.get_or_prepare(key, || Ok(self.prepared.with_generated(&columns)))?;
+        Ok(Self { prepared, key, ..self })
+    }
+
     fn open(&self, chunk: usize) -> Result<TrainingChunk, WorkError> {
         let problem = self.problem;
         let column = self.dataset.column(&problem.target);
@@ -127,6 +174,9 @@ impl TrainingRows<'_> {
         let is_in_bag = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
         let is_training = |row: &usize| splitter.side(*row) == Side::Training && is_in_bag(*row);
         let mut indices: Vec<usize> = (0..batch.num_rows()).collect();
+        if let Some(share) = self.trial_share {
+            indices.retain(|row| rng::uniform(TRIAL_SEED, first + *row as u64) < share);
+        }
         indices.retain(is_training);
         let mut y = vec![0.0; indices.len()];
         match problem.task {
@@ -134,12 +184,16 @@ impl TrainingRows<'_> {
             Task::Classification => y = target.labels(&indices, |label| self.class_index(label))?,
         }
         drop_missing_targets(&mut indices, &mut y);
-        Ok(TrainingChunk { batch, indices, y })
+        let together = match problem.group.is_some() || self.rule.groups_copies {
+            true => indices.iter().map(|row| splitter.split_key(*row)).collect(),
+            false => Vec::new(),
+        };
+        Ok(TrainingChunk { batch, indices, y, together })
     }
 
     fn read(&self, chunk: usize) -> Result<Block, WorkError> {
-        let TrainingChunk { batch, indices, y } = self.open(chunk)?;
-        self.encode(chunk, &batch, &indices, y)
+        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
+        self.encode(chunk, &batch, &indices, y, together)
     }
 
     fn encode(
@@ -148,17 +202,11 @@ impl TrainingRows<'_> {
         batch: &RecordBatch,
         indices: &[usize],
         y: Vec<f64>,
+        together: Vec<u64>,
     ) -> Result<Block, WorkError> {
         let first = self.dataset.first_row(chunk);
         let rows: Vec<u64> = indices.iter().map(|i| first + *i as u64).collect();
-        let together = match self.problem.group {
-            Some(_) => {
-                let splitter = RowSplitter::new(&self.dataset, self.problem, &self.rule, chunk, batch)?;
-                indices.iter().map(|row| splitter.split_key(*row)).collect()
-            }
-            None => Vec::new(),
-        };
-        let split_keys = if self.problem.group.is_some() { &together } else { &rows };
+        let split_keys = if together.is_empty() { &rows } else { &together };
         let folds = match self.prepared.out_of_fold {
             Some(_) => split_keys.iter().copied().map(inner_fold).collect(),
             None => Vec::new(),
@@ -168,10 +216,11 @@ impl TrainingRows<'_> {
         Ok(Block { x, y: Array1::from_vec(y), rows, together })
     }
 
-    fn weight_column(&self) -> Option<WeightColumn<'_>> {
+    fn weight_column(&self) -> Option<NumberColumn<'_>> {
         let name = self.rule.weight.as_deref()?;
-        Some(WeightColumn {
+        Some(NumberColumn {
             name,
+            missing: 0.0,
             dataset: &self.dataset,
             inputs: self.inputs,
             recent: &self.recent_weights,
@@ -222,11 +271,12 @@ impl Rows for TrainingRows<'_> {
         if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
             return Ok(Box::new(block.into_parts().map(|part| self.check_interrupt().map(|()| part))));
         }
-        let TrainingChunk { batch, indices, y } = self.open(chunk)?;
+        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
         Ok(Box::new((0..y.len()).step_by(PART_ROWS).map(move |first| {
             self.check_interrupt()?;
             let part = first..y.len().min(first + PART_ROWS);
-            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec())
+            let keys = together.get(part.clone()).unwrap_or_default().to_vec();
+            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec(), keys)
         })))
     }
 
@@ -271,6 +321,21 @@ impl Rows for TrainingRows<'_> {
 
     fn weights(&self, rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
         self.weight_column().map(|column| column.of_rows(rows)).transpose()
+    }
+
+    fn are_latest(&self, rows: &[u64], fraction: f64) -> Result<Option<Vec<bool>>, WorkError> {
+        let from = latest_from(&self.prepared.structure.time_quantiles, fraction);
+        let Some((name, from)) = self.time.zip(from) else { return Ok(None) };
+        let recent = &RecentWeights::default();
+        let column = NumberColumn {
+            name,
+            missing: f64::NEG_INFINITY,
+            dataset: &self.dataset,
+            inputs: self.inputs,
+            recent,
+            rows: self,
+        };
+        Ok(Some(column.of_rows(rows)?.iter().map(|time| *time >= from).collect()))
     }
 
     fn weight_moments(&self) -> Option<Moments> {

@@ -4,7 +4,7 @@
 //! one candidate, and the reduce step fits the weights.
 
 use dml_core::{
-    Dataset, Effort, JobSpec, Method, Params, Recipe, Split, Task, Work,
+    Dataset, JobSpec, Method, Params, Recipe, Split, Task, Work,
     job::LearningProblem,
     recipe::{Candidate, Stage},
 };
@@ -13,28 +13,28 @@ use serde_json::{Map, Value as Json};
 
 use super::{
     Assessment, Inputs,
+    calibrate::ValidationSample,
     ensemble_selection::{Footprint, Library},
     evaluate::Evaluator,
     finish::load_models,
     out_of_fold::OutOfFold,
+    race::contenders,
     shape,
     stage::unknown_stage,
-    winner,
+    trailer, winner,
 };
 use crate::{
     ensemble::{combine, mean_importance},
     error::WorkError,
     learner::Scores,
-    metrics::{self, ObjectiveLoss},
+    metrics::{self, PermutationImportance, SelectionLoss},
+    pipeline::Sections,
     registry::Registry,
 };
 
 /// Maximum numbers of rows, and of rows times classes, on which the weights of an ensemble are fitted.
-const MAX_ROWS: usize = 30_000;
+pub(super) const MAX_ROWS: usize = 30_000;
 pub(super) const MAX_SCORES: usize = 1 << 19;
-
-/// Lower bound on the probability of the true class, which keeps one row from deciding the weights.
-const MIN_PROBABILITY: f64 = 1e-6;
 
 /// The result of a selection job. For an ensemble, its JSON form also has the fields of [`Selection::assessment`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,6 +51,21 @@ impl Selection {
     /// The JSON keys that an [`Assessment`] does not have.
     pub const KEYS: [&str; 2] = ["weights", "bagged"];
 
+    /// Returns `true` for a JSON key that does not belong to the [`Assessment`].
+    pub(crate) fn is_own_key(key: &str) -> bool {
+        Self::KEYS.contains(&key) || key == "sections"
+    }
+
+    /// Returns the calibration of the ensemble from the result of its selection job.
+    pub(super) fn sections(bytes: &[u8]) -> Result<Sections, WorkError> {
+        #[derive(Deserialize)]
+        struct Fields {
+            #[serde(default)]
+            sections: Sections,
+        }
+        Ok(serde_json::from_slice::<Fields>(bytes).map_err(corrupt)?.sections)
+    }
+
     /// Parses the result of a selection job.
     pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
         serde_json::from_slice(bytes).map_err(corrupt)
@@ -60,7 +75,7 @@ impl Selection {
     /// is predicted with weights that were fitted on the other parts.
     pub fn assessment(bytes: &[u8]) -> Result<Assessment, WorkError> {
         let mut fields: Map<String, Json> = serde_json::from_slice(bytes).map_err(corrupt)?;
-        fields.retain(|key, _| !Self::KEYS.contains(&key.as_str()));
+        fields.retain(|key, _| !Self::is_own_key(key));
         serde_json::from_value(fields.into()).map_err(corrupt)
     }
 
@@ -69,15 +84,18 @@ impl Selection {
         self.weights.iter().find(|(index, _)| *index == model).map(|(_, weight)| *weight)
     }
 
-    fn to_json(&self, assessment: Option<&Assessment>) -> Vec<u8> {
+    fn to_json(&self, assessment: Option<&Assessment>, sections: Sections) -> Vec<u8> {
         #[derive(Serialize)]
         struct Both<'a> {
             #[serde(flatten)]
             selection: &'a Selection,
             #[serde(flatten)]
             assessment: Option<&'a Assessment>,
+            #[serde(skip_serializing_if = "Sections::is_empty")]
+            sections: Sections,
         }
-        serde_json::to_vec(&Both { selection: self, assessment }).expect("a selection is plain data")
+        serde_json::to_vec(&Both { selection: self, assessment, sections })
+            .expect("a selection is plain data")
     }
 }
 
@@ -91,6 +109,16 @@ struct CandidatePredictions {
     has_equal_classes: bool,
 }
 
+impl CandidatePredictions {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let (mut partial, blocks) = trailer::parse::<Self, Vec<Vec<u8>>>(bytes).map_err(corrupt)?;
+        for (part, blocks) in partial.predictions.parts.iter_mut().zip(blocks.unwrap_or_default()) {
+            part.blocks = blocks;
+        }
+        Ok(partial)
+    }
+}
+
 /// Runs a [`Stage::Select`].
 pub(super) struct Selector<'a> {
     registry: &'a Registry,
@@ -99,7 +127,8 @@ pub(super) struct Selector<'a> {
     recipe: Recipe,
     metric: &'a str,
     splits: &'a [Split],
-    candidates: &'a [Candidate],
+    /// The candidates that may be selected. In a race, the units beyond them have no work.
+    candidates: Vec<Candidate>,
     inputs: &'a dyn Inputs,
 }
 
@@ -117,12 +146,12 @@ impl<'a> Selector<'a> {
             return Err(unknown_stage());
         };
         let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
+        let candidates = contenders(candidates, inputs)?;
         Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, inputs })
     }
 
     pub(super) fn unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
-        let Some(candidate) =
-            self.candidates.get(index as usize).filter(|_| self.recipe.effort == Effort::Best)
+        let Some(candidate) = self.candidates.get(index as usize).filter(|_| self.recipe.has_ensemble())
         else {
             return Ok(Vec::new());
         };
@@ -134,8 +163,10 @@ impl<'a> Selector<'a> {
         let predictions =
             Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs)
                 .out_of_fold(max_rows)?;
-        postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
-            .map_err(corrupt)
+        let blocks = Vec::from_iter(predictions.parts.iter().map(|part| part.blocks.clone()));
+        let partial = postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
+            .map_err(corrupt)?;
+        Ok(trailer::append(partial, self.recipe.is_v3().then_some(blocks)))
     }
 
     pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
@@ -143,31 +174,59 @@ impl<'a> Selector<'a> {
         let reports = self.candidates.iter().map(read_report).collect::<Result<Vec<_>, _>>()?;
         let best =
             winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
-        if self.recipe.effort != Effort::Best {
+        if !self.recipe.has_ensemble() {
             return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
-                .to_json(None));
+                .to_json(None, Sections::default()));
         }
 
-        let partials = partials.iter().map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
+        let partials =
+            partials.iter().take(self.candidates.len()).map(|bytes| CandidatePredictions::from_bytes(bytes));
         let partials = partials.collect::<Result<Vec<CandidatePredictions>, _>>()?;
         // The models of an expanding window lack the latest rows, so they are refitted instead.
         let is_bagged = self.splits.len() > 1
+            && self.recipe.race.is_none()
             && self.recipe.time.is_none()
             && partials.iter().all(|partial| partial.has_equal_classes);
         // They hold the objective, which defines metrics such as the pinball loss.
         let first_model = self.candidates[best].models.get(..1).unwrap_or_default();
         let params =
             load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
-        let (weights, predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+        let (weights, mut predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+        let sections = self.calibrate(&weights, &mut predictions)?;
 
         let mut assessment = predictions.assess(self.problem.task, &params);
         assessment.baseline = reports[best].baseline.clone();
+        if self.recipe.is_v3() {
+            let members = reports.iter().zip(&weights);
+            let members = members
+                .filter_map(|(report, weight)| Some((report.evaluation.permutation.as_ref()?, *weight)));
+            assessment.evaluation.permutation = PermutationImportance::mean(&Vec::from_iter(members));
+        }
         assessment.evaluation.importance = mean_importance(
             reports.into_iter().map(|report| report.evaluation.importance).zip(weights.clone()),
         );
         let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
         let weights = weights.filter(|(_, weight)| *weight > 0.0).collect();
-        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment)))
+        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment), sections))
+    }
+
+    /// Calibrates the ensemble that has these weights, and updates its validation predictions to match.
+    fn calibrate(&self, weights: &[f64], predictions: &mut OutOfFold) -> Result<Sections, WorkError> {
+        if !self.recipe.is_v3() {
+            return Ok(Sections::default());
+        }
+        if self.problem.task == Task::Classification {
+            return Ok(Sections {
+                temperature: predictions.calibrate_probabilities(),
+                ..Sections::default()
+            });
+        }
+        let mut sample =
+            ValidationSample::new(self.registry, self.dataset, self.problem, self.splits, self.inputs);
+        for (candidate, weight) in self.candidates.iter().zip(weights).filter(|(_, weight)| **weight > 0.0) {
+            sample.add(load_models(&candidate.models, self.inputs)?, *weight)?;
+        }
+        Ok(Sections { intervals: sample.intervals(&self.recipe), ..Sections::default() })
     }
 
     /// Returns the weights that are best on all rows, and the predictions of each part with the weights that are best
@@ -191,7 +250,12 @@ impl<'a> Selector<'a> {
             let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
             rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (index, *truth, weight(row))));
         }
-        let loss = self.row_loss(params);
+        SelectionLoss::balance(
+            self.metric,
+            params,
+            rows.iter_mut().map(|(_, truth, weight)| (*truth, weight)),
+        );
+        let loss = SelectionLoss::new(self.problem.task, self.metric, params);
         let folds = self.splits.len();
         let footprint = |partial: &CandidatePredictions| match is_bagged {
             true => Footprint { models: folds, bytes: partial.bytes },
@@ -202,7 +266,7 @@ impl<'a> Selector<'a> {
             footprints: partials.iter().map(footprint).collect(),
             loss: |row: usize, prediction: f64| {
                 let (_, truth, weight) = rows[row];
-                weight * loss(prediction, truth)
+                weight * loss.of(prediction, truth)
             },
         };
 
@@ -217,23 +281,10 @@ impl<'a> Selector<'a> {
         }
         Ok((library.select(&Vec::from_iter(0..rows.len())), combined))
     }
-
-    /// Returns the loss of one of [`decisive_scores`], given the target. Metrics such as accuracy change in steps and
-    /// would overfit the weights, so classifiers always use the log loss.
-    fn row_loss(&self, params: &Params) -> impl Fn(f64, f64) -> f64 + Sync {
-        let task = self.problem.task;
-        let mut objectives = ObjectiveLoss::from_params(params).into_iter().chain([ObjectiveLoss::Absolute]);
-        let objective = objectives.find(|objective| objective.metric() == self.metric);
-        move |prediction, truth| match (task, objective) {
-            (Task::Classification, _) => -libm::log(prediction.clamp(MIN_PROBABILITY, 1.0)),
-            (Task::Regression, Some(objective)) => objective.of(prediction, truth),
-            (Task::Regression, None) => (prediction - truth) * (prediction - truth),
-        }
-    }
 }
 
 /// Returns each row's predicted value, or the probability of its true class.
-fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
+pub(super) fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
     let of_parts = predictions.parts.iter().flat_map(|part| {
         part.truth.iter().enumerate().map(|(row, truth)| match &part.scores {
             Scores::Values(values) => values.get(row).copied().unwrap_or(f64::NAN),

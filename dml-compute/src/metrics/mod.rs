@@ -16,6 +16,7 @@ mod classification;
 mod confusion;
 mod curves;
 mod interval;
+mod jackknife;
 mod leaderboard;
 mod learning_curve;
 mod objective;
@@ -26,7 +27,9 @@ mod regression;
 mod report;
 mod sample;
 mod scoring;
+mod selection_loss;
 mod threshold;
+mod threshold_curve;
 mod warnings;
 mod weights;
 
@@ -39,6 +42,7 @@ pub use calibration::{CalibrationBin, CalibrationCurve};
 pub use classification::ClassificationTally;
 pub(crate) use classification::{MAX_AUC_CLASSES, argmax};
 pub use curves::{Curves, RocCurve};
+pub(crate) use jackknife::JACKKNIFE_BLOCKS;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
 pub use learning_curve::{LearningCurve, LearningPoint};
 pub(crate) use learning_curve::{LearningTally, is_curve_step};
@@ -54,8 +58,11 @@ pub use report::{
 };
 pub use sample::PredictionSample;
 pub(crate) use scoring::{Scoring, ValidationSummary};
+pub(crate) use selection_loss::SelectionLoss;
 pub use threshold::{DecisionThreshold, THRESHOLD_METRICS};
 pub(crate) use threshold::{decide, positive_class};
+pub use threshold_curve::ThresholdCurve;
+pub(crate) use warnings::joint_leakage_warning;
 pub use warnings::{baseline_warning, leakage_warning};
 pub(crate) use weights::{Weight, WeightScale};
 

@@ -117,11 +117,11 @@ fn truncation_and_newer_versions_are_rejected() {
     }
     assert!(Model::from_bytes(&[bytes.as_slice(), b"x"].concat()).is_err());
     let mut newer = bytes.clone();
-    newer[MAGIC.len()] = 6;
+    newer[MAGIC.len()] = 7;
     let error = |bytes: &[u8]| Model::from_bytes(bytes).unwrap_err().to_string();
     assert_eq!(
         error(&newer),
-        "a model cannot be read: it has format version 6, but this program supports versions 1 to 5"
+        "a model cannot be read: it has format version 7, but this program supports versions 1 to 6"
     );
     assert_eq!(error(b"PK\x03\x04"), "a model cannot be read: it does not start with DMLMODEL");
     assert!(error(&bytes[..bytes.len() - 1]).contains("checksum"));
@@ -411,6 +411,42 @@ fn an_ignored_feature_is_not_needed_and_kept_columns_keep_their_spelling() {
     );
 }
 
+/// [`model`] with one generated column of each kind. With z for the standardized x, it adds 10 * z * z, 100 unless red,
+/// 1000 * (0.5 if red, else -0.25), and 10000 * (z - (1 if red, else 3)).
+const WITH_SECTIONS: &[u8] = include_bytes!("../../tests/fixtures/sections-v6.dml");
+
+#[test]
+fn the_format_with_sections_is_golden() {
+    let read = Model::from_bytes(WITH_SECTIONS).unwrap();
+    assert_eq!(read.to_bytes(), WITH_SECTIONS);
+    let ensemble = Model::ensemble(dml_core::Method::Averaging, &[(&read, 1.0)]).unwrap().to_bytes();
+    assert_eq!(ensemble[MAGIC.len()], 6);
+    for model in [read, Model::from_bytes(&ensemble).unwrap()] {
+        assert_eq!(predict_file(&model, "x,colour\n4,red\n5,blue\n"), [10_549.0, 10_019.0]);
+    }
+}
+
+#[test]
+fn corrupt_sections_are_errors_and_not_panics() {
+    let x: ArrayRef = Arc::new(Float64Array::from(vec![4.0, 5.0]));
+    let rows = batch(vec![("x", x), ("colour", Arc::new(StringArray::from(vec!["red", "blue"])))]);
+    let mut rejected = 0;
+    for at in HEADER_LEN..WITH_SECTIONS.len() - CHECKSUM_LEN {
+        let mut bytes = WITH_SECTIONS[..WITH_SECTIONS.len() - CHECKSUM_LEN].to_vec();
+        bytes[at] ^= 2;
+        let checksum = Digest::of(&bytes);
+        bytes.extend(checksum.as_bytes());
+        match Model::from_bytes(&bytes) {
+            Ok(model) => {
+                assert_eq!(model.pipeline.encode(&rows).unwrap().ncols(), model.pipeline.names().len())
+            }
+            Err(error) => rejected += usize::from(error.to_string().contains("unknown section")),
+        }
+    }
+    // The section's name has 9 bytes, and it has 6 column indices.
+    assert!(rejected >= 15, "{rejected}");
+}
+
 #[test]
 fn the_format_with_input_formats_is_golden() {
     let mut recipe = Recipe::default();
@@ -423,4 +459,36 @@ fn the_format_with_input_formats_is_golden() {
     for model in [read, Model::from_bytes(&ensemble.to_bytes()).unwrap()] {
         assert_eq!(predict_file(&model, "x;colour\n1.003;red\n-999;red\n"), [4005.0, 5.0]);
     }
+}
+
+#[test]
+fn the_section_with_intervals_is_golden() {
+    let floats = |values: &[f64]| Vec::from_iter(values.iter().flat_map(|value| value.to_le_bytes()));
+    // 19 rows, two quantiles, and three stumps: prediction <= 2, x <= 3.5, and colour is red.
+    let section = [
+        vec![19, 2],
+        floats(&[0.0, -4.0, 1.0, 4.0]),
+        vec![3, 0],
+        floats(&[2.0, 1.0, 2.0]),
+        vec![1, 0],
+        floats(&[3.5, 1.0, 3.0]),
+        b"\x02\x01\x03red".to_vec(),
+        floats(&[1.0, 5.0]),
+    ];
+    let mut model = model();
+    let coverage = |share| dml_core::IntervalCoverage::new(share).unwrap();
+    assert!(model.check_interval(coverage(0.5)).unwrap_err().to_string().contains("recipe 3"));
+    model.pipeline.sections.intervals = Some(postcard::from_bytes(&section.concat()).unwrap());
+    let model = Model::from_bytes(&model.to_bytes()).unwrap();
+    assert!(model.check_interval(coverage(0.95)).unwrap_err().to_string().contains("needs 39"));
+
+    let rows = batch(vec![
+        ("x", Arc::new(Float64Array::from(vec![Some(3.0), Some(4.0), None]))),
+        ("colour", Arc::new(StringArray::from(vec!["blue", "RED", "blue"]))),
+    ]);
+    let predictor = model.predictor(&Registry::default()).unwrap();
+    let options = OutputOptions { interval: Some(coverage(0.5)), ..OutputOptions::default() };
+    let output = predictor.output(&rows, &predictor.scores(&rows).unwrap(), options).unwrap();
+    assert_eq!(numbers(&output, "lower"), [1.0 - 12.0, 9.0 - 10.0, 1.0 - 4.0]);
+    assert_eq!(numbers(&output, "upper"), [1.0 + 12.0, 9.0 + 10.0, 1.0 + 4.0]);
 }

@@ -16,13 +16,16 @@
 //! # Ok::<(), plan::PlanError>(())
 //! ```
 
+mod budget;
 mod error;
 mod leaderboard;
 mod local;
+mod metric;
 mod notes;
 mod options;
 mod planner;
 mod request_body;
+mod simplify;
 mod space;
 mod study;
 mod study_request;
@@ -43,10 +46,11 @@ pub use training_request::{
 pub mod internal {
     pub use super::{
         leaderboard::{Leaderboard, StoredReport, default_metric, ranking_metric},
-        notes::{dataset_notes, result_notes, warnings_first},
+        notes::{dataset_notes, group_note, race_note, result_notes, warnings_first},
         options::RequestedRecipe,
         planner::{needs_regression, resolve_task},
         request_body::object_or_array,
         training::MAX_MEMBERS,
     };
+    pub use crate::engine::race::validated_params;
 }

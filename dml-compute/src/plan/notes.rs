@@ -1,16 +1,21 @@
 //! The notes of a training or study: on its columns, and on its results.
 
-use dml_core::{Dataset, Recipe, TrainingSpec};
+use dml_core::{Dataset, Recipe, TrainingSpec, Validation};
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
+    metric::metric_note,
     options::is_usable_date,
 };
 use crate::{
-    engine::target_notes,
-    metrics::{baseline_warning, leakage_warning},
+    WorkError,
+    engine::{Shortlist, target_notes},
+    metrics::{baseline_warning, joint_leakage_warning},
     table::{Note, counted},
 };
+
+/// With fewer groups among the validation rows, confidence intervals may be too narrow.
+const MIN_VALIDATION_GROUPS: f64 = 30.0;
 
 /// Returns the notes that follow from the statistics of the target and the features.
 pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Recipe>) -> Vec<Note> {
@@ -26,6 +31,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         );
         notes.push(Note::info("target-missing", message));
     }
+    notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();
@@ -38,13 +44,30 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
     notes
 }
 
+/// Returns the warning `few-groups`, given the number of groups that the survey has counted.
+pub fn group_note(spec: &TrainingSpec, groups: Option<u64>) -> Option<Note> {
+    let column = spec.problem.group.as_ref()?;
+    let (share, remedy) = match spec.validation {
+        Validation::Holdout(fraction) => (fraction, "use folds or add groups"),
+        Validation::Folds(_) => (1.0, "add groups"),
+    };
+    let validated = (share * groups? as f64).round().max(1.0);
+    let message = format!(
+        "the models are validated on about {}, so scores on new groups may lie outside the confidence \
+         intervals; {remedy}",
+        counted(validated as u64, "group")
+    );
+    (validated < MIN_VALIDATION_GROUPS).then(|| Note::warning("few-groups", message).in_column(column))
+}
+
 /// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
 pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
-    // An ensemble has no permutation importance, so its best member stands in for it.
+    // An ensemble is not permuted itself, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
     let leakage = single.and_then(|index| {
         let permutation = leaderboard.reports[index].as_ref()?.permutation.as_ref()?;
-        leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation)
+        let max_columns = if spec.models[index].params.is_v3() { 2 } else { 1 };
+        joint_leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation, max_columns)
     });
     let no_gain = leaderboard.winner.and_then(|winner| {
         baseline_warning(ranking_metric(spec), leaderboard.report(winner)?, leaderboard.baseline()?)
@@ -56,6 +79,22 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         Note::warning("no-validation-rows", message)
     });
     leakage.into_iter().chain(no_gain).chain(untested).collect()
+}
+
+/// Returns a note that names the models which a race has eliminated, given the result of its shortlist job.
+pub fn race_note(spec: &TrainingSpec, shortlist: &[u8]) -> Result<Option<Note>, WorkError> {
+    let finalists = Shortlist::from_json(shortlist)?.finalists;
+    let names = (0..spec.candidate_count() as u32).zip(spec.model_names());
+    let eliminated: Vec<String> =
+        names.filter(|(index, _)| !finalists.contains(index)).map(|(_, name)| name).collect();
+    let share = spec.recipe().and_then(|recipe| recipe.race?.trial_share());
+    let rows =
+        share.map_or_else(String::new, |share| format!(" on {:.1}% of the training rows", 100.0 * share));
+    let message = format!(
+        "eliminated after a short trial{rows}, and not trained at full strength: {}",
+        eliminated.join(", ")
+    );
+    Ok((!eliminated.is_empty()).then(|| Note::info("models-eliminated", message)))
 }
 
 /// Moves the warnings to the front.

@@ -7,6 +7,7 @@
 //! reaches each job and each model file without a change to the record or file formats.
 
 pub(crate) mod graph;
+mod race;
 mod revision;
 mod stage;
 
@@ -14,14 +15,15 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
+pub use race::Race;
 pub use stage::{Candidate, Stage};
 
 pub use crate::stored::{PREFIX, UnknownRecipe};
 
 /// The recipe version of new trainings.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
-/// The algorithm name of the weighted ensemble, which is the last model of a training with [`Effort::Best`].
+/// The algorithm name of the weighted ensemble, which is the last model of a training that [has one](Recipe::has_ensemble).
 pub const ENSEMBLE: &str = "ensemble";
 
 /// The fraction of the rows that a study reserves for testing its best trials. See [`Recipe::is_nested`].
@@ -36,9 +38,9 @@ pub enum Effort {
     /// Fits and evaluates each model once. With a holdout, the models are not refitted.
     #[default]
     Fast,
-    /// Validates a small portfolio, and refits the winner on all rows.
+    /// Validates a small portfolio, and refits the winner, or the ensemble of a [`Race`], on all rows.
     Default,
-    /// Bags a wider portfolio, and combines it into a weighted ensemble.
+    /// Validates a wider portfolio, and combines it into a weighted ensemble.
     Best,
 }
 
@@ -74,11 +76,15 @@ pub enum Threshold {
 }
 
 /// The options of a training that apply to all its models.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Recipe {
+    /// The version, from 2 to [`VERSION`].
+    pub version: u32,
     /// The amount of model selection.
     pub effort: Effort,
+    /// The settings of the race, if cheap trials decide which models are trained at full strength.
+    pub race: Option<Race>,
     /// The column of sample weights.
     pub weight: Option<String>,
     /// The column that orders the rows in time. Models are then validated on rows later than their training rows.
@@ -87,6 +93,8 @@ pub struct Recipe {
     pub positive: Option<String>,
     /// The decision threshold, or `None` to predict the most probable class.
     pub threshold: Option<Threshold>,
+    /// The regression metric that the models are trained for and report, if it is `mae`, `mape` or `rmsle`. From version 3.
+    pub metric: Option<String>,
     /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
     /// then evaluated on rows that did not select them.
     pub is_nested: bool,
@@ -94,10 +102,42 @@ pub struct Recipe {
     pub formats: Option<String>,
 }
 
+impl Default for Recipe {
+    fn default() -> Self {
+        Self::new(Effort::Fast)
+    }
+}
+
 impl Recipe {
-    /// Creates a recipe without other options.
+    /// Creates a recipe of version 2 without other options.
     pub fn new(effort: Effort) -> Self {
-        Self { effort, ..Self::default() }
+        Self {
+            version: 2,
+            effort,
+            race: None,
+            weight: None,
+            time: None,
+            positive: None,
+            threshold: None,
+            metric: None,
+            is_nested: false,
+            formats: None,
+        }
+    }
+
+    /// Creates a recipe of the current [`VERSION`] without other options.
+    pub fn current(effort: Effort) -> Self {
+        Self { version: VERSION, ..Self::new(effort) }
+    }
+
+    /// Returns `true` for version 3 or later.
+    pub fn is_v3(&self) -> bool {
+        self.version >= 3
+    }
+
+    /// Returns `true` if the training ends in a weighted ensemble.
+    pub fn has_ensemble(&self) -> bool {
+        self.effort == Effort::Best || self.race.is_some()
     }
 
     /// Returns `true` if the final models depend on the results of validation.

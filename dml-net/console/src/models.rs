@@ -27,7 +27,7 @@ use crate::{
     format,
     layout::{Layout, PageResult},
     list::{List, ListQuery, Row},
-    names, registration, trainings,
+    names, registration, threshold, trainings,
     try_it::{TryIt, Values},
 };
 
@@ -55,20 +55,22 @@ fn row(model: &ModelView) -> Row {
         .optional(|row| row.id(&model.id).cell("Digest", model.digest.to_string(), format::id(&model.digest)))
 }
 
-/// The row of the training dataset that the prediction form starts from, counted from 1.
 #[derive(Default, Deserialize)]
-pub(super) struct RowQuery {
+pub(super) struct PageQuery {
+    /// The row of the training dataset that the prediction form starts from, counted from 1.
     #[serde(default)]
     row: u64,
+    /// The position of the threshold's slider.
+    cut: Option<usize>,
 }
 
 pub(super) async fn page(
     Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
-    LenientQuery(query): LenientQuery<RowQuery>,
+    LenientQuery(query): LenientQuery<PageQuery>,
 ) -> PageResult {
-    let (name, main) = render(&client, &id, query.row, None).await.map_err(layout.error_page())?;
+    let (name, main) = render(&client, &id, &query, None).await.map_err(layout.error_page())?;
     Ok(layout.page(&name, main))
 }
 
@@ -77,10 +79,10 @@ pub(super) async fn predict_row(
     Extension(client): Extension<Client>,
     layout: Layout,
     Path(id): Path<String>,
-    LenientQuery(query): LenientQuery<RowQuery>,
+    LenientQuery(query): LenientQuery<PageQuery>,
     Form(fields): Form<Values>,
 ) -> PageResult {
-    let (name, main) = render(&client, &id, query.row, Some(fields)).await.map_err(layout.error_page())?;
+    let (name, main) = render(&client, &id, &query, Some(fields)).await.map_err(layout.error_page())?;
     Ok(layout.page(&name, main))
 }
 
@@ -111,13 +113,13 @@ fn reference(model: &ModelView) -> String {
 async fn render(
     client: &Client,
     id: &str,
-    row: u64,
+    query: &PageQuery,
     submitted: Option<Values>,
 ) -> Result<(String, Markup), ClientError> {
     let model = client.get_model(id).await?;
     let reference = reference(&model);
     let (try_it, datasets) = tokio::try_join!(
-        TryIt::new(client, &model, &reference, row, submitted),
+        TryIt::new(client, &model, &reference, query.row, submitted),
         compatible_datasets(client, &model)
     )?;
     let report = report(model.metrics.as_ref());
@@ -137,7 +139,7 @@ async fn render(
         }
         // A registered version has its description and tags on its own page.
         @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
-        @if !datasets.is_empty() { (batch_form(&reference, &datasets)) }
+        @if !datasets.is_empty() { (batch_form(model.task, &reference, &datasets)) }
         h2 { "Download" }
         div.actions {
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
@@ -149,7 +151,11 @@ async fn render(
             (metrics(report))
             (plots(&model))
         }
+        (threshold::section(&model, &reference, query.cut))
         (feature_importance(&model))
+        @if model.features.is_some() {
+            div.actions { a.button.secondary href={ "models/" (escape(&reference)) "/dependence" } { "Partial dependence" } }
+        }
         (unused_features(&model))
         (hyperparameters(&model.params))
     };
@@ -190,7 +196,7 @@ fn headline_metrics(report: &Report, task: Task) -> Markup {
     }
 }
 
-fn batch_form(reference: &str, datasets: &[DatasetView]) -> Markup {
+fn batch_form(task: Task, reference: &str, datasets: &[DatasetView]) -> Markup {
     html! {
         h2 { "Batch prediction" }
         form.inline method="post" action="predictions" {
@@ -198,6 +204,7 @@ fn batch_form(reference: &str, datasets: &[DatasetView]) -> Markup {
             label { "Dataset " select name="dataset" {
                 @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
             } }
+            @if task == Task::Regression { (crate::predictions::interval_field()) }
             button { "Predict" }
         }
         form.inline method="post" action={ "models/" (escape(reference)) "/inputs" } enctype="multipart/form-data" {
@@ -257,9 +264,9 @@ pub(super) fn plots(model: &ModelView) -> Markup {
 pub(super) fn feature_importance(model: &ModelView) -> Markup {
     let scores = model.importance.as_ref().map(sorted_by_score);
     html! {
-        @if let Some(PermutationImportance { metric, rows, worse }) = &model.permutation {
+        @if let Some(permutation @ PermutationImportance { rows, worse, .. }) = &model.permutation {
             h2 { "Permutation importance" }
-            p.muted { (if metric == "rmse" { "Increase in RMSE" } else { "Decrease in accuracy" }) " when a feature's values are shuffled, measured on "
+            p.muted { "The " (permutation.change()) " when a feature's values are shuffled, measured on "
                 (format::counted(*rows, "held-out row")) "." }
             (importance_table(&sorted_by_score(worse), format::number))
         }

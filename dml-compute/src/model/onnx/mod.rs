@@ -8,6 +8,7 @@
 //! The members of an ensemble share the inputs. Each has its own preprocessing and operators.
 
 mod derived;
+mod generated;
 mod pipeline;
 
 #[cfg(test)]
@@ -141,7 +142,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                     let weighted = graph.node("Mul", &[scores, weight], &[]);
                     sum = graph.node("Add", &[sum, weighted], &[]);
                 }
-                Ok(sum)
+                Ok(ensemble.temperature.map_or(sum, |temperature| temperature.onnx(graph, sum)))
             }
         }
     }

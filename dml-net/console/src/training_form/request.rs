@@ -9,8 +9,8 @@ use dml_net_protocol::{
     model_spec,
     problem::Problem,
     view::{
-        FitOptions, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation, StudyRequest,
-        TrainingRequest,
+        FitOptions, InputFormats, NewEnsemble, NewModel, NewRequirements, NewSpace, NewValidation,
+        StudyRequest, TrainingRequest,
     },
 };
 use serde::de::DeserializeOwned;
@@ -100,11 +100,19 @@ impl<'a> FormFields<'a> {
             |text| parse_threshold(text).map_err(|_| Self::invalid("threshold", "a probability or a metric"));
         let mut options = FitOptions::default();
         options.effort = self.get("effort").map(effort).transpose()?;
+        options.budget = self.read("budget", "a number")?;
+        if options.budget.is_some_and(|budget| !budget.is_finite()) {
+            return Err(Self::invalid("budget", "a number"));
+        }
         options.weight = self.column("weight");
         options.time = self.column("time");
         options.threshold = self.get("threshold").map(threshold).transpose()?;
         options.positive = self.column("positive");
         options.recipe = self.read("recipe", "a version number")?;
+        let formats = |json| {
+            InputFormats::from_json(json).ok_or_else(|| Self::invalid("formats", "valid JSON formats"))
+        };
+        options.formats = self.get("formats").map(formats).transpose()?;
         options.requires = self.requirements()?;
         options.task = self.task()?;
         options.features = self.features(columns)?;
@@ -195,7 +203,8 @@ pub(super) fn training_request(
     request.options = fields.fit_options(columns)?;
     request.models = fields.algorithms().into_iter().map(model).collect();
     request.models.extend(fields.further_models(model_spec::parse)?);
-    request.ensemble = method.map(|method| NewEnsemble { method, min_members: None });
+    let min_members = fields.read("min_members", "an integer")?;
+    request.ensemble = method.map(|method| NewEnsemble { method, min_members });
     request.name = fields.get("name").map(Into::into);
     Ok(request)
 }

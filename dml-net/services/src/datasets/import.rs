@@ -30,6 +30,7 @@ use tokio::{runtime::Handle, task::JoinHandle};
 use super::{
     dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_formats, record_notes},
     model_reader::ModelReader,
+    retype::RetypeSource,
     upload::{self, TableUpload},
 };
 use crate::{
@@ -69,6 +70,8 @@ pub(crate) struct TableImport {
     /// The model that will predict the rows.
     pub(crate) model: Option<ModelReader>,
     pub(crate) require_rows: bool,
+    /// The dataset of which this is a retyped copy.
+    pub(crate) source: Option<RetypeSource>,
     pub(crate) strict: bool,
 }
 
@@ -127,15 +130,20 @@ impl TableImport {
             None => TableReader::new(self.options.clone()),
         };
         let runtime = Handle::current();
+        let source_bytes = self.source.as_ref().map_or(0, |source| source.working_bytes);
         let importer = cx.clone();
         let chunks_to = destination.clone();
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
             let uploader = ChunkUploader { quota, ..ChunkUploader::new(&importer, &runtime, &chunks_to) };
-            permit.read_table(|| uploader.read(reader.assuming_json(upload.is_json), upload.body))
+            permit
+                .read_table(source_bytes, || uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
         let import = tokio::task::spawn_blocking(import);
         let (dataset, mut notes, mut formats) = import.await.map_err(internal_error)??;
+        if let Some(source) = self.source {
+            (notes, formats) = source.inherit(&dataset, notes, &formats);
+        }
         if self.require_rows && dataset.rows == 0 {
             return Err(Problem::of(ErrorCode::HeaderOnly, "the table has no rows"));
         }

@@ -13,7 +13,7 @@ pub(super) mod training_status;
 use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
-use dml_core::{Body, Dataset, Digest, Recipe, Scope, Training};
+use dml_core::{Body, Dataset, Digest, ErrorCode, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -27,7 +27,7 @@ use crate::{
     Context, Requester, Services,
     datasets::import::resolve_dataset,
     idempotency::IdempotencyKey,
-    lookup::{check_name, fetch_family},
+    lookup::{check_name, fetch_family, internal_error, resolve_id},
 };
 
 pub use self::long_running::{Update, Updates};
@@ -52,8 +52,11 @@ impl Trainings<'_> {
         request: TrainingRequest,
     ) -> Result<Created<TrainingDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
-        let StartedTraining { id, replicas, note } = start(&cx, key, request).await?;
+        let StartedTraining { id, replicas, note, is_joined } = start(&cx, key, request).await?;
         let mut view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        if is_joined && !view.state.is_final() {
+            view.notes.push(Note::info("training-joined", "an identical training was already running"));
+        }
         view.notes = warnings_first(note.into_iter().chain(view.notes));
         Ok(Created { view, replicas })
     }
@@ -72,6 +75,18 @@ impl Trainings<'_> {
     pub async fn show(&self, user: &Requester, id: &str, wait: Duration) -> Result<CachedJson, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         long_running::show::<TrainingSnapshot>(&cx, id, wait).await
+    }
+
+    /// Returns a request that repeats a training, and that leaves to defaults what it can.
+    pub async fn request(&self, user: &Requester, id: &str) -> Result<TrainingRequest, Problem> {
+        let cx = self.0.authorize(user, Scope::Read)?;
+        let id = resolve_id(&cx, RecordKind::Training, id).await?;
+        let view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        let mut request = TrainingRequest::from(view.training.to_request(view.dataset.to_string()));
+        request.options.default_formats = resolve_dataset(&cx, &request.dataset, None).await?.formats;
+        let dataset = cx.dataset(view.dataset).await?;
+        let simplify = move || request.simplified(&cx.worker.engine, &dataset);
+        Ok(tokio::task::spawn_blocking(simplify).await.map_err(internal_error)??)
     }
 
     /// Streams the states of a training. Returns `None` if `last_seen` is the ID of its final state.
@@ -99,6 +114,8 @@ pub(super) struct StartedTraining {
     replicas: u32,
     /// The reason why the recipe differs from the one that was asked for.
     note: Option<Note>,
+    /// Set if the request has a budget and neither created nor resumed the training, so a time limit must not cancel it.
+    is_joined: bool,
 }
 
 /// Creates a training, which then runs in the background.
@@ -121,9 +138,24 @@ pub(super) async fn start(
     };
     // Register the request before admission, whose choice of plan depends on the current workers.
     cx.idempotency.register(key, &("training", body.id(), &name))?;
-    let requirements = admission::admit(cx, &mut body, &request.options.requires).await?;
+    let mut admitted = admission::admit(cx, &mut body, &request.options.requires).await;
+    if admitted.as_ref().is_err_and(|problem| problem.is(ErrorCode::NotEnoughMemory))
+        && let Body::Training(training) = &mut body
+        && request.make_shardable(&mut training.spec)
+    {
+        admitted = admission::admit(cx, &mut body, &request.options.requires).await;
+    }
+    let requirements = admitted?;
+    let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
-    Ok(StartedTraining { id, replicas, note })
+    Ok(StartedTraining { id, replicas, note, is_joined })
+}
+
+/// Returns `true` if a training exists and is not cancelled.
+async fn is_submitted(cx: &Context, body: &Body) -> Result<bool, Problem> {
+    let record = cx.worker.link.record(body.id_for(cx.new_owner().await?)).await?;
+    let training = record.and_then(|record| record.body?.into_training());
+    Ok(training.is_some_and(|training| !training.is_cancelled()))
 }
 
 /// Fetches the dataset of a training or study, and makes its formats the default. If a feature set derived it, adds that

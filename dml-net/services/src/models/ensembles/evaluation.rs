@@ -204,7 +204,8 @@ impl EnsembleEvaluator {
                 let problem = spec.problem.clone();
                 let classes = &first.classes;
                 let rows = Arc::new(HeldOut::read(dataset, problem, &split, classes, max_rows, inputs)?);
-                self.state().rows.insert(rows).clone()
+                // The cached scores belong to the first sample.
+                self.state().rows.get_or_insert(rows).clone()
             }
         };
         let mut scores = Vec::new();
