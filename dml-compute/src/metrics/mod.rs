@@ -46,7 +46,6 @@ pub(crate) use jackknife::JACKKNIFE_BLOCKS;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
 pub use learning_curve::{LearningCurve, LearningPoint};
 pub(crate) use learning_curve::{LearningTally, is_curve_step};
-pub(crate) use objective::ObjectiveLoss;
 pub(crate) use part::PartTally;
 pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};

@@ -1,6 +1,6 @@
 //! The recipe, the stage and the test period, which are stored among hyperparameters.
 
-use alloc::string::ToString;
+use alloc::{string::ToString, vec::Vec};
 
 use crate::{
     job::Work,
