@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use axum::body::Bytes;
 use dml_core::{Digest, ledger::ContentRef, retention::Plan};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
     retention::{DUE, DUE_WAIT, PLAN, PlanRequest, TASK_INPUTS},
 };
-use dml_net_transport::rpc::RpcRequest;
+use dml_net_transport::rpc::{JSON, RpcRequest};
 
 use super::{Link, LinkError, ledger::post};
 
@@ -20,7 +21,8 @@ impl Link {
     /// Waits for a while, and returns `true` if this worker is to perform a cleanup.
     #[doc(hidden)]
     pub async fn is_cleanup_due(&self) -> Result<bool, LinkError> {
-        let rpc = RpcRequest { wait: DUE_WAIT, ..post(DUE, &()) };
+        // The wait starts once the body has been read, and an in-process db node would never read one.
+        let rpc = RpcRequest { wait: DUE_WAIT, ..RpcRequest::post(DUE, JSON, Bytes::new()) };
         let bytes = self.ask_rendezvous_node(Digest::of(DUE.as_bytes()), &rpc).await?;
         serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed message"))
     }

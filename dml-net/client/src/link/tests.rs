@@ -160,6 +160,18 @@ async fn a_hung_node_does_not_block_requests() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_for_a_cleanup_does_not_fail_an_in_process_node() {
+    use dml_net_protocol::retention::{DUE, DUE_WAIT};
+    let never_due = async || {
+        tokio::time::sleep(DUE_WAIT).await;
+        Json(false)
+    };
+    let link = Link::new([Peer::router(Router::new().route(DUE, post(never_due)))]);
+    assert!(!link.is_cleanup_due().await.unwrap());
+    assert_eq!(activity(&link), [true]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_waits_for_a_node_to_recover() {
     let (network, [one, two]) = stubs();
     let link = Link::new([network.dial().peer(at(1)), network.dial().peer(at(2))]);
