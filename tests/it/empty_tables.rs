@@ -195,6 +195,7 @@ async fn guards_and_fallbacks_for_an_empty_result_still_apply() {
             run.steps["fetch"].status.notes.iter().any(|note| note.code == "empty-not-null"),
             !is_null
         );
+        assert_eq!(run.steps["next"].status.notes.iter().any(|note| note.code == "empty-not-null"), !is_null);
     }
     let fallback = r#"set.table = "${fetch.dataset ?? 'orders'}""#;
     let run = succeed(&client, &format!("{start}\n{fallback}")).await;

@@ -26,13 +26,16 @@ pub(super) async fn hide_if_tested(context: &StepContext, mut outputs: Value) ->
     let Some((reader, is_nullable)) = find_test(&version.definition.steps, context.step()) else {
         return Ok(outputs);
     };
-    if is_nullable {
+    // An import of an existing dataset has no `allow_empty`, and never returned null.
+    let step = &context.grant().step;
+    let is_passed_on = step.kind == ImportStep::NAME && !step.arguments["dataset"].is_null();
+    if is_nullable && !is_passed_on {
         context
             .log(format!("there are no rows, and the step '{reader}' tests dataset for null, so it is null"));
         outputs["dataset"] = Value::Null;
     } else {
         let message = format!(
-            "the step '{reader}' tests a copy of this dataset for null, but it is a dataset without rows: test {}.rows > 0",
+            "the step '{reader}' tests this dataset or a copy for null, but it is a dataset without rows: test {}.rows > 0",
             context.step()
         );
         context.add_notes(&[Note::warning("empty-not-null", message)]);
