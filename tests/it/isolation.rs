@@ -277,7 +277,7 @@ async fn a_shared_model_is_the_right_one_and_brings_nothing_else() {
     assert_eq!(sales.call("POST", "deployments/live/tasks", task.clone()).await.0, 404);
     ann.expect(204, "PUT", "readers/datasets/salaries/sales").await;
     let id = sales.create("deployments/live/tasks", task).await;
-    assert_eq!(sales.get(&format!("tasks/{id}?wait=120s")).await["state"], "succeeded");
+    assert_eq!(sales.get(&format!("tasks/{id}?wait=120s")).await["state"], "success");
     ann.expect(404, "GET", &format!("tasks/sales:{id}")).await;
 
     sales.upload("copy", 60).await;

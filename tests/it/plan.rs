@@ -161,6 +161,7 @@ where
         let detail = problem
             .detail
             .replace(", `budget`", "")
+            .replace(", `deployments`", "")
             .replace(", `formats`", "")
             .replace(", `max_failed`", "")
             .replace(", `interval`", "");

@@ -55,7 +55,7 @@ fn fields() -> Value {
 /// The routes whose requests cannot be derived, each with what follows the path. A route may have several.
 const EXAMPLES: &str = r#"
 GET /compare?id=<trainings>&model=<models>
-GET /compare/plot.svg?id=<trainings>&model=<models>
+GET /compare/plot.svg?id=<ensembles>&model=<models>
 GET /models/{id}/dependence
 GET /models/{id}/dependence?feature=x&dataset=<datasets>
 GET /tasks
