@@ -208,6 +208,10 @@ def check_every_page(browser):
     others += " runs-id runs-id-steps-id registry-id-versions-id deployments-id-drift"
     expected = {*sections.split(), *(f"{section}-id" for section in sections.split()), *others.split()}
     assert expected <= visited.keys(), f"never reached: {expected - visited.keys()}"
+    if not browser.is_phone:
+        browser.open("audit?action=post+datasets")
+        needed, shown = (browser.attributes(".wide", name)[0] for name in ("scrollWidth", "clientWidth"))
+        assert needed <= shown, "the audit trail hides its resources"
     print(f"{browser.label}: {sum(map(len, visited.values()))} pages fit", flush=True)
 
 

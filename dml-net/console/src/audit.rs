@@ -93,7 +93,7 @@ fn events(page: &Page<AuditEvent>, mut query: AuditQuery) -> Markup {
         @if page.items.is_empty() {
             p.muted { "No events match." }
         } @else {
-            div.wide { table.log {
+            div.wide { table.log.audit {
                 thead { tr {
                     th { "Time" } th { "Owner" } th { "User" } th { "From" } th { "Action" } th { "Outcome" } th { "Resource" }
                 } }
