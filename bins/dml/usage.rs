@@ -42,7 +42,11 @@ pub(crate) async fn quota(session: &Session<'_>, command: QuotaCommand) -> Resul
             let mut quota = current_quota(session, &owner).await?;
             quota.storage = storage.or(quota.storage);
             quota.ledger = ledger.or(quota.ledger);
-            session.client.set_quota(&owner, quota).await?
+            let view = session.client.set_quota(&owner, quota).await?;
+            if !session.console.json && view.owners.get(&owner).is_none_or(|space| space.used.items == 0) {
+                session.console.eprint(&format!("note: '{owner}' stores nothing yet; check the name"));
+            }
+            view
         }
         QuotaCommand::Rm { owner } => {
             if current_quota(session, &owner).await? == Quota::default() {

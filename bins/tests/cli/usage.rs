@@ -20,6 +20,8 @@ fn a_quota_is_set_shown_enforced_and_removed() {
         &run(at, "file put notes.txt notes").failed(1),
         &["'default' uses 600 bytes", "dml usage"],
     );
+    assert_contains(&run(at, "quota set defualt --storage 1kB").err, &["'defualt' stores nothing"]);
+    assert!(!run(at, "quota set default --storage 1kB").err.contains("stores nothing"));
     run(at, "quota rm default").done();
     run(at, "file put notes.txt notes").done();
 }
