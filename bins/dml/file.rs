@@ -46,7 +46,9 @@ pub(crate) async fn run(session: &Session<'_>, command: FileCommand) -> Result<(
                     session.connection.command_prefix()
                 ),
             };
-            show_files(console, &list(session, query).await?, &empty)
+            let page = list(session, query.clone()).await?;
+            listing::note_other_names(session, &query, &page).await;
+            show_files(console, &page, &empty)
         }
         FileCommand::Versions { name, page } => {
             show_files(console, &client.file_versions(&name, &page.query()).await?, "no more versions")

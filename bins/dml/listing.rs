@@ -1,10 +1,10 @@
 //! Shared implementation of the `ls` and `rm` commands.
 
 use comfy_table::Cell;
-use dml_core::record::RecordKind;
+use dml_core::{Scope, record::RecordKind};
 use dml_net::{
     ClientError,
-    view::{Page, Paging},
+    view::{NameQuery, Page, Paging},
 };
 use serde::Serialize;
 
@@ -51,6 +51,26 @@ pub(crate) fn show_page<T: Serialize>(
         console.eprint(&format!("more results are available: continue with --cursor {}", quote(cursor)));
     }
     Ok(())
+}
+
+/// Tells an administrator of a cluster with certificates that a command left out the other owners.
+pub(crate) async fn note_other_owners(session: &Session<'_>, remedy: &str) {
+    let is_tls = session.connection.cluster.as_deref().is_some_and(|urls| urls.contains("https://"));
+    if !is_tls || session.console.json {
+        return;
+    }
+    if let Ok(user) = session.client.whoami().await
+        && matches!(user.scope, Scope::Admin)
+    {
+        session.console.eprint(&format!("note: you act for the owner {}; for others, {remedy}", user.owner));
+    }
+}
+
+/// Like [`note_other_owners`], if an unfiltered list of names is empty.
+pub(crate) async fn note_other_names<T>(session: &Session<'_>, query: &NameQuery, page: &Page<T>) {
+    if page.items.is_empty() && query.prefix.is_none() && !query.all_owners {
+        note_other_owners(session, "add --all-owners").await;
+    }
 }
 
 /// Fetches every page of a list.

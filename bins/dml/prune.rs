@@ -9,7 +9,7 @@ use crate::{
     connect::Session,
     console::{Console, ago, count, counted, right_aligned, size},
     error::CliError,
-    progress,
+    listing, progress,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: PruneArgs) -> Result<(), CliError> {
@@ -31,7 +31,11 @@ pub(crate) async fn run(session: &Session<'_>, options: PruneArgs) -> Result<(),
     drop(spinner);
     // What has been removed is shown even if the rest has failed.
     session.console.show(&total, || describe(session.console, &total))?;
-    Ok(result?)
+    result?;
+    if !request.all_owners {
+        listing::note_other_owners(session, "add --all-owners").await;
+    }
+    Ok(())
 }
 
 fn add(total: &mut PruneView, next: PruneView) {

@@ -104,6 +104,7 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
 
 pub(crate) async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> {
     let page = session.client.registered_models(query).await?;
+    listing::note_other_names(session, query, &page).await;
     let empty = format!(
         "no registered models: `{} registry register MODEL NAME` adds one",
         session.connection.command_prefix()

@@ -26,6 +26,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         DeploymentCommand::Ls(names) => {
             let query = names.query();
             let page = client.deployments(&query).await?;
+            listing::note_other_names(session, &query, &page).await;
             let empty = match query.prefix {
                 Some(_) => "no deployments match".into(),
                 None => {

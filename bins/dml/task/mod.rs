@@ -190,6 +190,9 @@ async fn report_success(
 
 async fn list(session: &Session<'_>, query: &TaskQuery) -> Result<(), CliError> {
     let page = session.client.tasks(query).await?;
+    if page.items.is_empty() && query.deployment.is_none() {
+        listing::note_other_owners(session, "add OWNER:DEPLOYMENT").await;
+    }
     let deployment = query.deployment.as_deref().map_or("DEPLOYMENT".into(), quote);
     let empty = format!(
         "no tasks yet: `{} task submit {deployment} FILE…` creates one",

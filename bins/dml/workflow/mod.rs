@@ -88,6 +88,7 @@ fn report_triggers(session: &Session<'_>, workflow: &WorkflowView, outcome: Stri
 
 async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(), CliError> {
     let page = session.client.workflows(query).await?;
+    listing::note_other_names(session, query, &page).await;
     let empty = match query.prefix {
         Some(_) => "no workflows match".into(),
         None => format!(

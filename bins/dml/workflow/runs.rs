@@ -88,6 +88,9 @@ fn unknown_step(run: &RunView, name: &str) -> CliError {
 
 async fn list(session: &Session<'_>, query: &RunQuery) -> Result<(), CliError> {
     let page = session.client.runs(query).await?;
+    if page.items.is_empty() && query.workflow.is_none() {
+        listing::note_other_owners(session, "add OWNER:WORKFLOW").await;
+    }
     let empty = match query.workflow.is_some() || query.state.is_some() {
         true => "no runs match".into(),
         false => {

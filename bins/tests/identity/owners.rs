@@ -120,6 +120,18 @@ fn isolation_needs_a_confirmation_and_makes_datasets_private() {
     done(cluster.admin(&["dataset", "share", "penguins", "*", "--revoke"]));
     failed(show(), 3);
 
+    let events = |name: &str| done(cluster.admin(&["audit", "--resource", name, "--outcome", "succeeded"]));
+    assert!(events("default:penguins").contains("POST /v1/datasets"));
+    assert!(!events("sales:penguins").contains("POST /v1/datasets"));
+
+    let has_note = |output: Output| output_text(&output).contains("you act for the owner");
+    for noun in ["file", "registry", "deployment", "task", "workflow", "run"] {
+        assert!(has_note(cluster.admin(&[noun, "ls"])), "{noun}");
+    }
+    assert!(has_note(cluster.admin(&["prune", "--older-than", "1d", "--dry-run"])));
+    assert!(!has_note(cluster.admin(&["file", "ls", "--all-owners"])));
+    assert!(!has_note(cluster.with_token(sales.trim(), &["file", "ls"])));
+
     // A db node that has lost its disk and meets no other must not report that nothing is private.
     let [key, data] = ["secrets/cluster.pem", "lone"].map(|name| cluster.path(name).display().to_string());
     let arguments = ["--identity", &key, "--data", &data, "--listen", "127.0.0.1:0", "--expect", "2"];

@@ -110,8 +110,14 @@ impl<'a> Filter<'a> {
         let is_resource = |part: &str| {
             // Only the short form of an ID is stored, which a longer prefix starts with.
             let is_id = part.bytes().all(|byte| byte.is_ascii_hexdigit());
+            // An owner's requests name its own resources without the `OWNER:` that others see.
+            let own_name = part.strip_prefix(text("owner")).and_then(|rest| rest.strip_prefix(':'));
+            let resource = text("resource");
+            if own_name.is_some_and(|name| resource.starts_with(name)) {
+                return true;
+            }
             let names = |value: &str| value.contains(part) || (is_id && part.get(..12) == Some(value));
-            names(text("resource")) || rows.details(row).values().map(String::as_str).any(names)
+            names(resource) || rows.details(row).values().map(String::as_str).any(names)
         };
         self.query.outcome.is_none_or(|outcome| text("outcome") == outcome.name())
             && self.query.owner.as_deref().is_none_or(|owner| text("owner") == owner)
