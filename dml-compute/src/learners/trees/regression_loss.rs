@@ -11,6 +11,9 @@ pub(crate) const DEFAULT_QUANTILE: f64 = 0.9;
 pub(crate) const DEFAULT_VARIANCE_POWER: f64 = 1.5;
 /// The cap on the gradient of the percentage error, which keeps a few tiny targets from choosing every split.
 const MAX_PERCENTAGE_GRADIENT: f64 = 8.0;
+/// The relative error below which the gradient of the percentage error falls linearly to 0. Otherwise rows that are
+/// already predicted exactly look like underestimates, and hide the splits that separate them from real ones.
+const PERCENTAGE_TOLERANCE: f64 = 1e-6;
 
 /// A value of the `objective` hyperparameter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -195,7 +198,8 @@ impl RegressionLoss {
             Self::SquaredLog { .. } => (libm::log1p(y) - score, 1.0),
             Self::Percentage { is_exact } => {
                 let residual = libm::log(y) - score;
-                let gradient = if is_exact { libm::exp(-residual).copysign(residual) } else { residual };
+                let sign = (residual / PERCENTAGE_TOLERANCE).clamp(-1.0, 1.0);
+                let gradient = if is_exact { sign * libm::exp(-residual) } else { residual };
                 (gradient.clamp(-MAX_PERCENTAGE_GRADIENT, MAX_PERCENTAGE_GRADIENT), 1.0)
             }
             Self::Huber { delta, factor, .. } => {
