@@ -63,15 +63,19 @@ pub(super) struct TargetScale {
 }
 
 impl TargetScale {
-    /// Standardizes at least one target in place, and returns the inverse transformation.
-    pub(super) fn standardize(targets: &mut [f64]) -> Self {
+    /// Standardizes at least one target in place, and returns the inverse transformation. The weights have a mean of 1.
+    pub(super) fn standardize(targets: &mut [f64], weights: &[f64]) -> Self {
         let min = targets.iter().copied().min_by(f64::total_cmp).unwrap_or(0.0);
         let max = targets.iter().copied().max_by(f64::total_cmp).unwrap_or(0.0);
-        let mean = mean(targets);
+        // Weights of at most 1 keep the products finite.
+        let heaviest = weights.iter().copied().fold(1.0, f64::max);
+        let terms = Vec::from_iter(targets.iter().zip(weights).map(|(y, weight)| y * (weight / heaviest)));
+        let mean = mean(&terms) * heaviest;
         // In this unit, squares neither overflow nor vanish.
         let unit = min.abs().max(max.abs()).max(f64::MIN_POSITIVE);
         targets.iter_mut().for_each(|y| *y = *y / unit - mean / unit);
-        let std = (targets.iter().map(|y| y * y).sum::<f64>() / targets.len() as f64).sqrt();
+        let squares: f64 = targets.iter().zip(weights).map(|(y, weight)| weight * y * y).sum();
+        let std = (squares / targets.len() as f64).sqrt();
         if std > 0.0 {
             targets.iter_mut().for_each(|y| *y /= std);
         }

@@ -126,6 +126,16 @@ fn weights_give_the_weighted_mean() {
 }
 
 #[test]
+fn a_target_of_negligible_weight_does_not_set_the_scale() {
+    let clean = block(256, |i| (vec![noise(i, 0)], noise(i, 0)));
+    let spoiled = block(256, |i| (vec![noise(i, 0)], if i == 0 { 1e6 } else { noise(i, 0) }));
+    let mut weights = vec![1.0; 256];
+    weights[0] = 1e-15;
+    let error = mean_squared_error(&fit(&spoiled, 0, Some(&weights), &[]), &clean);
+    assert!(error < 0.05, "{error}");
+}
+
+#[test]
 fn contributions_add_up_and_recover_additive_effects() {
     let row = |i| (vec![noise(i, 0), noise(i, 1), noise(i, 2)], 4.0 * noise(i, 0) - 2.0 * noise(i, 2));
     let model = fit(&block(600, row), 0, None, &[]);

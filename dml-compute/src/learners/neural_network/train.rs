@@ -25,7 +25,8 @@ pub(super) fn train(fit: &Fit) -> Result<NetworkModel, WorkError> {
         embedded.clear();
     }
     let mut table = ScaledTable::read(fit, &features)?;
-    let target = (fit.task == Task::Regression).then(|| TargetScale::standardize(&mut table.y));
+    let target =
+        (fit.task == Task::Regression).then(|| TargetScale::standardize(&mut table.y, &table.weights));
     let hidden = vec![params.int("hidden_units") as usize; params.int("hidden_layers") as usize];
     let outputs = if target.is_some() { 1 } else { fit.classes };
     let parameters = optimize(fit, &Network::new(features.len(), &embedded, &hidden, outputs), &table)?;
