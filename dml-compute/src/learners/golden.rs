@@ -15,7 +15,7 @@ use crate::{
 
 /// Algorithm names and digest prefixes of their models. A change here changes the model that users get from
 /// the same training, so record it in the changelog.
-const GOLDEN: [(&str, &str); 16] = [
+const GOLDEN: [(&str, &str); 18] = [
     ("bernoulli_nb", "8dc3d5d813d35905"),
     ("elastic_net", "f38108b3a7eb4471"),
     ("gaussian_nb", "69db3ad2947b5fc9"),
@@ -28,6 +28,8 @@ const GOLDEN: [(&str, &str); 16] = [
     ("linear_svr", "dd5e25f761cc3f9d"),
     ("logistic", "b53def5ea85badb7"),
     ("multinomial_nb", "4204bee8a0653f3e"),
+    ("neural_network", "942cf50b182d14fa"),
+    ("neural_network", "9a315993620816c5"),
     ("ridge", "48db0da1b22477e6"),
     ("ridge_classifier", "63a9e6ab5fcb25d5"),
     ("sgd_classifier", "63e2f035364f3b45"),

@@ -61,7 +61,7 @@ fn states_and_partials_are_golden() {
     assert_eq!(found, GOLDEN, "{found:#?}");
 }
 
-const GOLDEN: [(&str, &str); 34] = [
+const GOLDEN: [(&str, &str); 36] = [
     ("prepare", "634f3cc87ea561af"),
     ("decision_tree", "c21d8ad2a8d85bce"),
     ("gaussian_nb", "462bcf882961aba4"),
@@ -73,6 +73,7 @@ const GOLDEN: [(&str, &str); 34] = [
     ("knn_classifier", "dd8a032171133a98"),
     ("linear_svm", "cadf59f4e183f1c9"),
     ("multinomial_nb", "41786620105b75cb"),
+    ("neural_network", "32c0e8eb067db759"),
     ("ridge_classifier", "1e623a493ea3fb07"),
     ("sgd_classifier", "80fac71558892fc4"),
     ("gradient_boosting over shards", "d94d4fc87980d3ec"),
@@ -91,6 +92,7 @@ const GOLDEN: [(&str, &str); 34] = [
     ("knn_regressor", "7916e5b2cadc2af5"),
     ("lasso", "30e6130cc82e0b98"),
     ("linear_svr", "199c4a6d14f1e40c"),
+    ("neural_network", "8aa9919468dbba07"),
     ("sgd_regressor", "e730601a8619cff7"),
     ("gradient_boosting over shards", "b141c48d84eb9a3a"),
     ("the same by depth", "f9718549a945d988"),

@@ -326,5 +326,5 @@ fn the_results_of_recipe_3_are_golden() {
         let results: Vec<u8> = training.jobs.keys().flat_map(|job| training.result(*job)).collect();
         Digest::of(&results).to_string()[..16].to_string()
     });
-    assert_eq!(digests, ["", "", "", ""]);
+    assert_eq!(digests, ["642c29de985c82ba", "73b7395e34694144", "dda394dfc04efd8b", "d232e8a6d54398f2"]);
 }
