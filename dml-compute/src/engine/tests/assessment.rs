@@ -113,10 +113,15 @@ fn jobs_trials_and_predictions_in_memory_have_the_same_metrics() {
             assert_eq!(assessment.baseline.as_ref().unwrap().rows, assessment.report().rows);
             assert_close(&fixture.evaluator(&models).report().unwrap(), assessment.report());
 
-            let predictions = fixture.evaluator(&models).out_of_fold(999).unwrap();
+            let mut predictions = fixture.evaluator(&models).out_of_fold(999).unwrap();
             let bytes = postcard::to_allocvec(&predictions).unwrap();
-            assert_eq!(postcard::from_bytes::<OutOfFold>(&bytes).unwrap(), predictions);
-            let in_memory = predictions.assess(fixture.problem.task, &models[0].0.params);
+            let received: OutOfFold = postcard::from_bytes(&bytes).unwrap();
+            // Recipe 2 has one block per part, and its wire format has no block numbers.
+            for part in &mut predictions.parts {
+                assert_eq!(std::mem::take(&mut part.blocks), vec![0_u8; part.truth.len()]);
+            }
+            assert_eq!(received, predictions);
+            let in_memory = received.assess(fixture.problem.task, &models[0].0.params);
             assert_close(in_memory.report(), assessment.report());
             assert_eq!(in_memory.threshold, assessment.threshold);
             assert!(

@@ -112,8 +112,8 @@ fn crosses_deviations_and_codes_are_found() {
 }
 
 #[test]
-fn the_targets_of_test_rows_affect_nothing() {
-    let models = [1.0, -50.0].map(|factor: f64| {
+fn the_targets_of_test_rows_affect_only_prediction_intervals() {
+    let mut models = [1.0, -50.0].map(|factor: f64| {
         let table = interactions(|row, y| (y * if row >= 1400 { factor } else { 1.0 }).to_string());
         let text = String::from_utf8(table).unwrap();
         let lines: Vec<&str> = text.lines().collect();
@@ -124,6 +124,8 @@ fn the_targets_of_test_rows_affect_nothing() {
         boost(&mut trainer, &ALL, HOLDOUT)
     });
     assert!(!inputs_of(&models[0], "target").is_empty());
+    let intervals = models.each_mut().map(|model| model.pipeline.sections.intervals.take().unwrap());
+    assert_ne!(intervals[0], intervals[1], "intervals are calibrated on the test rows");
     assert_eq!(models[0].pipeline, models[1].pipeline);
     assert_eq!(models[0].learner, models[1].learner);
 }
