@@ -19,6 +19,8 @@ SCHEDULES = {
 FAMILIES = {
     "arithmetic_features": "generated_features",
     "category_crosses": "generated_features",
+    "group_statistics": "generated_features",
+    "integer_categories": "generated_features",
     "one_hot_max_size": "one_hot",
     "linear_trend": "linear_trend",
     "objective": "transformed_target",
@@ -56,9 +58,13 @@ class Candidate:
         return next((family for name, family in FAMILIES.items() if name in given), self.algorithm)
 
     def supports(self, is_regression: bool, targets: pd.Series) -> bool:
-        if self.family == "transformed_target":
+        given = assignments(self.params)
+        objective = given.get("objective")
+        if objective == "absolute_percentage_error":
+            return is_regression and targets.min() > 0
+        if objective in ["poisson", "tweedie", "squared_log_error"]:
             return is_regression and targets.min() >= 0
-        if self.algorithm in ["ridge", "lasso"] or self.family == "linear_trend":
+        if objective or self.algorithm in ["ridge", "lasso"] or given.get("linear_trend") == "true":
             return is_regression
         return not (is_regression and self.algorithm == "logistic")
 
