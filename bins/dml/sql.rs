@@ -122,7 +122,11 @@ fn explain(error: CliError, unresolved: Vec<(String, CliError)>) -> CliError {
 
 pub(crate) fn query_text(options: &QueryArgs) -> Result<String, CliError> {
     match &options.query_file {
-        Some(path) => fs::read_to_string(path).map_err(|error| CliError::file(path, &error)),
+        Some(path) => {
+            let text = fs::read_to_string(path).map_err(|error| CliError::file(path, &error))?;
+            // Line ends must not change a literal, and SQLite ends a comment only at a line feed.
+            Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+        }
         None => Ok(options.query.clone().unwrap_or_default()),
     }
 }

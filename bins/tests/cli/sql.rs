@@ -108,6 +108,15 @@ fn a_model_keeps_its_feature_set_through_new_versions_and_a_restore() {
 }
 
 #[test]
+fn line_ends_do_not_change_a_query() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::write(at.join("q.sql"), "select length('a\r\nb') -- three\r* 2 as n").unwrap();
+    run(at, "dataset sql -f q.sql -o out.csv").done();
+    assert_eq!(fs::read_to_string(at.join("out.csv")).unwrap(), "n\n6\n");
+}
+
+#[test]
 fn a_query_gets_only_the_warnings_that_concern_it() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
