@@ -258,3 +258,16 @@ async fn large_segments_are_in_the_bucket() {
     let recorded = events(&cluster.client(), json!({"limit": 1000})).await;
     assert!(recorded.into_iter().filter_map(|event| event.resource).eq(names));
 }
+
+#[tokio::test]
+async fn a_batch_prediction_is_found_by_its_model() {
+    let cluster = crate::deployments::with_models(1).await;
+    let client = &cluster.client;
+    let id = client.model("ridge").await.unwrap().id.to_string();
+    for model in [id.as_str(), "m@2"] {
+        let request = dml::view::NewPrediction { model: model.into(), dataset: "houses".into(), name: None };
+        client.predict(&request).await.unwrap();
+        let found = events(client, json!({"resource": model})).await;
+        assert!(found.iter().any(|event| event.action == "POST /v1/predictions"), "{model}");
+    }
+}

@@ -64,6 +64,8 @@ impl Predictions<'_> {
     ) -> Result<(Created<PredictionDetails>, Option<String>), Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
+        // The response has only the digest of the model's file, which users do not know it by.
+        dml_net_worker::audit::note("model", resolved.version().unwrap_or_else(|| resolved.id.to_string()));
         let predictor = model_loader::load(&cx, resolved.digest).await?;
         if let Some(coverage) = request.interval {
             predictor.model().check_interval(coverage)?;
