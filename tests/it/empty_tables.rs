@@ -201,3 +201,13 @@ async fn guards_and_fallbacks_for_an_empty_result_still_apply() {
     let run = succeed(&client, &format!("{start}\n{fallback}")).await;
     assert_eq!(run.steps["next"].status.outputs["table"], "orders");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn importing_an_empty_string_warns_or_fails_if_strict() {
+    let cluster = crate::workflow_support::cluster(Default::default()).await;
+    let client = &cluster.client();
+    client.put_file("in.csv", "n,s\n1,x\n2,\"\"\n", None).await.unwrap();
+    assert!(error(client, "import = { file = 'in.csv', strict = true }").await.contains("empty strings"));
+    let run = succeed(client, "name = 'w'\nsteps.a.import.file = 'in.csv'").await;
+    assert!(run.steps["a"].status.notes.iter().any(|note| note.code == "empty-strings"));
+}

@@ -256,6 +256,11 @@ async fn a_shared_model_is_the_right_one_and_brings_nothing_else() {
     ann.ok("PUT", "registry/pay/aliases/champion", json!({"version": 1})).await;
     ann.ok("PUT", "files/inbox", json!("x")).await;
 
+    ann.ok("PUT", "files/rows.json", json!([{"x": 1}])).await;
+    let import = "name = 'i'\nsteps.a.import.file = 'ann@example.org:rows.json'";
+    let id = ann.create("runs", json!({"source": import})).await;
+    assert_eq!(ann.get(&format!("runs/{id}?wait=120s")).await["state"], "succeeded");
+
     assert_eq!(sales.get("runs").await["items"], json!([]));
     sales.ok("PUT", "files/inbox", json!("x")).await;
     assert_ne!(sales.get("runs").await["items"], json!([]));

@@ -101,6 +101,19 @@ async fn what_expired_runs_created_goes_unless_someone_else_wants_it() {
 }
 
 #[tokio::test]
+async fn a_prune_keeps_the_version_that_a_kept_run_imported() {
+    let cluster = cluster(WorkflowOptions::default()).await;
+    let client = &cluster.client();
+    client.put_file("in.csv", "x\n1\n", None).await.unwrap();
+    succeed(client, "name = 'w'\nsteps.a.import.file = 'in.csv'").await;
+    for content in ["x\n2\n", "x\n3\n"] {
+        client.put_file("in.csv", content, None).await.unwrap();
+    }
+    let pruned = client.prune(&PruneRequest::new("0s")).await.unwrap();
+    assert_eq!(Vec::from_iter(pruned.items.iter().map(|item| item.id.as_str())), ["in.csv@2"]);
+}
+
+#[tokio::test]
 async fn a_prune_removes_what_its_dry_run_lists_and_nothing_in_use() {
     let cluster = with_models(1).await;
     let client = &cluster.client;

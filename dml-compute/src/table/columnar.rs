@@ -82,6 +82,11 @@ pub(super) trait TypedTable: Iterator<Item = Result<RecordBatch, TableError>> {
 
     /// Returns what was left out or changed. The notes are complete after the last chunk.
     fn notes(&self) -> Vec<Note>;
+
+    /// Returns the warnings about values that no dataset can hold.
+    fn losses(&self) -> Vec<Note> {
+        Vec::new()
+    }
 }
 
 impl<S: BatchSource> TypedTable for ColumnarTable<S> {
@@ -100,6 +105,10 @@ impl<S: BatchSource> TypedTable for ColumnarTable<S> {
     fn notes(&self) -> Vec<Note> {
         let changes = self.plan.columns.iter().flat_map(|column| column.converter.notes(&column.name));
         condense(self.plan.notes.iter().cloned().chain(changes))
+    }
+
+    fn losses(&self) -> Vec<Note> {
+        self.plan.columns.iter().flat_map(|column| column.converter.losses.notes(&column.name)).collect()
     }
 }
 
@@ -140,7 +149,7 @@ impl<S: BatchSource> ColumnarTable<S> {
         while !self.done {
             self.read_chunk()?;
         }
-        let columns = self.plan.columns.iter().filter(|column| column.converter.has_empty_string);
+        let columns = self.plan.columns.iter().filter(|column| column.converter.losses.empty_strings);
         Ok(columns.map(|column| column.name.clone()).collect())
     }
 

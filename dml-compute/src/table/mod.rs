@@ -46,6 +46,7 @@ mod identifier;
 mod import;
 mod infer;
 mod json;
+mod losses;
 mod names;
 mod ndjson;
 mod notes;

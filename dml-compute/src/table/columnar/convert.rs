@@ -18,6 +18,7 @@ use dml_core::ColumnType;
 use super::source::{SourceArray, SourceType, integers};
 use crate::table::{
     column::{ColumnBuilder, ColumnView},
+    losses::{Losses, is_rounded},
     notes::{Note, counted},
     value,
 };
@@ -44,12 +45,12 @@ pub(super) struct Converter {
     dropped: u64,
     /// The number of dates whose time of day was removed.
     truncated: u64,
-    pub(super) has_empty_string: bool,
+    pub(super) losses: Losses,
 }
 
 impl Converter {
     pub(super) fn new(source_type: SourceType, is_category: bool, overflows: bool) -> Self {
-        Self { source_type, is_category, overflows, dropped: 0, truncated: 0, has_empty_string: false }
+        Self { source_type, is_category, overflows, dropped: 0, truncated: 0, losses: Losses::default() }
     }
 
     pub(super) fn column_type(&self) -> ColumnType {
@@ -113,12 +114,24 @@ impl Converter {
             SourceType::Decimal { scale: 0, .. } => whole_decimals(array)?,
             SourceType::Decimal { scale, .. } => {
                 let values = wide_integers(array)?;
-                mapped::<Float64Type>(array, |row| Some(decimal_to_float(values[row], scale)))
+                mapped::<Float64Type>(array, |row| {
+                    let float = decimal_to_float(values[row], scale);
+                    let is_short = values[row]
+                        .to_i128()
+                        .is_some_and(|value| value.unsigned_abs() < 10_u128.pow(f64::DIGITS));
+                    if !is_short && !self.losses.digits {
+                        let digits = values[row]
+                            .to_i128()
+                            .map_or_else(|| values[row].to_string(), |value| value.to_string());
+                        self.losses.digits = is_rounded(&digits, float);
+                    }
+                    Some(float)
+                })
             }
             SourceType::Float => self.floats(array),
             SourceType::Text | SourceType::Bytes => {
                 let mut lengths = array.values.as_binary_view().lengths().enumerate();
-                self.has_empty_string |= lengths.any(|(row, length)| length == 0 && array.is_valid(row));
+                self.losses.empty_strings |= lengths.any(|(row, length)| length == 0 && array.is_valid(row));
                 strings(array)?
             }
             SourceType::Uuid => {
@@ -209,6 +222,11 @@ impl Converter {
     fn timestamps(&mut self, array: &SourceArray, unit: TimeUnit) -> ArrayRef {
         let values = integers(&array.values);
         let timestamps = mapped::<TimestampMillisecondType>(array, |row| {
+            self.losses.microseconds |= match unit {
+                TimeUnit::Second | TimeUnit::Millisecond => false,
+                TimeUnit::Microsecond => values[row] % 1000 != 0,
+                TimeUnit::Nanosecond => values[row] % 1_000_000 != 0,
+            };
             let ms = match unit {
                 TimeUnit::Second => values[row].checked_mul(1000)?,
                 TimeUnit::Millisecond => values[row],

@@ -16,6 +16,7 @@ use crate::table::{
     decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
     format::ColumnFormat,
     infer::{ColumnRule, InferenceRules, Presence, RecordInference, TextSource, TypeRule},
+    losses::TextLosses,
     records::{CsvRecord, RecordReader},
     temporary::TemporaryFile,
     value::number::DecimalMark,
@@ -71,6 +72,17 @@ impl<'a> SpooledRows<'a> {
         pass.chunks.last_chunk().map_or(Ok(()), |chunk| output.push(chunk))?;
         if pass.chunks.count() == 0 {
             return Err(TableError::HeaderOnly { columns: self.layout.names.len() });
+        }
+        if self.context.reader.reports_losses {
+            let fields = plan.iter().map(|column| (column.source, column.format.r#type));
+            let mut losses = TextLosses::new(self.layout.source, fields);
+            self.for_each_record(|_, record| {
+                if let Ok(record) = record {
+                    losses.observe(&record);
+                }
+                Ok(true)
+            })?;
+            notes.extend(losses.notes(&self.layout.names));
         }
         let table = TableFindings::new(pass.decoders());
         notes.extend(pass.decoders().flat_map(|cells| cells.notes(&table)));

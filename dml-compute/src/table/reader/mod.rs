@@ -124,6 +124,7 @@ pub struct TableReader {
     /// True if the caller adds the features that JSON rows omit.
     fills_absent_features: bool,
     allows_no_rows: bool,
+    reports_losses: bool,
     temporary_storage: Arc<dyn TemporaryStorage>,
 }
 
@@ -139,6 +140,7 @@ impl TableReader {
             only_expected: false,
             fills_absent_features: false,
             allows_no_rows: false,
+            reports_losses: false,
             temporary_storage: Arc::new(LocalStorage),
         }
     }
@@ -179,6 +181,12 @@ impl TableReader {
     #[must_use]
     pub fn allowing_no_rows(self) -> Self {
         Self { allows_no_rows: true, ..self }
+    }
+
+    /// Sets whether empty strings, microseconds and long decimals get warnings. Text then needs another pass.
+    #[must_use]
+    pub fn reporting_losses(self, reports_losses: bool) -> Self {
+        Self { reports_losses, ..self }
     }
 
     /// Sets the treatment of rows that cannot be decoded. It has no effect unless the rows are for prediction.
@@ -308,6 +316,12 @@ impl<'a> ReadContext<'a> {
 
     fn note(&self, note: Note) {
         self.notes.borrow_mut().push(note);
+    }
+
+    fn note_losses(&self, losses: Vec<Note>) {
+        if self.reader.reports_losses {
+            self.notes.borrow_mut().extend(losses);
+        }
     }
 
     /// Runs `read_part`, and keeps only those of its notes that are new. Many parts would otherwise repeat them

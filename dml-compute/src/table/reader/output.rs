@@ -28,6 +28,7 @@ pub(super) fn read_typed(
     for chunk in once(first_chunk(context, table)).chain(&mut *table) {
         output.push(chunk?)?;
     }
+    context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
     output.warn_about(last_row, summary.rows, false);
     let formats = InputFormats::new(context.options, output.retyper.iter().flat_map(Retyper::formats));
@@ -67,6 +68,7 @@ fn decode_typed(
         output.push(decoded.rows)?;
     }
     notes.extend(table.notes());
+    context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(statistics.as_ref().unwrap_or(table.statistics()), notes);
     output.warn_about(last_row, summary.rows, false);
     Ok(summary)

@@ -1,6 +1,6 @@
 //! Reading the rows of a text table whose layout is known.
 
-use std::io::{self, BufReader, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 
 use super::{
     ChunkSink, ReadContext, TableSummary,
@@ -16,6 +16,7 @@ use crate::table::{
     formats::InputFormats,
     import::CsvTable,
     infer::{ColumnRule, InferenceRules, InferredTable, Presence, TextSource, TypeInference},
+    losses::TextLosses,
     names::index_note,
     notes::Note,
     temporary::TemporaryFile,
@@ -62,7 +63,7 @@ pub(super) fn read_from(
     })?;
     let inferred = inference.finish(&mut spool)?;
     let last_row_ends = inferred.last_row_ends;
-    let (summary, last_row) = finish(inferred, &mut spool, &mut output)?;
+    let (summary, last_row) = finish(inferred, layout.source, &mut spool, &mut output)?;
 
     let may_drop_rows = context.options.skip_footer.is_none() && layout.source != TextSource::Json;
     let (LastRow::Summary(count), true) = (last_row, may_drop_rows) else {
@@ -89,7 +90,7 @@ pub(super) fn read_from(
         inference.push(&buffer[..count], &mut io::sink())?;
         drain(&mut inference, &mut output)?;
     }
-    Ok(finish(inference.finish(&mut io::sink())?, &mut spool, &mut output)?.0)
+    Ok(finish(inference.finish(&mut io::sink())?, layout.source, &mut spool, &mut output)?.0)
 }
 
 /// Returns the rule for each field, and adds a note for each row index that is left out.
@@ -115,13 +116,40 @@ fn drain(inference: &mut TypeInference, output: &mut Output) -> Result<(), Table
     std::iter::from_fn(|| inference.chunk()).try_for_each(|chunk| output.push(chunk))
 }
 
+fn find_losses(
+    table: &InferredTable,
+    source: TextSource,
+    mut rows: impl BufRead,
+) -> Result<Vec<Note>, TableError> {
+    let fields = table.plan.iter().map(|column| (column.source, column.format.r#type));
+    let mut losses = TextLosses::new(source, fields);
+    let mut reader = table.header_reader.resume_at(0, 0);
+    loop {
+        let mut bytes = rows.fill_buf()?;
+        let length = bytes.len();
+        if length == 0 {
+            return Ok(losses.notes(reader.names()));
+        }
+        while let Some(found) = reader.advance(&mut bytes)? {
+            losses.observe(&reader.record(found));
+        }
+        rows.consume(length);
+    }
+}
+
 /// Passes on the remaining chunks, or all chunks again if the provisional ones turned out to be invalid.
 fn finish(
     mut inferred: InferredTable,
+    source: TextSource,
     spool: &mut Box<dyn TemporaryFile>,
     output: &mut Output,
 ) -> Result<(TableSummary, LastRow), TableError> {
     inferred.notes.extend(short_rows::note(inferred.total.short_rows));
+    if output.context.reader.reports_losses {
+        spool.rewind()?;
+        let losses = find_losses(&inferred, source, BufReader::new(spool.take(inferred.total.bytes)))?;
+        inferred.notes.extend(losses);
+    }
     if !inferred.irregular_floats.is_empty() {
         spool.rewind()?;
         let rows = BufReader::new(spool.take(inferred.total.bytes));

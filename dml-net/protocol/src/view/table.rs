@@ -79,6 +79,8 @@ pub struct UploadOptions {
     pub require_rows: bool,
     /// Refuse a table instead of warning that its values were changed.
     pub strict: bool,
+    /// Warn of empty strings, microseconds and long decimals, which a dataset cannot hold. `strict` implies it.
+    pub report_losses: bool,
 }
 
 impl UploadOptions {
@@ -108,6 +110,7 @@ impl UploadOptions {
                 .filter_map(|(key, value)| Some((key, value.as_deref()?)))
                 .chain(self.require_rows.then_some(("require_rows", "true")))
                 .chain(self.strict.then_some(("strict", "true")))
+                .chain(self.report_losses.then_some(("report_losses", "true")))
                 .chain(self.read.pairs()),
         )
     }

@@ -73,6 +73,7 @@ pub(crate) struct TableImport {
     /// The dataset of which this is a retyped copy.
     pub(crate) source: Option<RetypeSource>,
     pub(crate) strict: bool,
+    pub(crate) report_losses: bool,
 }
 
 impl TableImport {
@@ -129,6 +130,7 @@ impl TableImport {
             Some(model) => model.decoder(self.options.clone()).reader(),
             None => TableReader::new(self.options.clone()),
         };
+        let reader = reader.reporting_losses(self.strict || self.report_losses);
         let runtime = Handle::current();
         let source_bytes = self.source.as_ref().map_or(0, |source| source.working_bytes);
         let importer = cx.clone();
@@ -212,7 +214,8 @@ impl TableImport {
 
 /// Returns `true` for a warning that values were changed or lost.
 fn reports_change(note: &Note) -> bool {
-    const CODES: [&str; 12] = [
+    const CODES: [&str; 15] = [
+        "empty-strings",
         "infinite",
         "infinite-values",
         "marker-as-missing",
@@ -221,7 +224,9 @@ fn reports_change(note: &Note) -> bool {
         "missing-marker",
         "mixed-formats",
         "out-of-range",
+        "rounded-numbers",
         "truncated-dates",
+        "truncated-times",
         "uncalculated-formulas",
         "unsupported-column",
         "unusable-column",

@@ -61,6 +61,8 @@ pub struct NewDataset<'a> {
     pub require_rows: bool,
     /// Refuse a table whose values would be changed.
     pub strict: bool,
+    /// Warn of empty strings, microseconds and long decimals, which a dataset cannot hold. `strict` implies it.
+    pub report_losses: bool,
 }
 
 /// Uploads, shows and downloads tables.
@@ -97,6 +99,7 @@ impl Datasets<'_> {
             require_rows: request.require_rows,
             source: None,
             strict: request.strict,
+            report_losses: request.report_losses,
         };
         match request.file {
             Some(file) => import.of_file(&cx, file, key).await,

@@ -44,6 +44,7 @@ pub(super) fn declare(api: &mut Operations) {
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
         .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
         .query("strict", json!({ "type": "boolean" }), "Refuse a table instead of warning of changed values.")
+        .query("report_losses", json!({ "type": "boolean" }), "Warn of lost empty strings and precision.")
         .read_options()
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
@@ -88,6 +89,7 @@ pub(super) fn declare_model_inputs(api: &mut Operations) {
         .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
         .query("require_rows", json!({ "type": "boolean" }), "Refuse a table without rows.")
         .query("strict", json!({ "type": "boolean" }), "Refuse a table instead of warning of changed values.")
+        .query("report_losses", json!({ "type": "boolean" }), "Warn of lost empty strings and precision.")
         .query("dataset", text(), "A dataset to read instead of the body. Only `max_failed` applies to it.")
         .read_options()
         .max_failed_option()
@@ -144,7 +146,7 @@ async fn create(
     key: Idempotent,
     request: Request,
 ) -> Result<Response, Problem> {
-    query.deny_unknown(&["name", "model", "file", "require_rows", "strict"])?;
+    query.deny_unknown(&["name", "model", "file", "require_rows", "strict", "report_losses"])?;
     let view = upload(call, query.get("model")?, &query, key, request).await?;
     let location = format!("datasets/{}", view.id);
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
@@ -162,7 +164,7 @@ async fn create_inputs(
         let Call(services, user) = call;
         services.datasets().prepare(&user, &model, dataset, query.max_failed()?).await?
     } else {
-        query.deny_unknown(&["name", "file", "max_failed", "require_rows", "strict"])?;
+        query.deny_unknown(&["name", "file", "max_failed", "require_rows", "strict", "report_losses"])?;
         upload(call, Some(&model), &query, key, request).await?
     };
     Ok((StatusCode::CREATED, Json(view)).into_response())
@@ -183,6 +185,7 @@ async fn upload(
         max_failed: query.max_failed()?,
         require_rows: query.flag("require_rows")?,
         strict: query.flag("strict")?,
+        report_losses: query.flag("report_losses")?,
     };
     let (head, body) = request.into_parts();
     let unpack = |bytes| receive_table(head, bytes);

@@ -85,6 +85,8 @@ pub(crate) struct ImportOutputs {
     rows: u64,
     /// The number of columns.
     columns: usize,
+    /// The name of the file that was read. Null for other sources.
+    file: Option<String>,
     /// The version of the file that was read. Null for other sources.
     version: Option<u64>,
 }
@@ -166,6 +168,7 @@ impl Step for ImportStep {
             max_failed: arguments.model.as_ref().map(|_| MaxFailed::ANY),
             require_rows: !arguments.allow_empty,
             strict: arguments.strict,
+            report_losses: !arguments.is_from_database(),
             ..UploadOptions::default()
         });
         let mut version = None;
@@ -174,8 +177,7 @@ impl Step for ImportStep {
         } else if let Some(file) = &arguments.file {
             // Pin the version first, so that the outputs name the one that was read.
             let number = context.client().get_file(file, &FileQuery::default()).await?.version;
-            let pinned =
-                format!("{}@{number}", file.rsplit_once('@').map_or(file.as_str(), |(name, _)| name));
+            let pinned = format!("{}@{number}", without_version(file));
             version = Some(number);
             context.log(format!("reading the file {pinned}"));
             context.client().import_file(&pinned, &options).await.map_err(upload::failed)?
@@ -202,8 +204,15 @@ impl Step for ImportStep {
         context.add_notes(&dataset.notes);
         let DatasetView { id, rows, columns, .. } = dataset.view;
         context.log(format!("dataset {} has {}", id.short(), counted(rows, "row")));
-        Ok(ImportOutputs { dataset: id.to_string(), rows, columns: columns.len(), version })
+        // Retention keeps the version that `file` and `version` name together.
+        let file = arguments.file.as_deref().map(|file| without_version(file).to_owned());
+        Ok(ImportOutputs { dataset: id.to_string(), rows, columns: columns.len(), file, version })
     }
+}
+
+/// Removes the version from `[OWNER:]NAME[@VERSION]`. The owner may be an email address.
+fn without_version(file: &str) -> &str {
+    file.rsplit_once('@').filter(|(_, version)| !version.contains(':')).map_or(file, |(name, _)| name)
 }
 
 async fn from_service(

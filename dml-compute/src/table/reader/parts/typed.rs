@@ -91,6 +91,7 @@ impl TypedParts {
             self.sizes.push(bytes.len());
             context.value_limit().check("the table", context.stored.get(), self.spool.stream_position()?)?;
         }
+        context.note_losses(table.losses());
         table.notes().into_iter().for_each(|note| context.note(note));
         Ok(())
     }
