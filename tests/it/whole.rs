@@ -238,7 +238,9 @@ async fn the_chosen_metric_selects_the_best_model() {
     };
     assert_eq!(train(None).await, Ok((None, 1)));
     assert_eq!(train(Some("accuracy")).await, Ok((None, 1)), "accuracy is the default");
-    assert_eq!(train(Some("macro_f1")).await, Ok((Some("macro_f1".into()), 0)));
+    assert_eq!(train(Some("recall")).await, Ok((Some("recall".into()), 0)));
+    // This metric tunes the thresholds, so both models predict the same classes and the log loss decides.
+    assert_eq!(train(Some("macro_f1")).await, Ok((Some("macro_f1".into()), 1)));
     assert_eq!(train(Some("rmse")).await, Err("metric-unknown".into()));
 }
 

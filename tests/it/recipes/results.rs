@@ -61,7 +61,8 @@ async fn results_are_identical_on_one_and_three_workers() {
 async fn the_winner_has_the_same_honest_metrics_everywhere() {
     let cluster = cluster(1, 2);
     let client = &cluster.client;
-    upload(client, "noise", noise(1)).await;
+    // On this table, the best depth depends on which fold is left out. Otherwise there would be no correction.
+    upload(client, "noise", noise(3)).await;
     let trees: Value =
         (1..=12).map(|depth| json!({"kind": "decision_tree", "params": {"max_depth": depth}})).collect();
     let request =
