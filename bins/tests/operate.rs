@@ -138,7 +138,10 @@ fn a_request_has_the_same_trace_in_all_logs() {
         routes
     };
     assert_eq!(routes("worker.log"), ["/v1/datasets"]);
-    assert_eq!(routes("db.log"), ["/v1/blobs/{digest}", "/v1/cluster/isolation", "/v1/ask/owned"]);
+    // The owner's quota is read before the upload, and again before its record is created.
+    let isolation = "/v1/cluster/isolation";
+    let quota = "/v1/space/quota";
+    assert_eq!(routes("db.log"), [isolation, quota, "/v1/blobs/{digest}", isolation, quota, "/v1/ask/owned"]);
 
     // A named resource may be on any db node, so the lookup goes to all of them.
     let (_other, other) = start(DB, "other.log", &["--data", path("other").to_str().unwrap(), "--join", &at]);
