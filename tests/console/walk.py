@@ -145,7 +145,7 @@ until(lambda: "/deployments/" in page.current_url)
 deployment = page.current_url
 page.execute_script("window.same = true")
 until(lambda: "Serves penguins-species@" in text())
-first_version = page.find_element(By.CSS_SELECTOR, "#rollout a").text
+first_version = until(lambda: page.find_element(By.CSS_SELECTOR, "#rollout a").text)
 seen("deployed")
 
 
