@@ -32,6 +32,11 @@ const MAX_RATIO: u64 = 4;
 const MAX_DATA_DEPENDENT_RATIO: u64 = 8;
 const SLACK_BYTES: u64 = 6 << 20;
 
+/// A forest that just exceeds the largest plain form, and so is stored in the far smaller compact form. Before the fit,
+/// an estimate must also cover a forest with slightly fewer leaves.
+const BARELY_COMPACT: &str = "many classes, Classification, extra_trees";
+const MAX_PLAIN_FOREST_BYTES: u64 = 16 << 20;
+
 /// The shape of a generated table.
 struct Table {
     name: &'static str,
@@ -183,7 +188,9 @@ impl Harness {
         );
         println!("{line}");
         let max_ratio = if self.requires_tight { MAX_RATIO } else { MAX_DATA_DEPENDENT_RATIO };
-        if estimate < peak || estimate > max_ratio * peak + SLACK_BYTES {
+        let may_be_plain = what.starts_with(BARELY_COMPACT) && !matches!(job.work, Work::Predict { .. });
+        let possible_peak = if may_be_plain { peak.max(MAX_PLAIN_FOREST_BYTES) } else { peak };
+        if estimate < peak || estimate > max_ratio * possible_peak + SLACK_BYTES {
             self.failures.push(line);
         }
         self.store.put(state.unwrap_or_default())
@@ -264,10 +271,11 @@ impl Harness {
             training.fit(split, dataset.id(), "dml.stage", &params)
         };
         let what = format!("derived, {task:?}");
-        let estimate = estimator.prepare(&training);
+        let estimate = estimator.survey(&training, &Recipe::default());
         self.requires_tight = false;
         let survey =
             self.check(&format!("{what}, survey"), estimate, training.prepare, stage_work(Stage::Survey));
+        let estimate = estimator.prepare(&training);
         let work = stage_work(Stage::Profile { survey });
         let prepared = self.check(&format!("{what}, prepare"), estimate, training.prepare, work);
         for model in &training.models {

@@ -24,6 +24,7 @@ use super::{
     evaluation_budget::MAX_PERMUTATIONS,
     shape,
     stratify::RareClasses,
+    time_split::SAMPLE_ROWS,
 };
 use crate::{
     algorithm::Encoding,
@@ -183,6 +184,18 @@ impl MemoryEstimator<'_> {
             .max(self.copy_survey(&study.training, study.recipe()))
     }
 
+    /// Returns the estimate for the survey job alone. `recipe` is that of the training or of its study.
+    pub fn survey(&self, training: &TrainingSpec, recipe: &Recipe) -> u64 {
+        let table = TableBounds::new(self.dataset, &training.problem, true);
+        let plan = training.prepare;
+        // Each open chunk has the times of all its rows, and each partial result a sample.
+        let open_rows = self.rows_in(self.unit_chunks(plan).min(self.threads));
+        let sampled_rows = f64::from(plan.units + 2) * self.dataset.rows.min(SAMPLE_ROWS as u64) as f64;
+        let times = if recipe.time.is_some() { 16.0 * GROWTH * (open_rows + sampled_rows) } else { 0.0 };
+        let bytes = (BASE_BYTES + self.column_survey(&table, plan) + times) as u64;
+        bytes.max(self.copy_survey(training, Some(recipe.clone())))
+    }
+
     fn prepare_with(&self, training: &TrainingSpec, has_recipe: bool) -> u64 {
         let table = TableBounds::new(self.dataset, &training.problem, has_recipe);
         let training_rows = self.dataset.rows as f64 * training_share(training);
@@ -201,10 +214,13 @@ impl MemoryEstimator<'_> {
         let reading = self.open_chunks(window) + window as f64 * part + grouping;
         // Merging grows the sample's vectors to twice their length.
         let mapping = 2.0 * unit.loaded + reading.max(2.0 * unit.serialized);
-        let partials = f64::from(training.prepare.units) * unit.serialized;
-        let merging = if training.prepare.units > 1 { whole.loaded + unit.loaded } else { 0.0 };
-        let reducing = partials + whole.loaded + merging + 2.0 * whole.serialized;
-        (BASE_BYTES + mapping.max(reducing).max(self.survey(&table, training.prepare))) as u64
+        // Partial results have no vocabularies. The reduce step fetches them once, with the survey.
+        let vocabularies = table.derived.vocabulary_bytes();
+        let partials = f64::from(training.prepare.units) * (unit.serialized - vocabularies);
+        let merging =
+            if training.prepare.units > 1 { whole.loaded + unit.loaded - 2.0 * vocabularies } else { 0.0 };
+        let reducing = partials + vocabularies + whole.loaded + merging + 2.0 * whole.serialized;
+        (BASE_BYTES + mapping.max(reducing).max(self.column_survey(&table, training.prepare))) as u64
     }
 
     /// Returns the estimate for a survey that also looks for copied rows, or 0 if the recipe does not.
@@ -218,12 +234,14 @@ impl MemoryEstimator<'_> {
         let (_, sample) = CopySurvey::bytes(self.dataset.rows as f64);
         let sample = sample + 2.0 * RareClasses::bytes(table.shape.classes);
         let window = self.unit_chunks(plan).min(self.threads) as f64;
-        (BASE_BYTES + self.survey(&table, plan) + window * hashing + f64::from(plan.units + 3) * sample)
-            as u64
+        (BASE_BYTES
+            + self.column_survey(&table, plan)
+            + window * hashing
+            + f64::from(plan.units + 3) * sample) as u64
     }
 
-    /// Returns the bytes of any step of a survey.
-    fn survey(&self, table: &TableBounds, plan: Plan) -> f64 {
+    /// Returns the bytes of any step of a survey of the feature columns.
+    fn column_survey(&self, table: &TableBounds, plan: Plan) -> f64 {
         let unit_chunks = self.unit_chunks(plan);
         let window = unit_chunks.min(self.threads);
         let chunk_rows = self.chunk_rows as f64;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::row_split::Side;
 
 /// Maximum number of times from which quantiles are estimated. They are exact for a table with fewer rows.
-const SAMPLE_ROWS: usize = 1 << 14;
+pub(super) const SAMPLE_ROWS: usize = 1 << 14;
 
 /// Maximum number of quantiles of the training times that a fit receives.
 const QUANTILES: usize = 1000;

@@ -34,7 +34,7 @@ impl WorkerState {
             let spec = &training.spec;
             requirements.set_estimate("prepare", estimator.prepare(spec));
             if let Some(recipe) = spec.recipe() {
-                requirements.set_estimate("survey", estimator.prepare(spec));
+                requirements.set_estimate("survey", estimator.survey(spec, &recipe));
                 if recipe.effort != Effort::Fast {
                     requirements.set_estimate("select", estimator.select(spec));
                 }
@@ -52,8 +52,8 @@ impl WorkerState {
             }
         } else if let Some(study) = body.as_study() {
             requirements.set_estimate("prepare", estimator.prepare_study(&study.spec));
-            if study.spec.recipe().is_some() {
-                requirements.set_estimate("survey", estimator.prepare_study(&study.spec));
+            if let Some(recipe) = study.spec.recipe() {
+                requirements.set_estimate("survey", estimator.survey(&study.spec.training, &recipe));
             }
             requirements.set_estimate("search", estimator.search(&study.spec));
         } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
