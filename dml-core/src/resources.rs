@@ -58,6 +58,11 @@ impl Requirements {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
+
+    /// Returns `true` if the class needs only one slot, at any feature level.
+    pub(crate) fn is_minimal(&self) -> bool {
+        self.labels.is_empty() && self.slots == 1 && self.memory == 0
+    }
 }
 
 /// The numbers of units of a scheduling class that could run now.

@@ -72,8 +72,8 @@ impl<'a> ClaimFilter<'a> {
     /// Returns `true` unless the work unit would take resources that are being collected for another class.
     fn is_unreserved(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
         let Some(reserved) = &self.extension.reserved_for else { return true };
-        // The default class takes no memory, so it cannot delay a job that waits only for memory.
-        let is_harmless = class.is_default()
+        // A minimal class takes no memory, so it cannot delay a job that waits only for memory.
+        let is_harmless = class.is_minimal()
             && reserved.requirements.slots == 1
             && !self.has_space_for(&reserved.requirements);
         // A stream of large jobs must not keep a worker from the other owners.

@@ -39,7 +39,7 @@ impl Node {
                 owner: ready.owner.into(),
             },
             jobs: ready.jobs,
-            unserved: !ready.class.is_default() && self.leases.for_job(ready.first).next().is_none(),
+            unserved: !ready.class.is_minimal() && self.leases.for_job(ready.first).next().is_none(),
         });
         let mut offers: Vec<ClassOffer> = offers.collect();
         offers.sort_by_key(|offer| Reverse(offer.class.priority));

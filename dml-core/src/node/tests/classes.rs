@@ -282,10 +282,17 @@ fn submit_as(net: &mut TestCluster, owner: &str, priority: i32, declared: Requir
     id
 }
 
+/// Returns the claim extension of a worker that may run private jobs.
+fn isolating_worker() -> Extension {
+    let mut extension = worker(&[], GIB);
+    extension.resources.as_mut().unwrap().level = Some(crate::Feature::Isolation.level());
+    extension
+}
+
 /// Returns the claim extension of a worker on which `owner` is a second ahead.
 fn used_by(owner: &str) -> Extension {
     let load = OwnerLoad { slots: 0, service: core::time::Duration::from_secs(1) };
-    Extension { loads: [(owner.into(), load)].into(), ..worker(&[], GIB) }
+    Extension { loads: [(owner.into(), load)].into(), ..isolating_worker() }
 }
 
 #[test]
@@ -294,7 +301,7 @@ fn more_jobs_and_a_higher_priority_give_an_owner_no_more_slots() {
         let many = [5, 5, 5, 9].map(|priority| submit_as(net, "a", priority, Requirements::default()));
         let single = submit_as(net, "b", 0, Requirements::default());
         for expected in [many[3], single, many[3], single] {
-            assert_eq!(claim_roots(net, node, "idle", 4, worker(&[], GIB)), [expected]);
+            assert_eq!(claim_roots(net, node, "idle", 4, isolating_worker()), [expected]);
         }
         for _ in 0..2 {
             assert_eq!(claim_roots(net, node, "used", 4, used_by("a")), [single]);
@@ -305,6 +312,17 @@ fn more_jobs_and_a_higher_priority_give_an_owner_no_more_slots() {
         assert_eq!(claim_roots(net, node, "busy", 1, busy), [single]);
         net.request(1, Request::Cancel { id: single });
         assert_eq!(claim_roots(net, node, "used", 4, used_by("a")), [many[3]; 4], "no slot stays idle");
+    });
+}
+
+#[test]
+fn a_small_job_with_a_feature_level_passes_a_reservation_of_memory() {
+    from_both_nodes(|net, node| {
+        submit_as(net, "a", 0, needs(&[], 1, 8 * GIB));
+        let small = submit_as(net, "a", 0, Requirements::default());
+        assert_eq!(claim_roots(net, node, "w", 1, isolating_worker()), [small]);
+        net.advance(2);
+        assert_eq!(claim_roots(net, node, "w", 1, isolating_worker()), [small]);
     });
 }
 
