@@ -11,7 +11,7 @@ use axum::{
 use dml_compute::table::to_json_rows;
 use dml_core::{ColumnType, RecordKind, node};
 use dml_net_db::Db;
-use dml_net_protocol::routes::{LEVEL, RECIPE};
+use dml_net_protocol::routes::{LEVEL, OWNED, RECIPE};
 use dml_net_transport::peer::Peer;
 use serde_json::json;
 
@@ -158,7 +158,7 @@ async fn an_outage_drops_and_counts_only_what_does_not_fit_and_retries_add_nothi
     let is_down = Arc::new(AtomicBool::new(true));
     let flag = is_down.clone();
     let mut streams = connect_with_fault(&db, move |path| {
-        (path == "/v1/ask" && flag.load(SeqCst)).then(|| Problem::internal("the response was lost"))
+        (path == OWNED && flag.load(SeqCst)).then(|| Problem::internal("the response was lost"))
     });
     streams.owner_memory = Arc::new(Semaphore::new(100_000));
     let now = now_ms();
