@@ -208,6 +208,6 @@ pub(super) struct ClassOffer {
     pub(super) class: JobClass,
     /// The number of jobs with available work units.
     pub(super) jobs: u32,
-    /// Set if the class is not the default and its next job has no worker at all.
+    /// Set if the class is not minimal and its next job has no worker at all.
     pub(super) unserved: bool,
 }
