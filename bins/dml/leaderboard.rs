@@ -2,7 +2,7 @@
 
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
-    metrics::{Report, leaderboard_columns, primary},
+    metrics::{Report, leaderboard_columns, primary, report_columns},
     model::OTHER_CLASS,
 };
 use dml_core::{Method, Task, training::State};
@@ -36,7 +36,9 @@ pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<Strin
 
 /// Formats a model's metrics on a table that includes the target.
 pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> String {
-    let scores = leaderboard_columns(task).iter().filter(|(name, _)| report.get(name).is_some());
+    let common = leaderboard_columns(task);
+    let specific = report_columns(report).into_iter().filter(|column| !common.contains(column));
+    let scores = common.iter().copied().chain(specific).filter(|(name, _)| report.get(name).is_some());
     let scores: Vec<String> =
         scores.map(|(name, heading)| format!("{heading} {}", metric(report, name))).collect();
     let unseen = report.confusion.as_ref().and_then(|confusion| {

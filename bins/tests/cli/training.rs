@@ -220,3 +220,13 @@ fn snapshots_restore_both_recipes_with_the_same_ids() {
     };
     assert_eq!([count(".dml"), count("other")], [6, 6], "a restored study finds its restored final training");
 }
+
+#[test]
+fn a_prediction_reports_the_metric_of_the_training() {
+    let directory = tables();
+    let here = directory.path();
+    run(here, "train houses.csv -t price --metric mape -m gradient_boosting:n_estimators=2").done();
+    run(here, "model get houses-price -o model.dml").done();
+    let predicted = run(here, "predict model.dml houses.csv");
+    assert_contains(line(&predicted.err, "evaluated against"), &["RMSE ", "MAPE 0."]);
+}
