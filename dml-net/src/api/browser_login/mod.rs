@@ -122,7 +122,12 @@ pub(super) async fn with_session(State(login): Shared, mut request: Request, nex
     match serde_json::from_slice::<Problem>(&body) {
         Ok(problem) if matches!(problem.status, 401 | 403) || problem.is(ErrorCode::ProviderUnavailable) => {
             let page = pages::sign_in(&mount, &login.console_url, local_path(&page), &problem);
-            (head.status, [(header::WWW_AUTHENTICATE, "Bearer")], page).into_response()
+            let mut response = (head.status, [(header::WWW_AUTHENTICATE, "Bearer")], page).into_response();
+            // A refused sign-in removes its cookie.
+            for cookie in head.headers.get_all(header::SET_COOKIE) {
+                response.headers_mut().append(header::SET_COOKIE, cookie.clone());
+            }
+            response
         }
         Ok(_) | Err(_) => Response::from_parts(head, Body::from(body)),
     }
