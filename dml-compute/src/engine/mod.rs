@@ -72,6 +72,7 @@ use evaluate::Evaluator;
 pub use held_out::{EnsembleEvaluation, HeldOut};
 pub use inputs::{Inputs, MemoryInputs};
 pub use portfolio::default_folds;
+pub(crate) use portfolio::portfolio_folds;
 use prepare::Scan;
 pub use prepare::Survey;
 pub use problem::{

@@ -164,10 +164,24 @@ fn cells_per_iteration(shape: &Shape) -> u64 {
     shape.rows.saturating_mul(shape.columns as u64).saturating_mul(trees_per_iteration(shape)).max(1)
 }
 
+fn is_small_table(shape: &Shape) -> bool {
+    shape.rows <= SMALL_ROWS && cells_per_iteration(shape) <= 1 << 19
+}
+
+/// Returns the number of folds for a request that names no models, or `None` for a holdout.
+pub(crate) fn portfolio_folds(recipe: &Recipe, shape: &Shape) -> Option<u32> {
+    let folds = default_folds(recipe.effort, shape)?;
+    if !recipe.is_v3() || recipe.effort != Effort::Best || shape.rows <= tuning::MAX_UNRACED_ROWS {
+        return Some(folds);
+    }
+    let (small, large) = tuning::BEST_FOLDS;
+    Some(if is_small_table(shape) { small } else { large })
+}
+
 /// Returns the number of folds with which a table of this shape is validated, or `None` for a holdout.
 pub fn default_folds(effort: Effort, shape: &Shape) -> Option<u32> {
     let cells = cells_per_iteration(shape);
-    let is_small = shape.rows <= SMALL_ROWS && cells <= 1 << 19;
+    let is_small = is_small_table(shape);
     if effort == Effort::Best {
         (cells <= 1 << 26).then_some(if is_small { 8 } else { 5 })
     } else if effort == Effort::Default {

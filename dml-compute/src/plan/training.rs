@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     Engine,
-    engine::{default_folds, shape},
+    engine::{default_folds, portfolio_folds, shape},
 };
 
 /// Maximum number of ensemble members. Each member's predictions for the held-out rows are cached.
@@ -91,8 +91,13 @@ fn build_spec(
         check_ensemble_recipe(recipe)?;
     }
     let budget = new.budget(recipe)?;
-    let (base, mut recipe) =
-        planner.base_spec(engine, recipe, |recipe, shape| default_folds(recipe.effort, shape))?;
+    let (base, mut recipe) = planner.base_spec(engine, recipe, |recipe, shape| {
+        if new.models.is_empty() {
+            portfolio_folds(recipe, shape)
+        } else {
+            default_folds(recipe.effort, shape)
+        }
+    })?;
     let task = base.problem.task;
     let shape = shape(planner.dataset, &base.problem);
     let named = named_models(&new.models)?;

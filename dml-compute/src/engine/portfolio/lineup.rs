@@ -116,7 +116,6 @@ impl Lineup<'_> {
                 is_regression
                     && matches!(self.target, Some(Summary::Numeric { min, mean, std, .. }) if *min >= 0.0 && std > mean)
             }
-            Condition::Multiclass => self.shape.classes > 2,
         };
         holds && entry.rows.contains(&self.shape.rows)
     }
@@ -131,9 +130,9 @@ impl Lineup<'_> {
             }
             NETWORK => {
                 let per_row = dense_parameters(&given, self.shape.columns, self.shape.classes);
-                let work = tuning::NETWORK_WORK * self.level.fit_cells * self.budget;
-                let (min, max) = tuning::NETWORK_EPOCHS;
-                let epochs = (work / (per_row * self.shape.rows as f64)).clamp(min, max) as i64;
+                let work = self.level.network_work * self.budget;
+                let affordable = work / (per_row * self.shape.rows as f64);
+                let epochs = affordable.clamp(tuning::MIN_EPOCHS, self.level.epochs) as i64;
                 params([("max_iter", Value::Int(epochs)), ("n_iter_no_change", Value::Int(epochs / 2))])
             }
             "logistic" => {

@@ -31,8 +31,6 @@ pub(super) enum Condition {
     Forecast,
     /// Regression of a non-negative target whose standard deviation exceeds its mean.
     SkewedTarget,
-    /// There are more than two classes.
-    Multiclass,
 }
 
 const fn entry(kind: &'static str, rows: Range<u64>, condition: Condition, params: &'static str) -> Entry {
@@ -42,40 +40,44 @@ const fn entry(kind: &'static str, rows: Range<u64>, condition: Condition, param
 const ANY: u64 = u64::MAX;
 
 /// The models that join the linear models and forests of recipe 2, from the most generally useful. A training takes the
-/// first that apply to its table and its task.
+/// first that apply to its table and its task. Entries with the same generated features share one feature search.
+/// `benches/quality/portfolio.py` measures what each entry adds.
 #[rustfmt::skip]
 pub(super) const PORTFOLIO: &[Entry] = {
-    use Condition::{Always, Forecast, Multiclass, Regression, SkewedTarget, SpareBudget, Wide};
+    use Condition::{Always, Forecast, Regression, SkewedTarget, SpareBudget, Wide};
     &[
         entry("lasso", 0..ANY, Wide, "alpha_scale=noise alpha=0.6"),
         entry("logistic", 0..ANY, Wide, "penalty=l1"),
-        entry(BOOSTING, 0..ANY, Always, "max_leaves=31 min_samples_leaf=20 colsample_bytree=0.5"),
+        entry(BOOSTING, 100_000..ANY, Always, "max_leaves=24 min_samples_leaf=20 colsample_bytree=0.8"),
         entry(BOOSTING, 0..1_000_000, Forecast, "max_leaves=16 min_samples_leaf=10 linear_trend=true"),
-        entry(BOOSTING, 0..ANY, Always, "max_leaves=16 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 random_splits=true"),
-        entry(BOOSTING, 1000..ANY, SpareBudget, "max_leaves=31 min_samples_leaf=10 colsample_bytree=0.4 subsample=0.8 \
-            arithmetic_features=24"),
-        entry(BOOSTING, 1000..ANY, SpareBudget, "max_leaves=24 min_samples_leaf=20 colsample_bytree=0.4 subsample=0.8 \
+        entry(BOOSTING, 0..ANY, Always, "max_leaves=16 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 \
+            random_splits=true"),
+        entry(BOOSTING, 0..100_000, SpareBudget, "max_leaves=8 min_samples_leaf=5 colsample_bytree=0.4 subsample=0.8 \
+            random_strength=2.0 arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
+        entry(BOOSTING, 5000..ANY, SpareBudget, "max_leaves=95 min_samples_leaf=5 colsample_bytree=0.4 arithmetic_features=24 \
             category_crosses=12 group_statistics=4 integer_categories=4"),
+        entry(NETWORK, 0..100_000, SpareBudget, "hidden_units=64 hidden_layers=3 frequency_scale=3.0 dropout=0.0"),
+        entry(BOOSTING, 0..5000, SpareBudget, "max_leaves=24 min_samples_leaf=3 colsample_bytree=0.5 random_splits=true \
+            arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
+        entry(NETWORK, 0..100_000, SpareBudget, "hidden_units=64 hidden_layers=2 frequency_scale=0.3 dropout=0.2"),
+        entry(BOOSTING, 0..ANY, SkewedTarget, "max_leaves=16 min_samples_leaf=20 colsample_bytree=0.7 objective=poisson"),
+        entry(BOOSTING, 0..ANY, SpareBudget, "max_leaves=48 min_samples_leaf=3 max_features=0.3 one_hot_max_size=16"),
+        entry(NETWORK, 0..100_000, SpareBudget, "hidden_units=128 hidden_layers=3 frequency_scale=2.0 learning_rate=0.1 \
+            dropout=0.05 validation_fraction=0.0"),
+        entry(BOOSTING, 0..100_000, SpareBudget, "max_leaves=31 max_depth=6 min_samples_leaf=2 l2_regularization=3.0 \
+            colsample_bytree=0.5 subsample=0.8 random_strength=2.0 arithmetic_features=64 category_crosses=32 group_statistics=4 \
+            integer_categories=4"),
+        entry(NETWORK, 0..5000, SpareBudget, "hidden_units=64 hidden_layers=1 frequency_scale=0.0 dropout=0.3"),
+        entry(BOOSTING, 5000..ANY, SpareBudget, "max_leaves=127 min_samples_leaf=5 colsample_bytree=0.3 random_splits=true \
+            arithmetic_features=64 category_crosses=32 group_statistics=4 integer_categories=4"),
+        entry(NETWORK, 0..100_000, SpareBudget, "hidden_units=128 hidden_layers=2 dropout=0.2"),
+        entry(BOOSTING, 0..100_000, Always, "max_leaves=6 min_samples_leaf=10 colsample_bytree=0.5 subsample=0.7"),
+        entry(BOOSTING, 0..1_000_000, Regression, "max_leaves=8 min_samples_leaf=20 subsample=0.8 linear_trend=true"),
         entry(BOOSTING, 0..100_000, SpareBudget, "max_leaves=24 min_samples_leaf=5 colsample_bytree=0.8 subsample=0.8 \
             random_strength=2.0"),
-        entry(BOOSTING, 5000..ANY, SpareBudget, "max_leaves=127 min_samples_leaf=5 colsample_bytree=0.7 subsample=0.8"),
-        entry(BOOSTING, 0..ANY, SkewedTarget, "max_leaves=16 min_samples_leaf=20 colsample_bytree=0.7 objective=poisson"),
-        entry(BOOSTING, 0..100_000, Always, "max_leaves=6 min_samples_leaf=10 colsample_bytree=0.5 subsample=0.7"),
-        entry(BOOSTING, 1000..ANY, SpareBudget, "max_leaves=127 min_samples_leaf=5 colsample_bytree=0.3 random_splits=true \
-            arithmetic_features=64 category_crosses=32 group_statistics=4 integer_categories=4"),
-        entry(BOOSTING, 1000..100_000, SpareBudget, "max_leaves=31 max_depth=6 min_samples_leaf=2 l2_regularization=3.0 \
-            colsample_bytree=0.5 subsample=0.8 random_strength=2.0 \
-            arithmetic_features=24 category_crosses=12 group_statistics=4 integer_categories=4"),
         entry(BOOSTING, 0..ANY, Always, "max_leaves=63 min_samples_leaf=5 colsample_bytree=0.7 random_splits=true"),
-        entry(NETWORK, 1000..100_000, SpareBudget, "hidden_units=128 hidden_layers=3 frequency_scale=2.0 learning_rate=0.1"),
-        entry(NETWORK, 1000..100_000, SpareBudget, "hidden_units=64 hidden_layers=2 frequency_scale=0.3 dropout=0.2"),
-        entry(BOOSTING, 0..1_000_000, Regression, "max_leaves=8 min_samples_leaf=20 subsample=0.8 linear_trend=true"),
-        entry(BOOSTING, 1000..ANY, Multiclass, "max_leaves=16 min_samples_leaf=10 colsample_bytree=0.4 one_hot_max_size=16"),
-        entry(BOOSTING, 1000..100_000, SpareBudget, "max_leaves=8 min_samples_leaf=20 colsample_bytree=0.3 subsample=0.7 \
-            arithmetic_features=64 category_crosses=32 group_statistics=4 integer_categories=4"),
-        entry(BOOSTING, 0..ANY, Always, "max_leaves=63 min_samples_leaf=40 l2_regularization=10.0 max_features=0.3 subsample=0.8"),
-        entry(BOOSTING, 0..20_000, SpareBudget, "max_leaves=127 max_depth=9 min_samples_leaf=1 l2_regularization=3.0 subsample=0.8 \
-            random_strength=4.0"),
+        entry(BOOSTING, 0..ANY, Always, "max_leaves=63 min_samples_leaf=40 l2_regularization=10.0 max_features=0.3 \
+            subsample=0.8"),
         entry(BOOSTING, 0..100_000, Always, "max_leaves=3 min_samples_leaf=5 subsample=0.7 random_splits=true"),
         entry(BOOSTING, 0..ANY, Always, "max_leaves=31 min_samples_leaf=2 subsample=0.6"),
     ]
@@ -99,17 +101,23 @@ pub(super) struct Level {
     pub(super) leaves: f64,
     /// The lowest learning rate in validation.
     pub(super) learning_rate: f64,
+    /// The multiplications in all forward passes of a network's fit.
+    pub(super) network_work: f64,
+    /// The maximum number of epochs of a network, at any budget.
+    pub(super) epochs: f64,
 }
 
 pub(super) const DEFAULT: Level = Level {
     entrants: 6.0,
     finalists: 3.0,
     finalist_cells: 16e6,
-    trial_cells: 2e6,
-    fit_cells: 1e10,
+    trial_cells: 1e6,
+    fit_cells: 4.5e9,
     iterations: 2000.0,
-    leaves: 250e3,
-    learning_rate: 0.05,
+    leaves: 100e3,
+    learning_rate: 0.07,
+    network_work: 4.05e9,
+    epochs: 96.0,
 };
 
 pub(super) const BEST: Level = Level {
@@ -118,17 +126,22 @@ pub(super) const BEST: Level = Level {
     finalist_cells: 128e6,
     trial_cells: 8e6,
     fit_cells: 6e10,
-    iterations: 6000.0,
-    leaves: 600e3,
-    learning_rate: 0.03,
+    iterations: 4000.0,
+    leaves: 300e3,
+    learning_rate: 0.04,
+    network_work: 6e10,
+    epochs: 192.0,
 };
 
 /// The number of rows up to which a table gets the models of recipe 2, unless the budget exceeds 1.
 pub(super) const MAX_UNRACED_ROWS: u64 = 600;
+/// The folds of effort `best` above that size, for a small table and for a larger one. A race refits its models instead
+/// of bagging them, so folds serve only to select.
+pub(super) const BEST_FOLDS: (u32, u32) = (5, 3);
 /// The maximum number of entrants per finalist.
 pub(super) const ENTRANTS_PER_FINALIST: f64 = 2.0;
 /// The minimum numbers of rows, and of rows outside the largest class, in the sample of a trial.
-pub(super) const MIN_TRIAL_ROWS: f64 = 4000.0;
+pub(super) const MIN_TRIAL_ROWS: f64 = 3000.0;
 pub(super) const MIN_TRIAL_MINORITY_ROWS: f64 = 1000.0;
 
 /// A wide table has at least this many columns, and at most this many rows for each.
@@ -146,16 +159,15 @@ pub(super) const MIN_LEAVES: f64 = 16.0;
 /// The bounds on a boosted model's maximum number of iterations, at any budget.
 pub(super) const ITERATIONS: (f64, f64) = (50.0, 10_000.0);
 /// The learning rate times the maximum number of iterations is at least this, up to the highest rate.
-pub(super) const TOTAL_STEP: f64 = 35.0;
+pub(super) const TOTAL_STEP: f64 = 28.0;
 pub(super) const MAX_LEARNING_RATE: f64 = 0.25;
 /// The learning rate times the number of iterations without improvement that stops a fit.
 pub(super) const STOPPING_STEP: f64 = 2.5;
 /// Early stopping holds out this many rows, within these bounds on their share.
 pub(super) const STOPPING_ROWS: f64 = 2000.0;
 pub(super) const STOPPING_SHARE: (f64, f64) = (0.05, 0.12);
-/// The multiplications in a network's forward passes for each of [`Level::fit_cells`], and the bounds on its epochs.
-pub(super) const NETWORK_WORK: f64 = 0.5;
-pub(super) const NETWORK_EPOCHS: (f64, f64) = (8.0, 128.0);
+/// The minimum number of epochs of a network.
+pub(super) const MIN_EPOCHS: f64 = 8.0;
 
 // These constants are read while jobs run. Once released, changing one needs a new recipe version.
 

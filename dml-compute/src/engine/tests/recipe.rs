@@ -297,6 +297,18 @@ fn the_default_race_beats_recipe_2_and_keeps_its_model_names() {
     assert!(after < before, "{after} >= {before}");
 }
 
+#[test]
+fn the_best_effort_races_on_fewer_folds_than_it_bags() {
+    for (version, rows, folds) in [(2, 601, 8), (3, 600, 8), (3, 601, 5), (2, 5001, 5), (3, 5001, 3)] {
+        let fixture = Fixture::new(&line_and_step_csv(rows), Task::Regression, "y");
+        let mut request = crate::plan::TrainingRequest::new("table", "y");
+        request.options.recipe = Some(version);
+        request.options.effort = Some(Effort::Best);
+        let spec = request.plan(&fixture.engine, &fixture.dataset).unwrap();
+        assert_eq!(spec.validation, Validation::Folds(folds), "recipe {version}, {rows} rows");
+    }
+}
+
 /// The models are named, so that a change to the portfolio leaves these digests alone.
 #[test]
 fn the_results_of_recipe_3_are_golden() {
