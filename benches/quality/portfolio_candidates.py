@@ -92,8 +92,6 @@ ALTERNATIVES = [
         "gradient_boosting", "max_leaves=16 min_samples_leaf=10 colsample_bytree=0.4 category_crosses=12"
     ),
     Candidate("neural_network", "hidden_units=64 hidden_layers=2"),
-    Candidate("neural_network", "hidden_units=64 hidden_layers=3 frequency_scale=3.0 dropout=0.0"),
-    Candidate("neural_network", "hidden_units=64 hidden_layers=1 frequency_scale=0.0 dropout=0.3"),
 ]
 
 
