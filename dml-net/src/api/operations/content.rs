@@ -28,6 +28,11 @@ pub(crate) fn row_array() -> Value {
     json!({ "type": "array", "items": { "type": "object" } })
 }
 
+/// Returns the schema of an uploaded JSON table, which has many layouts.
+pub(crate) fn json_table() -> Value {
+    json!({ "anyOf": [{ "type": "array", "items": {} }, { "type": "object" }] })
+}
+
 /// Returns the formats of tables in responses, apart from JSON.
 pub(crate) fn table_formats() -> impl Iterator<Item = Content> {
     OutputFormat::ALL.into_iter().filter(|format| *format != OutputFormat::Json).map(|format| {

@@ -23,7 +23,7 @@ use crate::api::{
     negotiation::negotiate_format,
     operations::{
         Operation, Operations,
-        content::{JSON, download_formats, input_formats, row_array, text, upload_form},
+        content::{JSON, download_formats, input_formats, json_table, text, upload_form},
     },
     range::Download,
     responses::{JsonResult, PageResponse},
@@ -47,7 +47,7 @@ pub(super) fn declare(api: &mut Operations) {
         .query("report_losses", json!({ "type": "boolean" }), "Warn of lost empty strings and precision.")
         .read_options()
         .idempotency_key()
-        .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
+        .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
         .optional_body()
         .json::<DatasetDetails>("201", "The dataset.");
     api.get("/v1/datasets", Read, list, "Lists datasets, newest first")
@@ -94,7 +94,7 @@ pub(super) fn declare_model_inputs(api: &mut Operations) {
         .read_options()
         .max_failed_option()
         .idempotency_key()
-        .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
+        .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
         .optional_body()
         .json::<DatasetDetails>("201", "The dataset.");
 }
