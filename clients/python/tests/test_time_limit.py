@@ -23,7 +23,9 @@ def run(monkeypatch: pytest.MonkeyPatch, limit: float, other: str = "") -> tuple
             if 160 * budget > timeout:
                 raise TimeoutError
 
-        training = MagicMock(id=budget, state="succeeded", _until_over=wait, cancel=lambda: cancelled.append(budget))
+        training = MagicMock(
+            id=budget, state="succeeded", _until_over=wait, cancel=lambda: cancelled.append(budget)
+        )
         training.notes = [{"code": "training-joined"}] if other == "before" else []
         training._cluster.training.return_value.name = "mine" if other == "after" else name
         return training
