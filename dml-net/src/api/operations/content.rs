@@ -30,7 +30,7 @@ pub(crate) fn row_array() -> Value {
 
 /// Returns the schema of an uploaded JSON table, which has many layouts.
 pub(crate) fn json_table() -> Value {
-    json!({ "anyOf": [{ "type": "array", "items": {} }, { "type": "object" }] })
+    json!({ "anyOf": [row_array(), { "type": "array", "items": {} }, { "type": "object" }] })
 }
 
 /// Returns the formats of tables in responses, apart from JSON.
