@@ -24,6 +24,8 @@ OVERFLOWING = """
     const clips = (element) => element !== document.body
         && (getComputedStyle(element).overflowX !== "visible" || clips(element.parentElement));
     const outside = Array.from(document.querySelectorAll("body *"))
+        // Measuring the hidden content of a closed disclosure forces a layout for each element.
+        .filter((element) => element.checkVisibility())
         .filter((element) => element.getBoundingClientRect().right > width + 0.5)
         .filter((element) => !clips(element.parentElement))
         .map((element) => element.outerHTML.slice(0, 120));
