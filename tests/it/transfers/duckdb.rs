@@ -195,8 +195,6 @@ async fn a_cast_that_drops_the_offsets_of_a_column_warns() {
         ("zoned::timestamptz::date", false),
         ("zoned", false),
         ("utc::timestamp", false),
-        ("zoned, utc::timestamp", false),
-        ("(select utc::date from (select zoned as utc))", true),
     ] {
         let arguments = json!({"query": format!("select {expression} as x from t"), "tables": {"t": table}});
         let run = succeed(&client, &definition(arguments)).await;

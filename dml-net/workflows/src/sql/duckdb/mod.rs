@@ -120,22 +120,15 @@ async fn execute(
     }
     let columns = columns::describe(process, &query, &arguments.types).await?;
 
-    let text_columns: Vec<&str> =
-        tables.iter().flat_map(|(_, dataset)| offsets::text_columns(&text, dataset)).collect();
-    let casts_text = !text_columns.is_empty() && offsets::casts_text(process, &query, &[]).await?;
+    let reads_text = tables.iter().any(|(_, dataset)| !offsets::text_columns(&text, dataset).is_empty());
+    let casts_text = reads_text && offsets::casts_text(process, &query).await?;
     let names = (!outline.needs_all_columns()).then(|| text.words());
     for (table, dataset) in tables {
         if dataset.rows > 0 && outline.reads(table) {
             tables::load(process, table, dataset, names.as_ref(), context).await?;
             if casts_text {
                 for column in offsets::text_columns(&text, dataset) {
-                    let mut others = text_columns.clone();
-                    others.retain(|other| !other.eq_ignore_ascii_case(column));
-                    if let Some(warning) = offsets::column_warning(process, table, column).await?
-                        && offsets::casts_text(process, &query, &others).await?
-                    {
-                        context.add_notes(&[warning]);
-                    }
+                    context.add_notes(offsets::column_warning(process, table, column).await?.as_slice());
                 }
             }
         }

@@ -14,9 +14,6 @@ use crate::StepError;
 /// Matches a time that ends in an offset other than zero.
 const OFFSET_PATTERN: &str = r"\d[T ]\d\d?:\d\d[\d:.]* ?[+-][0:]*[1-9][\d:]*\s*$";
 
-/// Matches a reference to a column in a plan, and captures its name.
-const REFERENCE_PATTERN: &str = r#""type":"BOUND_[A-Z_]*REF"(?:,"alias":"([^"]*)")?"#;
-
 /// Returns the text columns that the query may name.
 pub(super) fn text_columns<'a>(text: &QueryText<'_>, dataset: &'a DatasetView) -> Vec<&'a str> {
     let words = text.words();
@@ -27,25 +24,13 @@ pub(super) fn text_columns<'a>(text: &QueryText<'_>, dataset: &'a DatasetView) -
 
 /// Returns `true` if the query's plan is unknown, or casts a string other than a constant to a type without a zone.
 /// Unlike the text, the plan has the implicit casts. Its form depends on DuckDB's version.
-///
-/// Casts of only the `ignored` columns do not count, unless a subquery could give their names to other values.
-pub(super) async fn casts_text(
-    process: &mut Process<'_>,
-    query: &str,
-    ignored: &[&str],
-) -> Result<bool, StepError> {
-    let ignored = Vec::from_iter(ignored.iter().copied().map(string)).join(", ");
+pub(super) async fn casts_text(process: &mut Process<'_>, query: &str) -> Result<bool, StepError> {
     let select = format!(
-        "with nodes as (
-             select type, value, regexp_extract_all(value::varchar, '{REFERENCE_PATTERN}', 1) as inputs
-             from json_tree(json_serialize_plan({}, skip_empty := true, skip_null := true)))
-         select count(*) as n from nodes
+        "select count(*) as n from json_tree(json_serialize_plan({}, skip_empty := true, skip_null := true))
          where case when type = 'OBJECT' then (value ->> 'error') = 'true'
              or (value ->> 'type') in ('CAST', 'OPERATOR_CAST')
              and regexp_full_match(value ->> '$.return_type.id', 'DATE|TIME|TIMESTAMP(_[A-Z]*S|_SEC)?')
-             and coalesce(value ->> '$.child.return_type.id', value ->> '$.children[0].return_type.id') = 'VARCHAR' end
-         and not (len(inputs) > 0 and list_has_all([{ignored}]::varchar[], inputs)
-             and (select count(*) from nodes where value::varchar = '\"LOGICAL_PROJECTION\"') = 1)",
+             and coalesce(value ->> '$.child.return_type.id', value ->> '$.children[0].return_type.id') = 'VARCHAR' end",
         string(query)
     );
     let row: Value = process.row(&select).await?;
