@@ -29,6 +29,13 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     new.canary = options.canary;
     new.min_workers = options.min_workers;
     new.strict_inputs = options.strict_inputs;
+    new.shadow = options.shadow;
+    new.sticky.clone_from(&options.sticky);
+    new.log_predictions = options.log_predictions;
+    new.id_column.clone_from(&options.id_column);
+    new.log_sample = options.log_sample;
+    new.log_retention.clone_from(&options.log_retention);
+    new.log_exclude.clone_from(&options.log_exclude);
     let suffix = registry::declaration_suffix(&options.model, &options.declaration)?;
     if registry::is_model_file(&options.model) {
         new.model = register_unless_latest(session, &name, &options, &suffix.unwrap_or_default()).await?;

@@ -99,6 +99,8 @@ pub enum Feature {
     RunOutcomes,
     /// Owners' quotas, and their shares of the ledger.
     Quotas,
+    /// Prediction logs, shadow versions, sticky canaries, and the steps and triggers that use them.
+    Monitoring,
 }
 
 impl Feature {
@@ -124,6 +126,7 @@ impl Feature {
             | Self::Isolation
             | Self::RunOutcomes
             | Self::Quotas
+            | Self::Monitoring
             | Self::TaskInput2 => FeatureLevel(3),
         }
     }
@@ -148,6 +151,7 @@ impl fmt::Display for Feature {
             Self::Isolation => "isolated owners",
             Self::RunOutcomes => "counts of the outcomes of runs",
             Self::Quotas => "quotas",
+            Self::Monitoring => "prediction logs, shadow versions and sticky canaries",
             Self::LocalDates => "local dates of runs",
             Self::FeatureSet2 => "feature sets with the current SQL functions",
             Self::StoredNotes => "notes of tasks and steps",

@@ -40,6 +40,27 @@ pub(crate) struct DeployArgs {
     /// Refuse this and later versions if they would alter or break existing requests [default: unchanged, or false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) strict_inputs: Option<bool>,
+    /// Send the model a copy of the online requests, without letting it answer them
+    #[arg(long, conflicts_with = "canary")]
+    pub(crate) shadow: bool,
+    /// Choose between the canary and the serving version by this column's value [default: unchanged, or at random]
+    #[arg(long, value_name = "COLUMN")]
+    pub(crate) sticky: Option<String>,
+    /// Log the queries and their predictions [default: unchanged, or false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) log_predictions: Option<bool>,
+    /// Identify logged queries by this column [default: unchanged, or generated IDs]
+    #[arg(long, value_name = "COLUMN")]
+    pub(crate) id_column: Option<String>,
+    /// Log only this share of the IDs, such as 0.1 [default: unchanged, or 1]
+    #[arg(long, value_name = "SHARE")]
+    pub(crate) log_sample: Option<f64>,
+    /// Keep new rows of the log for this long [default: unchanged, or 30d]
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) log_retention: Option<String>,
+    /// Leave these input columns out of the log [default: unchanged, or none]
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',')]
+    pub(crate) log_exclude: Option<Vec<String>>,
     #[command(flatten)]
     pub(crate) declaration: DeclarationArgs,
     /// Return without waiting for the rollout

@@ -263,6 +263,9 @@ impl Operation {
         if let Self::Deployment(DeploymentChange::Compared { .. } | DeploymentChange::Review { .. }) = self {
             return Feature::StrictInputs.level();
         }
+        if let Self::Deployment(DeploymentChange::Monitored { .. }) = self {
+            return Feature::Monitoring.level();
+        }
         if let Self::SetQuota(_) = self {
             return Feature::Quotas.level();
         }

@@ -10,6 +10,7 @@ use super::{
     command::{Actor, Batch, Outcome, Rejection},
     content::ContentRef,
     entry::Annotations,
+    monitoring::{LogSettings, MonitoringChange},
     name::{InvalidInput, Key, Namespace, Selector},
 };
 
@@ -80,6 +81,15 @@ pub struct Deployment {
     /// The target of the followed alias, while [`Self::strict_inputs`] holds it back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<ModelVersion>,
+    /// The version that gets a copy of the online requests, and never answers one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shadow: Option<ModelVersion>,
+    /// The column whose value decides whether the canary answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sticky: Option<String>,
+    /// The settings of the prediction log, if logging has ever been on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<Box<LogSettings>>,
 }
 
 /// A version that takes effect when all assigned workers have loaded it.
@@ -99,6 +109,7 @@ enum RolloutKind {
     Full,
     Canary(u8),
     Rollback,
+    Shadow,
 }
 
 /// A change to a deployment.
@@ -117,7 +128,7 @@ pub enum DeploymentChange {
         /// The new value of [`Deployment::min_workers`].
         min_workers: Option<u16>,
     },
-    /// Stop the rollout in progress, or else remove the canary, or else start a rollout of the previous version.
+    /// Stop the rollout in progress, or else remove the canary or the shadow, or else start a rollout of the previous version.
     RollBack,
     /// Remove the deployment.
     Remove,
@@ -148,12 +159,28 @@ pub enum DeploymentChange {
         /// The reason why it stays held, or `None` to roll it out.
         refusal: Option<String>,
     },
+    /// Deploy with monitoring options.
+    #[non_exhaustive]
+    Monitored {
+        /// A [`Self::Deploy`] or a [`Self::Compared`].
+        deploy: Box<Self>,
+        /// The options.
+        options: Box<MonitoringChange>,
+    },
 }
 
 impl DeploymentChange {
     /// Wraps a [`Self::Deploy`] in a [`Self::Compared`].
     pub fn compared(self, serving: Option<ModelVersion>, number: u64, strict_inputs: bool) -> Self {
         Self::Compared { deploy: Box::new(self), serving, number, strict_inputs }
+    }
+
+    /// Wraps a change that deploys in a [`Self::Monitored`], unless no option is set.
+    pub fn monitored(self, options: &MonitoringChange) -> Self {
+        if *options == MonitoringChange::default() {
+            return self;
+        }
+        Self::Monitored { deploy: Box::new(self), options: Box::new(options.clone()) }
     }
 
     /// Creates a [`Self::Review`], and shortens the reason to [`MAX_REASON_BYTES`].
@@ -164,7 +191,7 @@ impl DeploymentChange {
 
     /// Returns `true` if the change can create a deployment.
     pub(super) fn deploys(&self) -> bool {
-        matches!(self, Self::Deploy { .. } | Self::Compared { .. })
+        matches!(self, Self::Deploy { .. } | Self::Compared { .. } | Self::Monitored { .. })
     }
 
     pub(super) fn check(&self) -> Result<(), InvalidInput> {
@@ -172,7 +199,12 @@ impl DeploymentChange {
             Self::Deploy { canary: Some(0 | 100..), .. } => Err(InvalidInput::Canary),
             Self::Deploy { min_workers: Some(0), .. } => Err(InvalidInput::MinWorkers),
             Self::Compared { deploy, .. } if matches!(**deploy, Self::Deploy { .. }) => deploy.check(),
-            Self::Compared { .. } => Err(InvalidInput::Metadata),
+            Self::Monitored { deploy, options }
+                if matches!(**deploy, Self::Deploy { .. } | Self::Compared { .. }) =>
+            {
+                options.check().and(deploy.check())
+            }
+            Self::Compared { .. } | Self::Monitored { .. } => Err(InvalidInput::Metadata),
             Self::Settle { failure: Some(reason), .. } | Self::Review { refusal: Some(reason), .. }
                 if reason.len() > MAX_REASON_BYTES =>
             {
@@ -195,12 +227,18 @@ impl Deployment {
     /// Returns the versions that serve or are about to.
     pub fn models(&self) -> impl Iterator<Item = &ModelVersion> {
         let canary = self.canary.iter().map(|(model, _)| model);
-        self.serving.iter().chain(canary).chain(self.rollout.iter().map(|rollout| &rollout.model))
+        self.serving
+            .iter()
+            .chain(&self.shadow)
+            .chain(canary)
+            .chain(self.rollout.iter().map(|rollout| &rollout.model))
     }
 
     /// Returns `true` if a rollout is about to replace the serving version.
     fn is_replacing(&self) -> bool {
-        self.rollout.as_ref().is_some_and(|rollout| !matches!(rollout.kind, RolloutKind::Canary(_)))
+        self.rollout
+            .as_ref()
+            .is_some_and(|rollout| matches!(rollout.kind, RolloutKind::Full | RolloutKind::Rollback))
     }
 
     /// Starts a rollout, unless the same one is in progress.
@@ -237,9 +275,9 @@ impl Deployment {
     fn roll_back(&mut self, id: u64) -> Result<(), Rejection> {
         self.serving.as_ref().ok_or(Rejection::NothingToRollBack)?;
         match self.rollout.take().map(|rollout| rollout.kind) {
-            Some(RolloutKind::Canary(_)) => return Ok(()),
+            Some(RolloutKind::Canary(_) | RolloutKind::Shadow) => return Ok(()),
             Some(RolloutKind::Full | RolloutKind::Rollback) => {}
-            None if self.canary.take().is_some() => return Ok(()),
+            None if self.canary.take().is_some() || self.shadow.take().is_some() => return Ok(()),
             None => {
                 let previous = self.history.last().cloned().ok_or(Rejection::NothingToRollBack)?;
                 self.start(id, previous, RolloutKind::Rollback);
@@ -258,9 +296,17 @@ impl Deployment {
         }
         match (failure, rollout.kind) {
             (Some(reason), _) => self.failure = Some((rollout.model, reason)),
-            (None, RolloutKind::Canary(percent)) => self.canary = Some((rollout.model, percent)),
+            (None, RolloutKind::Canary(percent)) => {
+                self.shadow.take_if(|shadow| *shadow == rollout.model);
+                self.canary = Some((rollout.model, percent));
+            }
+            (None, RolloutKind::Shadow) => {
+                self.canary.take_if(|(canary, _)| *canary == rollout.model);
+                self.shadow = Some(rollout.model);
+            }
             (None, RolloutKind::Full) => {
                 self.canary = None;
+                self.shadow = None;
                 self.history.extend(self.serving.replace(rollout.model));
                 self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
             }
@@ -309,6 +355,12 @@ impl Ledger {
             }
             (None, _) => return Err(Rejection::NoName),
         };
+        let (change, is_shadow) = if let DeploymentChange::Monitored { deploy, options } = change {
+            options.apply(&mut deployment, batch.time_ms);
+            (&**deploy, options.shadow)
+        } else {
+            (change, false)
+        };
         let (change, compared) =
             if let DeploymentChange::Compared { deploy, serving, number, strict_inputs } = change {
                 deployment.strict_inputs = *strict_inputs;
@@ -327,16 +379,17 @@ impl Ledger {
                     ));
                 }
                 let model = ModelVersion { name: model.clone(), number };
-                match (*canary, &deployment.serving) {
+                let trial =
+                    if is_shadow { Some(RolloutKind::Shadow) } else { canary.map(RolloutKind::Canary) };
+                match (trial, &deployment.serving) {
                     (Some(_), None) => return Err(Rejection::NotServing),
                     (Some(_), Some(serving)) if *serving == model => return Err(Rejection::AlreadyServing),
                     (Some(_), Some(_)) if deployment.is_replacing() => return Err(Rejection::RollingOut),
-                    (Some(percent), Some(_)) => {
-                        deployment.start(generation, model, RolloutKind::Canary(percent))
-                    }
+                    (Some(kind), Some(_)) => deployment.start(generation, model, kind),
                     (None, serving) => {
                         if serving.as_ref() == Some(&model) {
                             deployment.canary = None;
+                            deployment.shadow = None;
                         }
                         deployment.follows = match selector {
                             Selector::Alias(alias) => Some((model.name.clone(), alias.clone())),
@@ -375,7 +428,9 @@ impl Ledger {
                     deployment.replace(generation, model.clone());
                 }
             }
-            DeploymentChange::Review { .. } | DeploymentChange::Compared { .. } => return Ok(0),
+            DeploymentChange::Review { .. }
+            | DeploymentChange::Compared { .. }
+            | DeploymentChange::Monitored { .. } => return Ok(0),
         }
         if is_new {
             self.bytes += key.bytes() + deployment.bytes();

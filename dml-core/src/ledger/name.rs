@@ -67,6 +67,17 @@ pub enum InvalidInput {
     /// The ledger ID is invalid.
     #[error("a ledger ID has 16 hexadecimal digits")]
     LedgerId,
+    /// The sample of a prediction log is invalid.
+    #[error("the sample of a prediction log must be a share from 0.000001 to 1")]
+    LogSample,
+    /// The retention of a prediction log is invalid.
+    #[error("the retention of a prediction log must be a duration such as 30d, from 1s to 3650d")]
+    LogRetention,
+    /// A deployment's settings name too many columns.
+    #[error(
+        "the names of the ID column, the sticky column and the excluded columns may have 1024 bytes in all"
+    )]
+    ColumnNames,
 }
 
 /// A type of resource. Each has its own names.

@@ -1,6 +1,6 @@
 //! The messages between a worker and the coordinator.
 
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::statistics::{BinCounts, LatencyHistogram};
 use crate::{
     id::Digest,
-    ledger::{BatchTask, Key, Ledger, LedgerId, ModelVersion, PartResult},
+    ledger::{BatchTask, Key, Ledger, LedgerId, LogSettings, ModelVersion, PartResult},
 };
 
 /// A registered version with the ID of its content, which no other version ever has.
@@ -38,12 +38,25 @@ pub struct ModelRoute {
     pub canary: Option<(ModelFile, u8)>,
     /// The version of the rollout in progress.
     pub next: Option<ModelFile>,
+    /// The version that gets a copy of the online requests, and never answers one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shadow: Option<ModelFile>,
+    /// The column whose value decides whether the canary answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sticky: Option<String>,
+    /// The settings of the prediction log, if logging has ever been on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<Box<LogSettings>>,
 }
 
 impl ModelRoute {
     /// Returns the versions that serve or are about to.
     pub fn files(&self) -> impl Iterator<Item = &ModelFile> {
-        self.serving.iter().chain(self.canary.iter().map(|(file, _)| file)).chain(&self.next)
+        self.serving
+            .iter()
+            .chain(self.canary.iter().map(|(file, _)| file))
+            .chain(&self.shadow)
+            .chain(&self.next)
     }
 }
 
@@ -90,6 +103,9 @@ impl RouteTable {
                     .as_ref()
                     .and_then(|(model, percent)| Some((find(model)?, *percent))),
                 next: deployment.rollout.as_ref().and_then(|rollout| find(&rollout.model)),
+                shadow: deployment.shadow.as_ref().and_then(find),
+                sticky: deployment.sticky.clone(),
+                log: deployment.log.clone(),
             };
             (key.clone(), route)
         });

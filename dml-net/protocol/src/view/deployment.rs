@@ -4,6 +4,7 @@ use dml_core::ledger::Annotations;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::LogSettingsView;
 use crate::Literal;
 
 /// A request to create a deployment, or to roll out another model to it.
@@ -26,6 +27,27 @@ pub struct NewDeployment {
     /// to false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict_inputs: Option<bool>,
+    /// Send the model a copy of the online requests, without letting it answer them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shadow: bool,
+    /// The column whose value decides whether the canary answers, or "" for none. Defaults to the current setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sticky: Option<String>,
+    /// Log the queries and their predictions. Defaults to the current setting, or to false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_predictions: Option<bool>,
+    /// The column that identifies a query in the log, or "" for generated IDs. Defaults to the current setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id_column: Option<String>,
+    /// The share of the IDs to log, from 0.000001 to 1. Defaults to the current setting, or to 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_sample: Option<f64>,
+    /// The time for which new rows of the log are kept, up to `3650d`. Defaults to the current setting, or to `30d`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_retention: Option<String>,
+    /// The input columns to leave out of the log. Defaults to the current setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_exclude: Option<Vec<String>>,
 }
 
 impl NewDeployment {
@@ -74,6 +96,15 @@ pub struct DeploymentView {
     pub signature: Option<super::InputSignature>,
     /// The version that serves a percentage of the online requests.
     pub canary: Option<CanaryView>,
+    /// The version that gets a copy of the online requests, and never answers one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shadow: Option<String>,
+    /// The column whose value decides whether the canary answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sticky: Option<String>,
+    /// The settings of the prediction log, if logging has ever been on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<LogSettingsView>,
     /// The version that the assigned workers are loading. Null unless a rollout is in progress.
     pub loading: Option<String>,
     /// The latest rollout, if it failed.

@@ -27,6 +27,7 @@ mod owner;
 mod page;
 #[cfg(feature = "compute")]
 mod prediction;
+mod prediction_log;
 mod prune;
 #[cfg(feature = "compute")]
 mod reading;
@@ -102,6 +103,10 @@ pub use page::{Page, Paging};
 pub use prediction::{
     NewEvaluation, NewPrediction, OnlinePredictions, PredictOptions, PredictedRows, PredictionDetails,
     PredictionInputs, PredictionRequest, PredictionView, RowsToPredict,
+};
+pub use prediction_log::{
+    LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
+    PredictionLogView, QualityQuery, QualityView, VersionQuality,
 };
 pub use prune::{KeptItems, Protection, PruneRequest, PruneView, PrunedItem};
 #[cfg(feature = "compute")]

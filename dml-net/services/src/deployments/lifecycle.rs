@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use dml_core::{
     Digest, Feature, Scope,
-    ledger::{DeploymentChange, Key, ModelVersion, Namespace, Operation, Reference, Selector},
+    ledger::{
+        DeploymentChange, Key, ModelVersion, MonitoringChange, Namespace, Operation, Reference, Selector,
+    },
     serving::{DeploymentStatus, LatencyHistogram, Rates},
 };
 use dml_net_protocol::{
@@ -20,7 +22,7 @@ use dml_net_protocol::{
 use dml_net_worker::audit;
 
 use super::{
-    Deployments,
+    Deployments, log_settings,
     review::Review,
     status::{self, own_key, version_name},
 };
@@ -51,18 +53,24 @@ impl Deployments<'_> {
         audit::note("model", &new.model);
         let NewDeployment { canary, min_workers, .. } = new;
         let change = |model, selector| DeploymentChange::Deploy { model, selector, canary, min_workers };
+        let monitoring = log_settings::requested(&new)?;
         // A request that is bound to fail should not register a model first.
-        ledger.command(Digest::MIN, &key, Operation::Deployment(change(String::new(), Selector::Latest)))?;
-        if canary.is_some() {
+        let trial = change(String::new(), Selector::Latest).monitored(&monitoring);
+        ledger.command(Digest::MIN, &key, Operation::Deployment(trial))?;
+        if canary.is_some() || new.shadow {
             status::deployment(&ledger, &key, false).await?;
         }
         if new.strict_inputs == Some(true) {
             ledger.cx.worker.link.require(Feature::StrictInputs).await?;
         }
+        if monitoring != MonitoringChange::default() {
+            ledger.cx.worker.link.require(Feature::Monitoring).await?;
+        }
         let (model, selector) = registered_version(&ledger, &key, &new.model).await?;
         let registered = ledger.key(Namespace::Model, &format!("{}:{model}", key.owner()))?;
         let version = ledger.get(registered, selector.clone()).await?;
         let current = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
+        log_settings::check(&ledger.cx, &monitoring, &current, &version).await?;
         let is_strict = new.strict_inputs.unwrap_or(current.strict_inputs);
         let notes = Review { ledger: &ledger, key: &key }
             .admit(current.serving.as_ref(), &version, is_strict)
@@ -70,14 +78,16 @@ impl Deployments<'_> {
 
         let mut change = change(model, selector);
         // A repeated request finds another serving version, which therefore must not identify it.
-        let mut request = Digest::of_value(&Operation::Deployment(change.clone()));
+        let mut request = Digest::of_value(&Operation::Deployment(change.clone().monitored(&monitoring)));
         if let Some(strict_inputs) = new.strict_inputs {
             request = Digest::of_value(&(request, strict_inputs));
         }
         if is_strict || current.strict_inputs {
             change = change.compared(current.serving, version.version.number, is_strict);
         }
-        ledger.write_for(idempotency, request, &key, Operation::Deployment(change)).await?;
+        ledger
+            .write_for(idempotency, request, &key, Operation::Deployment(change.monitored(&monitoring)))
+            .await?;
         let mut view = changed_view(&ledger, &key).await?;
         view.notes = notes;
         Ok(view)
@@ -137,8 +147,12 @@ impl Deployments<'_> {
     ) -> Result<(), Problem> {
         let ledger = self.0.ledger(user, Scope::Write)?;
         let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let before = status::find_deployment(&ledger, &key).await?.unwrap_or_default();
         ledger.write(idempotency, &key, Operation::Deployment(DeploymentChange::Remove)).await?;
         ledger.cx.worker.serving.routes().refresh(Duration::ZERO).await;
+        if let Some(settings) = &before.log {
+            log_settings::discard(&ledger, &key, settings).await;
+        }
         Ok(())
     }
 }
@@ -200,7 +214,12 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         status;
     let name = |version: &ModelVersion| version_name(&key, version, own);
     let mut stats = Vec::new();
-    for model in deployment.serving.iter().chain(deployment.canary.iter().map(|(model, _)| model)) {
+    for model in deployment
+        .serving
+        .iter()
+        .chain(deployment.canary.iter().map(|(model, _)| model))
+        .chain(&deployment.shadow)
+    {
         let found = versions.iter().position(|(other, ..)| other == model).map(|at| versions.remove(at));
         let (rates, latency) = found.map(|(_, rates, latency)| (rates, latency)).unwrap_or_default();
         stats.push(version_stats(name(model), rates, &latency));
@@ -228,6 +247,9 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         canary: deployment
             .canary
             .map(|(model, percent)| literal!(CanaryView { model: name(&model), percent })),
+        shadow: deployment.shadow.as_ref().map(name),
+        sticky: deployment.sticky,
+        log: deployment.log.as_deref().map(log_settings::view),
         loading: deployment.rollout.map(|rollout| name(&rollout.model)),
         failure: deployment
             .failure

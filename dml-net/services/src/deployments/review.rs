@@ -91,7 +91,11 @@ impl Review<'_> {
 
     /// Returns the notes on a rollback from the state `before`. Strict inputs never refuse one.
     pub(super) async fn rollback(&self, before: &Deployment) -> Vec<Note> {
-        match before.history.last().filter(|_| before.rollout.is_none() && before.canary.is_none()) {
+        match before
+            .history
+            .last()
+            .filter(|_| before.rollout.is_none() && before.canary.is_none() && before.shadow.is_none())
+        {
             Some(previous) => self.step(before.serving.as_ref(), previous).await,
             None => Vec::new(),
         }

@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::{
     meter::Meter,
     model_store::{ModelSlot, ModelStore},
+    prediction_log::PredictionLog,
 };
 
 /// The time for which the counters of a version remain after its last use, so that Prometheus gets their final values.
@@ -50,13 +51,22 @@ pub struct OnlineRoute {
     pub serving: Option<Arc<ServedVersion>>,
     /// The canary, with its percentage.
     pub canary: Option<(Arc<ServedVersion>, u8)>,
+    pub shadow: Option<Arc<ServedVersion>>,
+    /// The column whose value decides whether the canary answers.
+    pub sticky: Option<String>,
+    /// Set while queries are logged.
+    pub log: Option<Arc<PredictionLog>>,
     /// The version of the rollout in progress.
     next: Option<Arc<ServedVersion>>,
 }
 
 impl OnlineRoute {
     pub(super) fn versions(&self) -> impl Iterator<Item = &Arc<ServedVersion>> {
-        self.serving.iter().chain(self.canary.iter().map(|(version, _)| version)).chain(&self.next)
+        self.serving
+            .iter()
+            .chain(self.canary.iter().map(|(version, _)| version))
+            .chain(&self.shadow)
+            .chain(&self.next)
     }
 }
 
@@ -188,7 +198,13 @@ impl Routes {
             }
             let serving = route.serving.as_ref().map(version);
             let canary = route.canary.as_ref().map(|(file, percent)| (version(file), *percent));
-            (key.clone(), Arc::new(OnlineRoute { serving, canary, next }))
+            let shadow = route.shadow.as_ref().map(version);
+            let settings = route.log.as_deref().filter(|settings| settings.enabled);
+            let log = settings.map(|settings| Arc::new(PredictionLog::new(key, settings)));
+            (
+                key.clone(),
+                Arc::new(OnlineRoute { serving, canary, shadow, sticky: route.sticky.clone(), log, next }),
+            )
         });
         *table = Table { version: Some(new.version), routes: routes.collect() };
     }

@@ -41,6 +41,21 @@ pub(crate) struct DeployArguments {
     min_workers: Option<u16>,
     /// Refuse this and later versions if they would alter or break existing requests. Defaults to the current setting, or to false.
     strict_inputs: Option<bool>,
+    /// Send the model a copy of the online requests, without letting it answer them.
+    #[serde(default)]
+    shadow: bool,
+    /// The column whose value decides whether the canary answers, or "" for none. Defaults to the current setting.
+    sticky: Option<String>,
+    /// Log the queries and their predictions. Defaults to the current setting, or to false.
+    log_predictions: Option<bool>,
+    /// The column that identifies a query in the log, or "" for generated IDs. Defaults to the current setting.
+    id_column: Option<String>,
+    /// The share of the IDs to log, from 0.000001 to 1. Defaults to the current setting, or to 1.
+    log_sample: Option<f64>,
+    /// The time for which new rows of the log are kept, up to `3650d`. Defaults to the current setting, or to `30d`.
+    log_retention: Option<String>,
+    /// The input columns to leave out of the log. Defaults to the current setting.
+    log_exclude: Option<Vec<String>>,
     /// Replace a model from a later interval too. By default, the step keeps that model and warns.
     #[serde(default)]
     allow_older: bool,
@@ -75,9 +90,10 @@ impl Step for Deploy {
         arguments: DeployArguments,
         context: &StepContext,
     ) -> Result<DeployOutputs, StepError> {
-        let DeployArguments { name, model, canary, min_workers, strict_inputs, allow_older } = arguments;
-        if canary.is_some() {
-            // A canary needs an existing deployment, so fail before a version is registered in vain.
+        let DeployArguments { name, model, canary, min_workers, strict_inputs, shadow, allow_older, .. } =
+            arguments;
+        if canary.is_some() || shadow {
+            // A canary or a shadow needs an existing deployment, so fail before a version is registered in vain.
             context.client().deployment(&name, Duration::ZERO).await?;
         }
         // This precedes the registration, which would make an old model the latest version.
@@ -95,7 +111,14 @@ impl Step for Deploy {
             model: reference.unwrap_or_else(|| model.clone()),
             canary,
             min_workers,
-            strict_inputs
+            strict_inputs,
+            shadow,
+            sticky: arguments.sticky,
+            log_predictions: arguments.log_predictions,
+            id_column: arguments.id_column,
+            log_sample: arguments.log_sample,
+            log_retention: arguments.log_retention,
+            log_exclude: arguments.log_exclude,
         });
         let deployment =
             once(context, &(&name, &new), |client| roll_out(context, client, &name, &new, &model)).await?;

@@ -1,0 +1,171 @@
+//! Request and response types for a deployment's prediction log, outcomes and quality.
+
+use std::collections::BTreeMap;
+
+use dml_core::Note;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Literal;
+
+/// The settings of a prediction log.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct LogSettingsView {
+    /// True while queries are logged.
+    pub enabled: bool,
+    /// The column that identifies a query. Null if IDs are generated.
+    pub id_column: Option<String>,
+    /// The share of the IDs that are logged.
+    pub sample: f64,
+    /// The time for which new rows are kept.
+    pub retention_seconds: u64,
+    /// The input columns that are not logged.
+    pub exclude: Vec<String>,
+}
+
+/// A table that is derived from a prediction log.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum PredictionLogView {
+    /// One row per query: its time, ID, version, inputs, outputs and outcome.
+    #[default]
+    Predictions,
+    /// The inputs and the outcome of each query that has one.
+    Training,
+    /// The predictions of shadow versions, beside those that were served.
+    Shadow,
+}
+
+/// The part of a prediction log to read.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PredictionLogQuery {
+    /// The earliest time of a prediction: an age such as `7d`, a date, or a time such as `2026-01-02T03:04:05Z`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// The latest time of a prediction, in the same forms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The rows and columns.
+    #[serde(default)]
+    pub view: PredictionLogView,
+}
+
+/// A request to store a part of a prediction log as a dataset.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewLogDataset {
+    /// The dataset's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The earliest time of a prediction: an age such as `7d`, a date, or a time such as `2026-01-02T03:04:05Z`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// The latest time of a prediction, in the same forms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The rows and columns.
+    #[serde(default)]
+    pub view: PredictionLogView,
+}
+
+/// The options for adding outcomes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OutcomesQuery {
+    /// The column with the true values. Defaults to the model's target, or to `outcome`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub column: Option<String>,
+    /// A dataset to read instead of the request's body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dataset: Option<String>,
+}
+
+/// Outcomes that were added.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct OutcomesView {
+    /// The number of rows that were stored. Each replaces any earlier outcome of its ID.
+    pub outcomes: u64,
+    /// Warnings. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}
+
+/// The predictions whose quality to report.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct QualityQuery {
+    /// The earliest time of a prediction: an age such as `7d`, a date, or a time such as `2026-01-02T03:04:05Z`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// The latest time of a prediction, in the same forms.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// For a large log, return the stored report at once, and update it in the background. Ignored with `since` or `until`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale: bool,
+}
+
+/// The metrics of a deployment's logged predictions on their outcomes.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct QualityView {
+    /// The versions, in the order of their first logged predictions.
+    pub versions: Vec<VersionQuality>,
+    /// The length of each period in milliseconds: an hour, or a number of days.
+    pub period_ms: u64,
+    /// The number of queries that workers could not log.
+    pub dropped: u64,
+    /// The number of IDs that have an outcome, but no logged prediction in the requested time.
+    pub unmatched_outcomes: u64,
+    /// The time at which the log was read, in milliseconds since the Unix epoch. 0 until there is a report.
+    pub computed_ms: u64,
+    /// Warnings. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}
+
+/// The quality of one version.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct VersionQuality {
+    /// The version, as `NAME@NUMBER`.
+    pub model: String,
+    /// True for the predictions that the version made as a shadow, which are reported separately.
+    pub shadow: bool,
+    /// The number of logged predictions.
+    pub predictions: u64,
+    /// The number of those that have an outcome.
+    pub outcomes: u64,
+    /// The metrics of the predictions that have an outcome. An undefined metric is absent.
+    pub metrics: BTreeMap<String, f64>,
+    /// The 95% confidence intervals of the metrics that have one.
+    pub intervals: BTreeMap<String, [f64; 2]>,
+    /// The version's metrics on the held-out rows of its training, where they are known.
+    pub expected: BTreeMap<String, f64>,
+    /// The periods that have predictions, oldest first.
+    pub periods: Vec<PeriodQuality>,
+}
+
+/// The quality of the predictions that one version made in one period.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
+#[non_exhaustive]
+pub struct PeriodQuality {
+    /// The start of the period, in milliseconds since the Unix epoch.
+    pub start_ms: u64,
+    /// The number of logged predictions.
+    pub predictions: u64,
+    /// The number of those that have an outcome.
+    pub outcomes: u64,
+    /// The metrics of the predictions that have an outcome. An undefined metric is absent.
+    pub metrics: BTreeMap<String, f64>,
+    /// The 95% confidence intervals of the metrics that have one.
+    pub intervals: BTreeMap<String, [f64; 2]>,
+}
