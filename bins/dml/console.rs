@@ -13,6 +13,7 @@ use crate::{error::CliError, remedies};
 const UNDERLINED: TableStyle = TableStyle::new().header_separator(LineStyle::none().fill('─'));
 
 /// The process's standard streams and its output mode.
+#[derive(Clone)]
 pub(crate) struct Console {
     /// True if results are printed as one JSON document instead of text.
     pub(crate) json: bool,

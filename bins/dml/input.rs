@@ -11,14 +11,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use dml_compute::table::{OutputFormat, TableError, pack_directory};
+use dml_compute::table::{OutputFormat, TableError, logged_table_above, pack_directory};
 use dml_core::ledger::Reference;
 use dml_net::{
     Problem,
     client::{FILE_PREFIX, busy::BusyRetries},
     protocol::format::{MAX_NAME_LEN, is_name_char},
     protocol::remedies::Interface,
-    transport::source::TableUrl,
+    transport::source::{TableUrl, table_log::known_member},
     view::{DatasetDetails, DatasetView, MaxFailed, ReadOptions, UploadOptions},
 };
 use futures_util::stream;
@@ -183,6 +183,11 @@ pub(crate) fn open(
     }
     let opened = File::open(path).and_then(|input| Ok((input.metadata()?, input)));
     let (metadata, input) = opened.map_err(|error| CliError::file(path, &error))?;
+    if file.ends_with(".parquet")
+        && let Some(table) = logged_table_above(path)
+    {
+        console.notes(&[known_member(table.display())]);
+    }
     Ok((Box::new(input), metadata.is_file().then_some(metadata.len())))
 }
 

@@ -49,8 +49,10 @@ fn open_with_progress(
 ) -> BoxFuture<'static, Result<Chunks, SourceError>> {
     let bar = progress::download(console, &sanitize(&url.to_string()), 0);
     bar.tick();
+    let console = console.clone();
     Box::pin(async move {
         let source = TableSource::open_detailed(&url, &options, |name| std::env::var(name).ok()).await?;
+        bar.suspend(|| console.notes(source.notes()));
         match source.size() {
             Some(bytes) => bar.set_length(bytes),
             None => progress::keep_spinning(&bar, "downloading {msg} {bytes} {bytes_per_sec}"),

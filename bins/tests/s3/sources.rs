@@ -267,3 +267,59 @@ async fn the_program_gives_the_reason_for_a_denial_and_the_library_returns_denie
         dml_with(directory.path(), &variables, &["dataset", "add", url]).failed(1, "InvalidObjectState");
     }
 }
+
+const DELTA_FILE: &str = "part-00000-3f2a1c9e-7b44-4d0a-9c1e-5a6b7c8d9e0f.c000.snappy.parquet";
+
+/// Serves tables whose log is `listed`, `denied` or `absent`, both as the bucket `lake` and with directory listings.
+fn serve_partitions(request: &Received) -> Vec<u8> {
+    let target = request.target.replace("%2F", "/").replace("%3D", "=");
+    match target.split_once("prefix=").map(|(_, prefix)| prefix) {
+        Some(prefix) if prefix.ends_with("day=1/") || prefix == "listed/_delta_log/" => object(format!(
+            "<ListBucketResult><Contents><Key>{prefix}{DELTA_FILE}</Key><Size>4</Size><ETag>\"1\"</ETag>\
+             <LastModified>2026-11-22T00:00:00Z</LastModified></Contents></ListBucketResult>"
+        )),
+        Some(prefix) if prefix.starts_with("denied") => error(403, "AccessDenied"),
+        Some(_) => object("<ListBucketResult></ListBucketResult>"),
+        None if target.ends_with('/') => {
+            response(200, &["content-type: text/html"], format!("<a href='{DELTA_FILE}'>x</a>"))
+        }
+        None => object("x\n1\n"),
+    }
+}
+
+#[tokio::test]
+async fn remote_parts_of_a_delta_table_get_a_warning() {
+    let server = Mock::start(serve_partitions);
+    let variables = keys(&server);
+    for (url, warnings) in [
+        (format!("{}/t/day=1/", server.url), 1),
+        (format!("{}/t/{DELTA_FILE}?signature=1", server.url), 1),
+        (format!("{}/t/sales.parquet", server.url), 0),
+        ("s3://lake/listed/0.parquet".into(), 1),
+        ("s3://lake/listed/day=1/0.parquet".into(), 1),
+        ("s3://lake/listed/Xy/0.parquet".into(), 1),
+        ("s3://lake/denied/day=1/".into(), 1),
+        (format!("s3://lake/denied/{DELTA_FILE}"), 1),
+        ("s3://lake/denied/sales.parquet".into(), 0),
+        ("s3://lake/absent/day=1/".into(), 0),
+        (format!("s3://lake/absent/{DELTA_FILE}"), 0),
+    ] {
+        let url = TableUrl::parse(&url).unwrap();
+        let source =
+            TableSource::from_variables(&url, &Default::default(), lookup(&variables)).await.unwrap();
+        assert_eq!(source.notes().len(), warnings, "{url}");
+    }
+}
+
+#[test]
+fn the_program_warns_of_a_single_file_of_a_delta_table() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir_all(directory.path().join("t/_delta_log")).unwrap();
+    fs::write(directory.path().join("t/0.parquet"), "x\n1\n").unwrap();
+    let server = Mock::start(serve_partitions);
+    for file in ["t/0.parquet", &format!("{}/t/{DELTA_FILE}", server.url)] {
+        let added = dml_with(directory.path(), &[], &["dataset", "add", file]);
+        assert!(added.err.contains("deleted rows"), "{file}");
+        added.done();
+    }
+}

@@ -94,7 +94,7 @@ pub use notes::{Note, condense, omission_note};
 pub use options::ReadOptions;
 pub use reader::{
     ChunkSink, InputColumn, MAX_FILES, PartsWriter, TableReader, TableSummary, choose_files, is_compressed,
-    pack_directory,
+    logged_table_above, pack_directory,
 };
 pub use signature::{InputSignature, SignatureColumn, ValueRange};
 pub use spool::ChunkSpool;

@@ -9,6 +9,7 @@ mod compression;
 mod decoder;
 mod delta;
 mod footer;
+mod int96;
 mod pages;
 mod schema;
 mod writer;

@@ -114,19 +114,7 @@ impl Converter {
             SourceType::Decimal { scale: 0, .. } => whole_decimals(array)?,
             SourceType::Decimal { scale, .. } => {
                 let values = wide_integers(array)?;
-                mapped::<Float64Type>(array, |row| {
-                    let float = decimal_to_float(values[row], scale);
-                    let is_short = values[row]
-                        .to_i128()
-                        .is_some_and(|value| value.unsigned_abs() < 10_u128.pow(f64::DIGITS));
-                    if !is_short && !self.losses.digits {
-                        let digits = values[row]
-                            .to_i128()
-                            .map_or_else(|| values[row].to_string(), |value| value.to_string());
-                        self.losses.digits = is_rounded(&digits, float);
-                    }
-                    Some(float)
-                })
+                mapped::<Float64Type>(array, |row| Some(self.decimal(values[row], scale)))
             }
             SourceType::Float => self.floats(array),
             SourceType::Text | SourceType::Bytes => {
@@ -148,7 +136,7 @@ impl Converter {
             SourceType::Duration(unit) => {
                 let values = integers(&array.values);
                 let scale = fraction_digits(unit) as i8;
-                mapped::<Float64Type>(array, |row| Some(decimal_to_float(values[row].into(), scale)))
+                mapped::<Float64Type>(array, |row| Some(self.decimal(values[row].into(), scale)))
             }
         };
         Ok(if as_text { labels(converted) } else { converted })
@@ -186,6 +174,17 @@ impl Converter {
             notes.push(Note::warning("truncated-dates", message));
         }
         notes.into_iter().map(|note| note.in_column(name)).collect()
+    }
+
+    fn decimal(&mut self, unscaled: i256, scale: i8) -> f64 {
+        let float = decimal_to_float(unscaled, scale);
+        let narrow = unscaled.to_i128();
+        let is_short = narrow.is_some_and(|value| value.unsigned_abs() < 10_u128.pow(f64::DIGITS));
+        if !is_short && !self.losses.digits {
+            let digits = narrow.map_or_else(|| unscaled.to_string(), |value| value.to_string());
+            self.losses.digits = is_rounded(&digits, float);
+        }
+        float
     }
 
     fn floats(&mut self, array: &SourceArray) -> ArrayRef {

@@ -19,7 +19,7 @@ use parquet::{
 };
 
 use super::{
-    catch_panic, corrupt,
+    catch_panic, corrupt, int96,
     pages::{ColumnPages, ColumnState, Reservation, SharedFile, lock},
     schema::Leaf,
 };
@@ -34,6 +34,7 @@ pub(super) struct ColumnReader {
     /// `None` for a column of the null type, which need not be read.
     batches: Option<ParquetRecordBatchReader>,
     state: Arc<Mutex<ColumnState>>,
+    is_int96: bool,
     /// The number of rows to buffer.
     target_rows: usize,
     /// The size at which a batch of strings ends early, or `None` for other types.
@@ -72,9 +73,11 @@ impl ColumnReader {
         };
         let open = || catch_panic(|| arrow_reader(&pages, &leaf.stored).map_err(corrupt));
         let has_strings = matches!(leaf.stored, DataType::BinaryView | DataType::FixedSizeBinary(_));
+        let column = file.metadata.file_metadata().schema_descr().column(leaf.position);
         Ok(Self {
             batches: (!leaf.stored.is_null()).then(open).transpose()?,
             state,
+            is_int96: column.physical_type() == Physical::INT96,
             target_rows,
             string_quota: has_strings.then_some(string_quota),
             buffered: Arc::new(NullArray::new(0)),
@@ -131,7 +134,11 @@ impl ColumnReader {
             while let Some(parent) = array.as_struct_opt() {
                 array = parent.column(0);
             }
-            let part = with_views(array.clone());
+            let part = if self.is_int96 {
+                int96::to_micros(array.as_fixed_size_binary())
+            } else {
+                with_views(array.clone())
+            };
             rows += part.len();
             bytes += if let Some(fixed) = array.as_fixed_size_binary_opt() {
                 fixed.values().len() as u64
@@ -178,9 +185,14 @@ fn plain_field(column: &ColumnDescriptor, stored: &DataType) -> Result<Type, Par
         (Physical::INT64, true) => ConvertedType::UINT_64,
         _ => ConvertedType::NONE,
     };
-    Type::primitive_type_builder("", column.physical_type())
+    let (physical, length) = if column.physical_type() == Physical::INT96 {
+        (Physical::FIXED_LEN_BYTE_ARRAY, int96::WIDTH)
+    } else {
+        (column.physical_type(), column.type_length())
+    };
+    Type::primitive_type_builder("", physical)
         .with_repetition(if column.max_def_level() > 0 { Repetition::OPTIONAL } else { Repetition::REQUIRED })
-        .with_length(column.type_length())
+        .with_length(length)
         .with_converted_type(converted)
         .with_logical_type((*stored == DataType::Float16).then_some(LogicalType::Float16))
         .build()

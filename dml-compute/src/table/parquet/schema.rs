@@ -122,7 +122,7 @@ fn storage(column: &ColumnDescriptor, limits: &Limits) -> Result<(SourceType, Da
         Physical::BOOLEAN => DataType::Boolean,
         Physical::INT32 => DataType::Int32,
         Physical::INT64 => DataType::Int64,
-        Physical::INT96 => DataType::Timestamp(TimeUnit::Millisecond, None),
+        Physical::INT96 => DataType::FixedSizeBinary(super::int96::WIDTH),
         Physical::FLOAT => DataType::Float32,
         Physical::DOUBLE => DataType::Float64,
         Physical::BYTE_ARRAY => DataType::BinaryView,
@@ -141,6 +141,7 @@ fn storage(column: &ColumnDescriptor, limits: &Limits) -> Result<(SourceType, Da
     };
     let source_type = match (logical, converted) {
         (Some(LogicalType::Unknown), _) => return Ok((SourceType::Null, DataType::Null)),
+        _ if column.physical_type() == Physical::INT96 => SourceType::Timestamp(TimeUnit::Microsecond),
         (Some(LogicalType::Float16), _) if stored == DataType::FixedSizeBinary(2) => {
             return Ok((SourceType::Float, DataType::Float16));
         }
@@ -184,7 +185,6 @@ fn storage(column: &ColumnDescriptor, limits: &Limits) -> Result<(SourceType, Da
         (_, ConvertedType::NONE) if is_bytes => SourceType::Bytes,
         (None, ConvertedType::NONE) if stored == DataType::Boolean => SourceType::Boolean,
         (None, ConvertedType::NONE) if stored.is_floating() => SourceType::Float,
-        (None, ConvertedType::NONE) => SourceType::Timestamp(TimeUnit::Millisecond),
         _ => return Err("(unknown annotation)"),
     };
     Ok((source_type, stored))

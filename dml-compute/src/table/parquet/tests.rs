@@ -194,6 +194,28 @@ fn int96_timestamps_cover_all_years() {
 }
 
 #[test]
+fn int96_timestamps_report_lost_digits() {
+    for (nanos, has_dictionary, losses) in [(2_000_000, true, 0), (2_000_001, true, 1), (2_999_999, false, 1)]
+    {
+        let schema = parse_message_type("message m { optional int96 t; }").unwrap();
+        let properties = WriterProperties::builder().set_dictionary_enabled(has_dictionary).build();
+        let mut writer = SerializedFileWriter::new(Vec::new(), schema.into(), properties.into()).unwrap();
+        let mut group = writer.next_row_group().unwrap();
+        let mut column = group.next_column().unwrap().unwrap();
+        let values = [Int96::from(vec![nanos, 0, 2_440_587])];
+        column.typed::<Int96Type>().write_batch(&values, Some(&[0, 1]), None).unwrap();
+        column.close().unwrap();
+        group.close().unwrap();
+        let mut file =
+            ParquetTable::new(temporary(&writer.into_inner().unwrap()), Limits::default()).unwrap();
+        let chunk = file.next().unwrap().unwrap();
+        assert!(chunk.column(0).is_null(0));
+        assert!(csv(&chunk).ends_with("1969-12-31T00:00:00.002\n"));
+        assert_eq!(file.table.losses().len(), losses, "{nanos}");
+    }
+}
+
+#[test]
 fn exported_date_times_are_marked_as_utc() {
     let bytes = write_file(&table(3));
     let metadata = footer::read(&temporary(&bytes), bytes.len() as u64).unwrap();

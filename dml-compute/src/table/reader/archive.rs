@@ -326,19 +326,20 @@ impl<W: Write> PartsWriter<W> {
     }
 }
 
-/// Returns the Delta Lake, Hudi or Iceberg table of which a directory is a partition.
-fn logged_table_above(directory: &Path) -> Option<PathBuf> {
+/// Returns the Delta Lake, Hudi or Iceberg table of which `path` is a partition or a data file.
+#[doc(hidden)]
+pub fn logged_table_above(path: &Path) -> Option<PathBuf> {
     let is_iceberg = |table: &Path| {
         let mut entries = fs::read_dir(table.join("metadata")).into_iter().flatten().flatten();
         entries.any(|entry| entry.file_name().to_string_lossy().ends_with(".metadata.json"))
     };
-    let directory = fs::canonicalize(directory).ok()?;
-    for child in directory.ancestors() {
+    let path = fs::canonicalize(path).ok()?;
+    for child in path.ancestors() {
         let table = child.parent()?;
         let name = child.file_name()?.to_string_lossy();
         // Hudi's partitions can have any name.
         if table.join(".hoodie").is_dir()
-            || name.contains('=') && table.join("_delta_log").is_dir()
+            || (name.contains('=') || path.is_file()) && table.join("_delta_log").is_dir()
             || name == "data" && is_iceberg(table)
         {
             return Some(table.into());

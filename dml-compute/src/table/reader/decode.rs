@@ -74,7 +74,7 @@ impl<'a> SpooledRows<'a> {
             return Err(TableError::HeaderOnly { columns: self.layout.names.len() });
         }
         if self.context.reader.reports_losses {
-            let fields = plan.iter().map(|column| (column.source, column.format.r#type));
+            let fields = plan.iter().map(|column| (column.source, column.format.clone()));
             let mut losses = TextLosses::new(self.layout.source, fields);
             self.for_each_record(|_, record| {
                 if let Ok(record) = record {

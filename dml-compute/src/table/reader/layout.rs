@@ -232,6 +232,16 @@ impl<'a> HeaderSearch<'a> {
                 Truncated(self.records[at + 1].fields.join(" ").trim()),
             );
             self.context.note(Note::warning("units-row", message));
+        } else if self.context.options.header.is_none()
+            && !self.context.reader.is_for_prediction()
+            && self.has_unit_above_numbers(at + 1)
+        {
+            let message = format!(
+                "the line below the header looks like units ('{}'), but was kept as a row; delete it, \
+                 or confirm it with --header",
+                Truncated(self.records[at + 1].fields.join(" ").trim()),
+            );
+            self.context.note(Note::warning("units-row", message));
         }
         let cells = self.cells(at).unwrap_or_else(|| record.fields.clone());
         if self.context.reader.is_for_prediction() && cells[1..] == record.fields {
@@ -240,6 +250,18 @@ impl<'a> HeaderSearch<'a> {
             self.context.note(Note::warning("index-column", message));
         }
         Header { cells: Some(cells), rows_start: self.records[at + usize::from(has_units)].end }
+    }
+
+    /// Returns true if a record has no typed value, and has a known unit in a column that is otherwise numeric.
+    fn has_unit_above_numbers(&self, at: usize) -> bool {
+        let Some((record, rows)) = self.records[at..].split_first() else { return false };
+        let is_numeric = |column: usize| {
+            let classes = rows.iter().filter_map(|row| Some(ValueClass::of(row.fields.get(column)?)));
+            let mut classes = classes.filter(|class| *class != ValueClass::Missing).peekable();
+            classes.peek().is_some() && classes.all(|class| class == ValueClass::Number)
+        };
+        record.fields.iter().all(|field| !is_typed(ValueClass::of(field)))
+            && record.fields.iter().enumerate().any(|(column, field)| is_unit(field) && is_numeric(column))
     }
 
     /// Returns true if a record is all that keeps the typed columns from having their types, and has no value that fits

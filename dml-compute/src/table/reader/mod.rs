@@ -44,7 +44,7 @@ use dml_memory_limit::meter::{Purpose, require};
 
 use self::lookahead::{Counted, Lookahead};
 pub use self::{
-    archive::{MAX_FILES, PartsWriter, choose_files, pack_directory},
+    archive::{MAX_FILES, PartsWriter, choose_files, logged_table_above, pack_directory},
     decompress::is_compressed,
     input_column::InputColumn,
 };

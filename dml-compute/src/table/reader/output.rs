@@ -11,8 +11,8 @@ use super::{
     totals::{self, LastRow},
 };
 use crate::table::{
-    InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, notes::Note, schema_of,
-    statistics::Statistics,
+    InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, losses::CastLosses,
+    notes::Note, schema_of, statistics::Statistics,
 };
 
 pub(super) fn read_typed(
@@ -54,9 +54,14 @@ fn decode_typed(
 ) -> Result<TableSummary, TableError> {
     let mut output = Output { is_typed: true, ..Output::for_text(context, sink) };
     let mut statistics = None;
+    let mut losses = CastLosses::default();
     let mut notes: Vec<Note> = Vec::new();
     for chunk in once(first_chunk(context, table)).chain(&mut *table) {
-        let decoded = decoder.decode_batch(&chunk?, output.rows)?;
+        let chunk = chunk?;
+        let decoded = decoder.decode_batch(&chunk, output.rows)?;
+        if context.reader.reports_losses {
+            losses.observe(&chunk, &decoded.rows);
+        }
         let fields = decoded.rows.schema_ref().fields().iter();
         let types = fields.filter_map(|field| Some((field.name().clone(), column_type(field.data_type())?)));
         statistics.get_or_insert_with(|| Statistics::new(&types.collect::<Vec<_>>())).update(&decoded.rows);
@@ -68,6 +73,7 @@ fn decode_typed(
         output.push(decoded.rows)?;
     }
     notes.extend(table.notes());
+    notes.extend(losses.notes());
     context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(statistics.as_ref().unwrap_or(table.statistics()), notes);
     output.warn_about(last_row, summary.rows, false);

@@ -16,6 +16,7 @@ use crate::table::{
     formats::ValueFormat,
     import::location,
     infer::format_of_strings,
+    losses::Losses,
     notes::Note,
     options::ReadOptions,
     schema_of,
@@ -39,6 +40,8 @@ struct ColumnState {
     format: Option<ColumnFormat>,
     found: ValueFormat,
     merger: Option<SpellingMerger>,
+    /// `None` unless the reader reports losses.
+    losses: Option<Losses>,
 }
 
 impl Retyper {
@@ -62,7 +65,8 @@ impl Retyper {
             let declared = column_type(array.data_type()).expect("chunks have supported types");
             types.push((name.clone(), chosen.map_or(declared, |chosen| chosen.r#type)));
             let merger = chosen.filter(|chosen| chosen.merge_spellings).map(|_| SpellingMerger::default());
-            columns.push(ColumnState { merger, ..ColumnState::default() });
+            let losses = context.reader.reports_losses.then(Losses::default);
+            columns.push(ColumnState { merger, losses, ..ColumnState::default() });
         }
         let statistics = Statistics::new(&types);
         Ok(Some(Self { options: options.clone(), markers, types, columns, statistics, notes: Vec::new() }))
@@ -87,6 +91,9 @@ impl Retyper {
                     self.notes.extend(notes);
                 }
                 let format = state.format.clone().unwrap_or_else(|| ColumnFormat::new(*wanted));
+                if let Some(losses) = &mut state.losses {
+                    strings.iter().flatten().for_each(|text| losses.observe(text, &format));
+                }
                 array = parse(name, strings, &format, rows_before)?;
             }
             if let Some(merger) = &mut state.merger {
@@ -110,9 +117,11 @@ impl Retyper {
 
     pub(super) fn notes(&self) -> Vec<Note> {
         let columns = self.types.iter().zip(&self.columns);
+        let losses =
+            columns.clone().filter_map(|((name, _), state)| Some(state.losses.as_ref()?.notes(name)));
         let merged =
             columns.filter_map(|((name, _), state)| Some(state.merger.as_ref()?.note()?.in_column(name)));
-        self.notes.iter().cloned().chain(merged).collect()
+        self.notes.iter().cloned().chain(merged).chain(losses.flatten()).collect()
     }
 }
 

@@ -121,7 +121,7 @@ fn find_losses(
     source: TextSource,
     mut rows: impl BufRead,
 ) -> Result<Vec<Note>, TableError> {
-    let fields = table.plan.iter().map(|column| (column.source, column.format.r#type));
+    let fields = table.plan.iter().map(|column| (column.source, column.format.clone()));
     let mut losses = TextLosses::new(source, fields);
     let mut reader = table.header_reader.resume_at(0, 0);
     loop {

@@ -43,7 +43,15 @@ impl Client {
         options: &UploadOptions,
     ) -> Result<DatasetDetails, UrlUploadError> {
         let url = TableUrl::parse(url)?;
-        self.upload_source(options, OCTET_STREAM, || TableSource::open(&url, &options.read)).await
+        let notes = OnceLock::new();
+        let open = || async {
+            let source = TableSource::open(&url, &options.read).await?;
+            notes.get_or_init(|| source.notes().to_vec());
+            Ok::<_, SourceError>(source)
+        };
+        let mut dataset = self.upload_source(options, OCTET_STREAM, open).await?;
+        dataset.notes.extend(notes.into_inner().unwrap_or_default());
+        Ok(dataset)
     }
 
     /// Like [`Self::upload_url`], with a function that opens a [`TableSource`] or an adapter of one, such as one that

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use dml_compute::table::ReadOptions;
+use dml_core::Note;
 use dml_net_transport::s3::{S3Failure, S3Settings, S3Url};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{Error, GetOptions, GetRange, ObjectStore, aws::AmazonS3};
@@ -10,6 +11,7 @@ use super::{
     error::SourceError,
     parts::{Content, Part, check_count, pack},
     resume::{Chunks, RemoteFile, download},
+    table_log::{known_member, suspected_member},
 };
 
 /// Opens an object. If there is none, or if `is_prefix` is set, opens the objects below `url`.
@@ -18,7 +20,7 @@ pub(super) async fn open(
     is_prefix: bool,
     settings: &S3Settings,
     options: &ReadOptions,
-) -> Result<Content, SourceError> {
+) -> Result<(Content, Option<Note>), SourceError> {
     let place = Place { url: url.clone(), endpoint: settings.endpoint.clone() };
     let store = settings.open(&url.bucket).map_err(|failure| place.error(failure))?;
     let mut empty = None;
@@ -28,7 +30,8 @@ pub(super) async fn open(
             // Some stores present a prefix as an empty object.
             Ok(chunks) if object.bytes == 0 => empty = Some(Content { bytes: Some(0), chunks }),
             Ok(chunks) => {
-                return Ok(Content { bytes: Some(object.bytes), chunks: download(object, Some(chunks)) });
+                let content = Content { bytes: Some(object.bytes), chunks: download(object, Some(chunks)) };
+                return Ok((content, object_warning(url, settings).await));
             }
             Err(SourceError::Store { failure: S3Failure::NotFound, .. }) => {}
             Err(error) => return Err(error),
@@ -36,32 +39,59 @@ pub(super) async fn open(
     }
     let parts = list(settings, &store, &place).await?;
     if parts.is_empty() {
-        return empty.ok_or_else(|| place.error(S3Failure::NotFound));
+        return empty.map(|content| (content, None)).ok_or_else(|| place.error(S3Failure::NotFound));
     }
-    if let Some(log) = log_above(url, settings).await {
+    let search = log_above(url, false, settings).await;
+    if let LogSearch::Found(log) = &search {
         let why = format!(
             "this is a partition of the table with the log {log}, so it may hold deleted rows: export the table as Parquet"
         );
         return Err(SourceError::Unusable { url: url.to_string(), why });
     }
-    pack(&url.to_string(), parts, options)
+    let is_unknown = matches!(search, LogSearch::Unknown);
+    let warning = parts.iter().find_map(|part| suspected_member(&part.path)).filter(|_| is_unknown);
+    Ok((pack(&url.to_string(), parts, options)?, warning))
 }
 
-/// Returns the log of the Delta Lake or Hudi table of which a prefix such as `table/day=1` is a partition.
-async fn log_above(url: &S3Url, settings: &S3Settings) -> Option<S3Url> {
+/// Warns of a table's data file. It is not refused, because the caller may have found it in the table's log.
+async fn object_warning(url: &S3Url, settings: &S3Settings) -> Option<Note> {
+    let name = url.path.filename().filter(|name| name.ends_with(".parquet"))?;
+    match log_above(url, true, settings).await {
+        LogSearch::Found(log) => Some(known_member(log)),
+        LogSearch::Unknown => suspected_member(name),
+        LogSearch::Absent => None,
+    }
+}
+
+enum LogSearch {
+    Found(S3Url),
+    Absent,
+    Unknown,
+}
+
+/// Looks for the log of the Delta Lake or Hudi table that contains an object, or a prefix such as `table/day=1`.
+async fn log_above(url: &S3Url, mut is_object: bool, settings: &S3Settings) -> LogSearch {
     let mut segments: Vec<&str> = url.path.as_ref().split('/').collect();
-    while segments.pop()?.contains('=') {
+    let mut search = LogSearch::Absent;
+    // With column mapping, Delta Lake replaces partition directories with two random characters.
+    while segments.pop().is_some_and(|name| is_object || name.contains('=') || name.len() == 2) {
+        is_object = false;
         for name in ["_delta_log", ".hoodie"] {
+            let Ok(path) = object_store::path::Path::parse(format!("{}/{name}", segments.join("/"))) else {
+                return LogSearch::Unknown;
+            };
             let mut log = url.clone();
-            log.path = object_store::path::Path::parse(format!("{}/{name}", segments.join("/"))).ok()?;
-            let mut objects = settings.list(&log).ok()?;
-            // The credentials may permit listing only the partition.
-            if matches!(objects.next().await, Some(Ok(_))) {
-                return Some(log);
+            log.path = path;
+            let Ok(mut objects) = settings.list(&log) else { return LogSearch::Unknown };
+            match objects.next().await {
+                Some(Ok(_)) => return LogSearch::Found(log),
+                // The credentials may permit listing only the partition.
+                Some(Err(_)) => search = LogSearch::Unknown,
+                None => {}
             }
         }
     }
-    None
+    search
 }
 
 async fn list(settings: &S3Settings, store: &AmazonS3, prefix: &Place) -> Result<Vec<Part>, SourceError> {

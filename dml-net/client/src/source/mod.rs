@@ -8,6 +8,8 @@ mod error;
 mod parts;
 mod resume;
 mod table;
+#[doc(hidden)]
+pub mod table_log;
 mod url;
 mod web;
 

@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use dml_compute::table::ReadOptions;
+use dml_core::Note;
 use dml_net_protocol::compile_once;
 use dml_net_transport::{
     external::{Network, RootCertificates},
@@ -26,7 +27,7 @@ use super::{
 /// A table's bytes in a form that an upload and [`TableReader`](dml_compute::table::TableReader) accept: a file as it
 /// is, or the parts below a prefix as a zip archive. An interrupted download is resumed, and memory use does not depend
 /// on the table's size.
-pub struct TableSource(Content);
+pub struct TableSource(Content, Option<Note>);
 
 #[compile_once]
 impl TableSource {
@@ -42,8 +43,8 @@ impl TableSource {
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, SourceError> {
         let opened = Self::open_detailed(url, options, variable).await;
-        let Self(Content { bytes, chunks }) = opened.map_err(SourceError::without_reason)?;
-        Ok(Self(Content { bytes, chunks: chunks.map_err(SourceError::without_reason).boxed() }))
+        let Self(Content { bytes, chunks }, warning) = opened.map_err(SourceError::without_reason)?;
+        Ok(Self(Content { bytes, chunks: chunks.map_err(SourceError::without_reason).boxed() }, warning))
     }
 
     /// Like [`Self::from_variables`], but errors keep the store's reason for a denial.
@@ -61,7 +62,7 @@ impl TableSource {
             Location::Web(url) => {
                 let proxies = Proxies::from_variables(&variable).map_err(SourceError::Invalid)?;
                 let network = Network { roots: RootCertificates::default(), proxies };
-                web::open(url, &network, options).await.map(Self)
+                web::open(url, &network, options).await.map(|(content, warning)| Self(content, warning))
             }
         }
     }
@@ -73,7 +74,12 @@ impl TableSource {
         settings: &S3Settings,
         options: &ReadOptions,
     ) -> Result<Self, SourceError> {
-        bucket::open(url, is_prefix, settings, options).await.map(Self)
+        bucket::open(url, is_prefix, settings, options).await.map(|(content, warning)| Self(content, warning))
+    }
+
+    /// Returns warnings about the source, which a reader cannot derive from its bytes.
+    pub fn notes(&self) -> &[Note] {
+        self.1.as_slice()
     }
 
     /// Returns the number of bytes to download, if the server has told it. An archive's headers come on top.

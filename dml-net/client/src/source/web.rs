@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use axum::body::Body;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use dml_compute::table::ReadOptions;
+use dml_core::Note;
 use dml_net_transport::external::{
     ExternalClient, Network, READ_TIMEOUT, backoff, chunks, has_known_end, retry_after, root_cause,
 };
@@ -24,6 +25,7 @@ use super::{
     error::SourceError,
     parts::{Content, Part, check_count, pack},
     resume::{Chunks, RemoteFile, download},
+    table_log::suspected_member,
     url::{decode, redact},
 };
 
@@ -43,19 +45,23 @@ pub(super) async fn open(
     url: &Url,
     network: &Network,
     options: &ReadOptions,
-) -> Result<Content, SourceError> {
+) -> Result<(Content, Option<Note>), SourceError> {
     let client = WebClient::new(url, network)?;
     let (target, response) = client.get(url, &HeaderMap::new()).await?;
     let content_type = response.headers().get(header::CONTENT_TYPE);
     if target.path().ends_with('/')
         && content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/html"))
     {
-        return pack(&redact(url), list(&client, &target, response).await?, options);
+        let parts = list(&client, &target, response).await?;
+        // Spark gives plain Parquet files the same names, but marks their directory.
+        let is_plain = parts.iter().any(|part| part.path == "_SUCCESS");
+        let warning = parts.iter().find_map(|part| suspected_member(&part.path)).filter(|_| !is_plain);
+        return Ok((pack(&redact(url), parts, options)?, warning));
     }
     let bytes = response.headers().typed_get::<ContentLength>().map(|length| length.0);
     let mut file = WebFile { client, url: url.clone(), validator: None };
     let first = file.start(&target, response)?;
-    Ok(Content { bytes, chunks: download(file, Some(first)) })
+    Ok((Content { bytes, chunks: download(file, Some(first)) }, suspected_member(url.path())))
 }
 
 /// Returns the files that are linked from the listing of `root` and from the listings below it.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::table::OutputFormat;
+use dml_net_client::source::table_log::suspected_member;
 use dml_net_protocol::{
     format::counted,
     literal,
@@ -195,7 +196,7 @@ impl Step for ImportStep {
                     require_unset("with a bucket", &arguments.http_arguments())?;
                     context.log(format!("reading {}", object.url()?));
                     let content_type = content_type(object.file_name(), None);
-                    let table = object.get(&options.read).await?;
+                    let table = object.get(&options.read, context).await?;
                     upload::from_chunks(table, content_type, &options, context).await?
                 }
                 Remote::Resource(resource) => from_service(&resource, &arguments, &options, context).await?,
@@ -235,6 +236,7 @@ async fn from_service(
             resource.describe()
         )));
     }
+    context.add_notes(suspected_member(resource.file_name()).as_slice());
     let declared = response.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type(resource.file_name(), declared);
     upload::from_chunks(chunks(response), content_type, options, context).await

@@ -50,10 +50,14 @@ impl Location<'_, Bucket> {
     pub(super) async fn get(
         &self,
         options: &ReadOptions,
+        context: &StepContext,
     ) -> Result<BoxStream<'static, io::Result<Bytes>>, StepError> {
         let url = literal!(S3Url { bucket: self.target.name.clone(), path: self.key()? });
         match TableSource::open_in_bucket(&url, self.is_prefix(), &self.target.settings, options).await {
-            Ok(source) => Ok(source.map_err(io::Error::other).boxed()),
+            Ok(source) => {
+                context.add_notes(source.notes());
+                Ok(source.map_err(io::Error::other).boxed())
+            }
             Err(SourceError::Store { failure, .. }) => Err(self.explain(&failure)),
             Err(error) => Err(StepError::permanent(error)),
         }

@@ -15,6 +15,7 @@ use crate::table::{
     columnar::{Rechunker, TypedTable},
     convert::cast,
     error::{TableError, Truncated},
+    losses::CastLosses,
     notes::Note,
     reader::ReadContext,
     schema_of,
@@ -110,6 +111,7 @@ impl TypedParts {
             statistics: Statistics::new(&types),
             types,
             source_names: self.source_names,
+            losses: CastLosses::default(),
         })
     }
 }
@@ -164,6 +166,7 @@ pub(super) struct JoinedTable {
     types: Vec<(String, ColumnType)>,
     source_names: Vec<String>,
     statistics: Statistics,
+    losses: CastLosses,
 }
 
 impl JoinedTable {
@@ -176,7 +179,9 @@ impl JoinedTable {
             let mut bytes = vec![0; size];
             self.spool.read_exact(&mut bytes)?;
             let rows = decode(&bytes).map_err(std::io::Error::other)?;
-            self.rechunker.push(cast(&rows, &self.types)?)?;
+            let widened = cast(&rows, &self.types)?;
+            self.losses.observe(&rows, &widened);
+            self.rechunker.push(widened)?;
         };
         chunk.iter().for_each(|chunk| self.statistics.update(chunk));
         Ok(chunk)
@@ -202,6 +207,10 @@ impl TypedTable for JoinedTable {
 
     fn statistics(&self) -> &Statistics {
         &self.statistics
+    }
+
+    fn losses(&self) -> Vec<Note> {
+        self.losses.notes()
     }
 
     /// The notes of each part were recorded when it was read.

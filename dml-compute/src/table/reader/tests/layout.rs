@@ -116,6 +116,14 @@ fn a_line_of_units_below_the_header_is_skipped() {
 }
 
 #[test]
+fn a_line_of_units_in_a_short_table_is_kept_with_a_warning() {
+    let file = "mass,length\nkg,cm\n1,20\n5,70\n2,30\n";
+    assert!(read(file).note("units-row").contains("was kept"));
+    assert_eq!(read(file).summary.rows, 4);
+    assert!(!read_with(file, &[("header", "true")]).codes().contains(&"units-row"));
+}
+
+#[test]
 fn a_header_may_start_like_a_comment() {
     for file in ["#,name,n\n1,a,2\n2,b,3\n", "color,n\n#ff0000,1\n#00ff00,2\n", "#,ticket\n1,A/5\n2,7\n3,8\n"]
     {
