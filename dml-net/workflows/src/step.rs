@@ -7,7 +7,7 @@ use std::{
 
 use async_trait::async_trait;
 use dml_net_client::ClientError;
-use dml_net_protocol::view::read_options;
+use dml_net_protocol::{format::is_name_char, view::read_options};
 use schemars::JsonSchema;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -83,6 +83,14 @@ impl StepCheck {
         let is_known = !read.values().any(|value| value.to_string().contains(PLACEHOLDER));
         if is_known && let Err(why) = read_options(read) {
             self.error("read", why);
+        }
+    }
+
+    /// Checks the characters of the `name` argument, which would otherwise fail only when the result is stored.
+    pub(crate) fn result_name(&mut self, name: Option<&str>) {
+        if let Some(invalid) = name.unwrap_or_default().trim().chars().find(|c| !is_name_char(*c)) {
+            let allowed = "letters with composed accents (NFC), digits, spaces and - _ . , + ( ) = # @";
+            self.error("name", format!("a name cannot contain {invalid:?}: use {allowed}"));
         }
     }
 

@@ -82,6 +82,7 @@ impl Step for Predict {
     type Outputs = PredictOutputs;
 
     fn check(&self, arguments: &PredictArguments, check: &mut StepCheck) {
+        check.result_name(arguments.name.as_deref());
         if arguments.model.is_some() == arguments.deployment.is_some() {
             check.error("", PREDICTOR_ERROR);
         } else if arguments.deployment.is_some() && arguments.requires != NewRequirements::default() {

@@ -52,6 +52,7 @@ impl Step for SqlStep {
     type Outputs = SqlOutputs;
 
     fn check(&self, arguments: &SqlArguments, check: &mut StepCheck) {
+        check.result_name(arguments.name.as_deref());
         arguments.check(check);
     }
 

@@ -119,6 +119,7 @@ impl Step for ImportStep {
     type Outputs = ImportOutputs;
 
     fn check(&self, arguments: &ImportArguments, check: &mut StepCheck) {
+        check.result_name(arguments.name.as_deref());
         let address = arguments.address();
         let has_location = address.path.is_some() || address.url.is_some();
         let is_remote = has_location || address.is_given() && !arguments.is_from_database();
@@ -248,4 +249,20 @@ fn content_type(file_name: &str, declared: Option<&str>) -> &'static str {
     let is_json = file_name.split('.').skip(1).any(|extension| matches!(extension, "ndjson" | "jsonl"))
         || declared.is_some_and(|declared| declared.contains("json"));
     if is_json { OutputFormat::NdJson.media_type() } else { OCTET_STREAM }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decomposed_accent_in_the_name_fails_the_check() {
+        for (name, errors) in [("caf\u{e9}", 0), ("cafe\u{301}", 1)] {
+            let arguments: ImportArguments =
+                serde_json::from_value(serde_json::json!({"file": "a.csv", "name": name})).unwrap();
+            let mut check = StepCheck::default();
+            ImportStep.check(&arguments, &mut check);
+            assert_eq!(check.errors.len(), errors, "{name}");
+        }
+    }
 }
