@@ -3,6 +3,7 @@
 use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use super::{
     Actor, Batch, BatchTask, ContentRef, Key, Ledger, Namespace, Outcome, Rejection, TaskChange, TaskEnd,
@@ -11,8 +12,8 @@ use super::{
 use crate::{
     id::Digest,
     level::Feature,
-    retention::{LedgerItem, LedgerState, Protection, Removal, RunHistory, Target},
-    workflow::{FanOut, Run},
+    retention::{LedgerItem, LedgerState, Protection, References, Removal, RunHistory, Target},
+    workflow::{Definition, Run},
 };
 
 /// The number of removed workflows whose cleanup goes on. Beyond it, the earliest leave the rest to a prune.
@@ -119,6 +120,7 @@ impl Ledger {
             self.add_definitions(&mut state, key, workflow);
         }
         self.data.runs.values().for_each(|run| add_run(&mut state, run));
+        self.data.workflows.keys().for_each(|key| self.add_reads(&mut state, key));
         state
     }
 
@@ -127,19 +129,59 @@ impl Ledger {
         let mut numbers = self.versions_in_use(key);
         numbers.insert(workflow.current().number);
         for version in numbers.into_iter().filter_map(|number| workflow.version(number)) {
-            let definition = &version.definition;
-            let mut values =
-                Vec::from_iter(definition.params.values().filter_map(|param| param.default.as_ref()));
-            for step in &definition.steps {
-                values.push(&step.arguments);
-                if let Some(FanOut::List(items)) = &step.for_each {
-                    values.extend(items);
+            add_definition(&mut state.references, &version.definition, key.owner());
+        }
+    }
+
+    /// Adds the names that a workflow's runs compute, and the versions of files that they may have read.
+    ///
+    /// Reading a file leaves no mark, so a run keeps every version that was current while it ran, of each file that it names.
+    fn add_reads(&self, state: &mut LedgerState, workflow: &Key) {
+        let owner = workflow.owner();
+        let mut files_by_version = BTreeMap::new();
+        for run in self.runs_of(workflow, u64::MAX) {
+            let definition = self.definition_of(run);
+            let mut computed = References::default();
+            run.request.params.values().for_each(|value| computed.add_value(value, owner, Protection::Run));
+            run.visit_computed_arguments(definition, |value| {
+                computed.add_value(value, owner, Protection::Run);
+                state.references.add_value(value, owner, Protection::Run);
+            });
+            let Some(from_ms) = run.started_ms else { continue };
+            let until_ms = run.finished_ms.unwrap_or(u64::MAX);
+            let literal_files = files_by_version.entry(run.request.version).or_insert_with(|| {
+                let mut literal = References::default();
+                add_definition(&mut literal, definition, owner);
+                self.replaced_files(&literal)
+            });
+            for (key, entry) in literal_files.iter().copied().chain(self.replaced_files(&computed)) {
+                let first =
+                    entry.versions.partition_point(|version| version.created_ms < from_ms).saturating_sub(1);
+                for version in
+                    entry.versions[first..].iter().take_while(|version| version.created_ms <= until_ms)
+                {
+                    let pinned = format!("{}@{}", key.name(), version.number);
+                    state.references.add_text(&pinned, key.owner(), Protection::Run);
                 }
             }
-            for value in values {
-                state.references.add_value(value, key.owner(), Protection::Definition);
-            }
         }
+    }
+
+    /// Returns the files with several versions that are named, or are below a named folder.
+    fn replaced_files(&self, references: &References) -> Vec<(&Key, &Entry)> {
+        let mut files = Vec::new();
+        for (owner, name) in references.names() {
+            let start =
+                Key { namespace: Namespace::File, owner: owner.as_str().into(), name: name.as_str().into() };
+            let named = self.data.entries.range(start..).take_while(|(key, _)| {
+                let rest = key.name().strip_prefix(name.as_str());
+                key.namespace() == Namespace::File
+                    && key.owner() == owner.as_str()
+                    && rest.is_some_and(|rest| rest.is_empty() || name.ends_with('/'))
+            });
+            files.extend(named.filter(|(_, entry)| entry.versions.len() > 1));
+        }
+        files
     }
 }
 
@@ -156,6 +198,16 @@ impl Expiry {
     /// what is still temporary.
     pub fn new(number: u64, time_ms: u64, is_cleanup: bool) -> Self {
         Self { number, time_ms, is_cleanup }
+    }
+}
+
+fn add_definition(references: &mut References, definition: &Definition, owner: &str) {
+    for default in definition.params.values().filter_map(|param| param.default.as_ref()) {
+        references.add_value(default, owner, Protection::Definition);
+    }
+    for step in &definition.steps {
+        references.add_value(&step.arguments, owner, Protection::Definition);
+        references.add_value(&json!(step.for_each), owner, Protection::Definition);
     }
 }
 

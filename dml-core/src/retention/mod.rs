@@ -15,6 +15,7 @@ mod references;
 pub(crate) use self::{
     inputs::{LedgerItem, RunHistory},
     marks::Mark,
+    references::References,
 };
 pub use self::{
     inputs::{LedgerState, Summary},

@@ -51,6 +51,7 @@ impl References {
     pub(crate) fn add_value(&mut self, value: &Value, own: &str, reason: Protection) {
         match value {
             Value::String(text) => {
+                self.add_text(text, own, reason);
                 let words = text.split(|c: char| c.is_whitespace() || "\"',;=()".contains(c));
                 words.chain(text.split(['"', '\''])).for_each(|part| self.add_text(part, own, reason));
             }
@@ -58,6 +59,11 @@ impl References {
             Value::Object(fields) => fields.values().for_each(|field| self.add_value(field, own, reason)),
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
+    }
+
+    /// Returns each owner and name.
+    pub(crate) fn names(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.texts.iter().flat_map(|(name, owners)| owners.keys().map(move |owner| (owner, name)))
     }
 
     /// Looks up an ID and its prefixes.

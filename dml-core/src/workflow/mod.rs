@@ -14,6 +14,8 @@ mod run;
 mod schedule;
 mod scheduler;
 mod shares;
+#[doc(hidden)]
+pub mod template;
 
 pub use advance::{AttemptEnd, MAX_ERROR_BYTES, MAX_ITEMS, MAX_OUTPUT_BYTES};
 pub use coverage::Coverage;

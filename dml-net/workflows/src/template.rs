@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use dml_core::workflow::Expression;
+pub(super) use dml_core::workflow::template::{Part, split};
 use dml_net_protocol::routes::escape;
 use serde_json::Value;
 
@@ -13,41 +14,6 @@ const MAX_RENDERED_BYTES: usize = 16 << 20;
 
 /// The keys and indices that lead to a value.
 pub(super) type Path = Vec<String>;
-
-/// A piece of a string.
-pub(super) enum Part<'a> {
-    Text(&'a str),
-    /// The source of an expression.
-    Expression(&'a str),
-}
-
-/// Splits a string at its expressions. `$${` stands for `${`.
-pub(super) fn split(text: &str) -> Result<Vec<Part<'_>>, &'static str> {
-    let mut parts = Vec::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once("${") {
-        if let Some(before) = before.strip_suffix('$') {
-            parts.extend([Part::Text(before), Part::Text("${")]);
-            rest = after;
-            continue;
-        }
-        let mut quote = None;
-        let end = after.find(|c| {
-            match (quote, c) {
-                (None, '\'' | '"') => quote = Some(c),
-                (Some(open), _) if open == c => quote = None,
-                _ => {}
-            }
-            quote.is_none() && c == '}'
-        });
-        let end = end.ok_or("this ${ has no closing }: write $${ for the text itself")?;
-        parts.extend((!before.is_empty()).then_some(Part::Text(before)));
-        parts.push(Part::Expression(&after[..end]));
-        rest = &after[end + 1..];
-    }
-    parts.extend((!rest.is_empty()).then_some(Part::Text(rest)));
-    Ok(parts)
-}
 
 /// Returns the strings in a step's arguments that may contain expressions, each with its path.
 pub(super) fn templates<'a>(arguments: &'a mut Value, verbatim: &[&str]) -> Vec<(Path, &'a mut Value)> {

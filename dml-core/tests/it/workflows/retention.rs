@@ -9,12 +9,13 @@ use dml_core::{
         WorkflowChange,
     },
     retention::{Plan, Policy, Target},
+    workflow::FanOut,
 };
 use serde_json::json;
 
 use super::{
     HOUR, hourly,
-    model::{Model, claim, key, success},
+    model::{Model, claim, definition, key, step, success},
     reruns::{restore, upgraded},
 };
 
@@ -44,7 +45,11 @@ fn export(model: &mut Model) -> u64 {
 }
 
 fn removable(model: &Model) -> Vec<u64> {
-    let plan = Plan::new(&Policy::Cleanup, &BTreeMap::new(), &model.ledger.retention_state(), 0);
+    selected(model, &Policy::Cleanup)
+}
+
+fn selected(model: &Model, policy: &Policy) -> Vec<u64> {
+    let plan = Plan::new(policy, &BTreeMap::new(), &model.ledger.retention_state(), 0);
     let number = |target| if let Target::Ledger(_, number) = target { Some(number) } else { None };
     plan.removals.into_iter().filter_map(|removal| number(removal.target)).collect()
 }
@@ -105,4 +110,47 @@ fn scheduled_runs_leave_no_outcomes_and_cleanup_resumes_after_a_restore() {
     restored.now = model.now;
     export(&mut restored);
     assert_eq!(restored.ledger.expiries().len(), 1);
+}
+
+#[test]
+fn a_kept_run_keeps_the_version_that_it_read_however_it_named_the_file() {
+    let cases: [(&str, &[u64]); 8] = [
+        ("file:in/a.csv", &[1, 3]),
+        ("file:team:in/a.csv@latest", &[1, 3]),
+        ("in/a.csv", &[1, 3]),
+        ("file:in/", &[1, 3]),
+        ("file:in/${item}.csv", &[1, 3]),
+        ("file:in/a.csv@${2 - 1}", &[2, 3]),
+        ("file:in/a", &[1, 2, 3]),
+        ("file:other:in/a.csv", &[1, 2, 3]),
+    ];
+    for (reference, expected) in cases {
+        let mut model = upgraded(Model::new());
+        let mut read = step("read", &[]);
+        read.arguments = json!({"dataset": reference});
+        read.for_each = Some(FanOut::List(vec!["a".into()]));
+        model.apply("w", definition(vec![read]));
+        for number in 1..=4 {
+            let id = Digest::of_value(&("content", number));
+            let content = ContentRef::new(id, model.ledger.stamp(), 1, id);
+            let append = Operation::Append {
+                content,
+                details: String::new(),
+                annotations: Annotations::default(),
+                expect: None,
+            };
+            model.commit(&key("w").sibling(Namespace::File, "in/a.csv"), append).unwrap();
+            model.pass(HOUR);
+            if number == 2 {
+                model.start("w");
+                model.work(|_| success());
+                model.pass(HOUR);
+            }
+        }
+        assert_eq!(
+            selected(&model, &Policy::Prune { until_ms: u64::MAX, owner: None }),
+            expected,
+            "{reference}"
+        );
+    }
 }
