@@ -190,9 +190,10 @@ impl Ledger {
         self.is_rationed(owner) && self.own_bytes(owner) > self.share(owner, batch.quota)
     }
 
-    /// Returns the memory for an owner's ended runs. A tiny quota stops new runs, but does not erase the history.
+    /// Returns the memory for an owner's ended runs. It depends only on settings, so that no other owner can cause a
+    /// removal. A tiny quota stops new runs, but does not erase the history.
     pub(super) fn history_share(&self, owner: &str, batch: &Batch) -> u64 {
-        self.share(owner, batch.quota).max(self.guaranteed_share(owner, batch.quota)) / 2
+        self.quota(owner).ledger.unwrap_or(batch.quota).clamp(batch.quota / 16, batch.quota) / 2
     }
 
     /// Fails if what a command adds does not fit.

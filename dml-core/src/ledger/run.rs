@@ -31,8 +31,7 @@ pub const MAX_QUEUED_RUNS: usize = 1000;
 /// The number of runs in a row that can each be triggered by the end of the one before. It ends cycles of workflows.
 const MAX_CHAIN: u64 = 16;
 
-const OVER_SHARE: &str =
-    "a run is already queued, and the owner exceeds its share of the ledger: see `dml usage`";
+const OVER_SHARE: &str = "the owner exceeds its share of the ledger: see `dml usage`";
 
 /// A change to a run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -324,8 +323,11 @@ impl Ledger {
         }
         if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
             run.finish(RunState::Skipped, batch.time_ms);
-        } else if !is_requested && queued > 0 && self.exceeds_share(key.owner(), batch) {
-            // Triggers cannot be refused, and their queues would take the space of other owners.
+        } else if !is_requested
+            && (queued > 0 || self.bytes > batch.quota)
+            && self.exceeds_share(key.owner(), batch)
+        {
+            // Triggers cannot be refused, and their runs would take the space of other owners.
             if let Some(first) = run.steps.first_mut() {
                 first.state = StepState::Skipped;
                 first.reason = Some(OVER_SHARE.into());
@@ -454,6 +456,19 @@ impl Ledger {
 
     fn surplus_run(&self, owner: &str, batch: &Batch) -> Option<u64> {
         let RunIndex { histories, ended_bytes, .. } = &self.run_index;
+        if self.bytes > batch.quota && self.exceeds_share(owner, batch) {
+            // The runs that were skipped for lack of space must not take more of it. The latest stays, to show the reason.
+            let is_refused = |number: &u64| {
+                self.data.runs[number]
+                    .steps
+                    .first()
+                    .is_some_and(|step| step.reason.as_deref() == Some(OVER_SHARE))
+            };
+            let mut refused = histories.get(owner)?.runs.iter().map(|(_, number)| *number).filter(is_refused);
+            if let (Some(oldest), Some(_)) = (refused.next(), refused.next()) {
+                return Some(oldest);
+            }
+        }
         let oldest = if self.has_shares() {
             histories.get(owner).filter(|own| own.bytes > self.history_share(owner, batch))?.runs.first()
         } else if *ended_bytes > batch.quota / 2 {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use dml_core::workflow::{FanOut, RunState, Schedule};
+use dml_core::{
+    ledger::{Expiry, Namespace, Operation},
+    workflow::{FanOut, RunState, Schedule},
+};
 
 use super::{
     HOUR,
@@ -99,5 +102,28 @@ fn a_stuck_schedule_stops_queueing_at_its_share_and_can_still_finish() {
     model.work(|_| success());
     assert_eq!(model.ledger.active_runs(&key("busy:w")), (0, 0));
     model.start("busy:w");
+    model.restart();
+}
+
+#[test]
+fn the_growth_of_other_owners_is_bounded_and_removes_no_run() {
+    let mut model = small_ledger(upgraded(Model::new()));
+    let hourly = model.ledger.workflow(&key("busy:w")).unwrap().current().definition.clone();
+    model.apply("second:w", hourly.clone());
+    model.apply("third:w", hourly);
+    while model.ledger.owners().any(|(owner, bytes)| owner == "quiet" && bytes < 12_000) {
+        model.start("quiet:w");
+        model.work(|_| success());
+    }
+    let kept = model.runs("quiet:w").len();
+    for _ in 0..50 {
+        model.pass(HOUR);
+        model.work(|_| success());
+    }
+    // Any command of an owner applies the limit on its history.
+    let missing = key("quiet:w").sibling(Namespace::File, "missing");
+    model.commit(&missing, Operation::Expire(Expiry::new(1, 0, false))).unwrap_err();
+    assert_eq!(model.runs("quiet:w").len(), kept);
+    assert!(model.ledger.bytes() < 50_000, "{}", model.ledger.bytes());
     model.restart();
 }
