@@ -32,15 +32,12 @@ const MAX_RATIO: u64 = 4;
 const MAX_DATA_DEPENDENT_RATIO: u64 = 8;
 const SLACK_BYTES: u64 = 6 << 20;
 
-/// A forest that just exceeds the largest plain form, and so is stored in the far smaller compact form. Before the fit,
-/// an estimate must also cover a forest with slightly fewer leaves.
-const BARELY_COMPACT: &str = "many classes, Classification, extra_trees";
-const MAX_PLAIN_FOREST_BYTES: u64 = 16 << 20;
-
 /// The shape of a generated table.
 struct Table {
     name: &'static str,
     rows: u64,
+    /// The number of rows after which they repeat.
+    period: u64,
     chunk_rows: usize,
     numbers: u64,
     texts: u64,
@@ -52,6 +49,7 @@ struct Table {
 const TALL: Table = Table {
     name: "tall",
     rows: 60_000,
+    period: u64::MAX,
     chunk_rows: 20_000,
     numbers: 8,
     texts: 0,
@@ -60,11 +58,17 @@ const TALL: Table = Table {
     validation: Validation::Holdout(0.2),
 };
 
-const TABLES: [Table; 5] = [
+const MANY_CLASSES: Table =
+    Table { name: "many classes", rows: 3000, chunk_rows: 3000, numbers: 4, classes: 300, ..TALL };
+
+const TABLES: [Table; 6] = [
     TALL,
     Table { name: "wide", rows: 300, chunk_rows: 100, numbers: 1100, ..TALL },
     Table { name: "one-hot", rows: 1600, chunk_rows: 800, numbers: 1, texts: 4, categories: 60, ..TALL },
-    Table { name: "many classes", rows: 3000, chunk_rows: 3000, numbers: 4, classes: 300, ..TALL },
+    // With a few repeated rows, extra trees just fit the plain form. Without, they take the far smaller compact form. An
+    // estimate cannot tell these tables apart, so it must cover both, and be tight for the larger peak.
+    Table { period: 2650, ..MANY_CLASSES },
+    MANY_CLASSES,
     Table {
         name: "folds",
         rows: 3000,
@@ -82,7 +86,7 @@ impl Table {
         let names = (0..self.numbers + self.texts).map(|column| format!("x{column},"));
         let mut csv = names.collect::<String>() + "y,label\n";
         for row in 0..self.rows {
-            let value = |column| rng::uniform(rng::draw(3, column), row);
+            let value = |column| rng::uniform(rng::draw(3, column), row % self.period);
             let category = |column| (value(self.numbers + column) * self.categories as f64) as u64;
             csv.extend((0..self.numbers).map(|column| format!("{:.4},", value(column))));
             csv.extend((0..self.texts).map(|column| format!("category {},", category(column))));
@@ -137,6 +141,9 @@ struct Harness {
     engine: Engine,
     store: MemoryInputs,
     requires_tight: bool,
+    has_repeated_rows: bool,
+    /// The peak of each job on the table with repeated rows.
+    repeated_peaks: BTreeMap<String, u64>,
     failures: Vec<String>,
 }
 
@@ -188,8 +195,11 @@ impl Harness {
         );
         println!("{line}");
         let max_ratio = if self.requires_tight { MAX_RATIO } else { MAX_DATA_DEPENDENT_RATIO };
-        let may_be_plain = what.starts_with(BARELY_COMPACT) && !matches!(job.work, Work::Predict { .. });
-        let possible_peak = if may_be_plain { peak.max(MAX_PLAIN_FOREST_BYTES) } else { peak };
+        // The estimate of a prediction knows the model.
+        if self.has_repeated_rows && !matches!(job.work, Work::Predict { .. }) {
+            self.repeated_peaks.insert(what.into(), peak);
+        }
+        let possible_peak = peak.max(self.repeated_peaks.get(what).copied().unwrap_or(0));
         if estimate < peak || estimate > max_ratio * possible_peak + SLACK_BYTES {
             self.failures.push(line);
         }
@@ -213,6 +223,7 @@ impl Harness {
         };
         let what = format!("{}, {task:?}", table.name);
         let mut prepared = Vec::new();
+        self.has_repeated_rows = table.period < table.rows;
         self.requires_tight = true;
         for (split, units) in training.validation_splits().into_iter().zip([1, 3, 2]) {
             let training = TrainingSpec { prepare: Plan { units, ..training.prepare }, ..training.clone() };
@@ -225,7 +236,8 @@ impl Harness {
         for algorithm in self.engine.registry().algorithms() {
             // Nearest neighbors would take minutes on the tall table.
             let is_slow = algorithm.name.starts_with("knn") && table.rows > 10_000;
-            if algorithm.tasks.contains(&task) && !is_slow {
+            let is_relevant = !self.has_repeated_rows || algorithm.name == "extra_trees";
+            if algorithm.tasks.contains(&task) && is_relevant && !is_slow {
                 members.push(self.check_algorithm(
                     &format!("{what}, {}", algorithm.name),
                     dataset,
@@ -235,7 +247,9 @@ impl Harness {
                 ));
             }
         }
-        self.check_ensemble(&format!("{what}, ensemble"), dataset, &members);
+        if members.len() > 1 {
+            self.check_ensemble(&format!("{what}, ensemble"), dataset, &members);
+        }
     }
 
     /// Checks the jobs of a training whose recipe derives features from a datetime, categories and free text.
@@ -406,8 +420,14 @@ fn estimates_bound_the_measured_peaks() {
     // The thread count is fixed, so that the measurements are alike on every machine.
     rayon::ThreadPoolBuilder::new().num_threads(2).build_global().expect("the pool is not yet built");
     let engine = Engine::new(Registry::default()).with_cache_bytes(0);
-    let mut harness =
-        Harness { engine, store: MemoryInputs::default(), requires_tight: true, failures: Vec::new() };
+    let mut harness = Harness {
+        engine,
+        store: MemoryInputs::default(),
+        requires_tight: true,
+        has_repeated_rows: false,
+        repeated_peaks: BTreeMap::new(),
+        failures: Vec::new(),
+    };
     for table in &TABLES {
         let dataset = harness.put_csv(table.csv(), table.chunk_rows);
         harness.check_task(table, &dataset, Task::Classification);
