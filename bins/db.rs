@@ -158,7 +158,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         leaving.leave().await;
     };
     tokio::select! {
-        () = server.behind(proxy).serve(listener, db.router(), shutdown) => Ok(()),
+        () = server.behind(proxy).on_refusal(db.refusal_observer()).serve(listener, db.router(), shutdown) => Ok(()),
         error = failed.failed() => Err(error.to_string().into()),
     }
 }

@@ -271,3 +271,13 @@ async fn a_batch_prediction_is_found_by_its_model() {
         assert!(found.iter().any(|event| event.action == "POST /v1/predictions"), "{model}");
     }
 }
+
+#[tokio::test]
+async fn a_browsers_upload_is_the_consoles_and_its_request_for_an_icon_is_no_event() {
+    let guarded = Guarded::start().await;
+    send(&guarded.api, "GET", "/favicon.ico").await;
+    let request = Request::post("/v1/datasets?name=t").header("dml-interface", "console");
+    let request = request.header("content-type", "text/csv").body(Body::from("a,b\n1,2\n")).unwrap();
+    guarded.admin.call(request).await.unwrap();
+    assert_eq!(lines(&guarded.client, json!({})).await, ["ops | console | POST /v1/datasets t | succeeded"]);
+}

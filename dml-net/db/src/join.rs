@@ -1,24 +1,19 @@
 //! The handlers that issue certificates. `POST /v1/join` exchanges a single-use token for one; the token's deletion
 //! reaches a write quorum before the certificate is returned. `POST /v1/renew` extends the caller's own.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use axum::{
     Extension,
-    extract::{ConnectInfo, Query, State},
+    extract::{Query, State},
     http::StatusCode,
+    response::Response as HttpResponse,
 };
 use dml_core::{
     ErrorCode, Scope, Token,
     node::{Request, Response},
 };
-use dml_net_protocol::{
-    audit::NodeEvent,
-    json::Json,
-    problem::Problem,
-    routes::{JOIN, RENEW},
-    view::Role,
-};
+use dml_net_protocol::{json::Json, problem::Problem, view::Role};
 use dml_net_transport::identity::{
     Caller, CertificateOptions, ClusterKey, Principal, SubjectName,
     join::{JoinQuery, JoinRequest, JoinResponse, RenewRequest, parse_public_key, scope},
@@ -27,20 +22,16 @@ use dml_net_transport::identity::{
 
 use crate::{Db, audit, authorization, dispatch::dispatch};
 
-type Connection = Option<Extension<ConnectInfo<SocketAddr>>>;
-
 pub(super) async fn join(
     State(db): State<Db>,
-    connection: Connection,
     Query(query): Query<JoinQuery>,
     Json(request): Json<JoinRequest>,
-) -> Result<Json<JoinResponse>, Problem> {
+) -> Result<HttpResponse, Problem> {
     let key = cluster_key(&db)?;
     let credential = format!("token:{}", Token::id_of(request.secret.reveal()).short());
     let result = redeem(&db, key, &query, &request).await;
     let node = result.as_ref().ok().map(|(principal, _)| principal.name());
-    audit::record(&db, event(JOIN, connection, node, credential), result.as_ref().err()).await;
-    result.map(|(_, response)| Json(response))
+    Ok(audit::attributed(node, credential, result.map(|(_, response)| Json(response))))
 }
 
 /// Consumes the request's token, and certifies a new node.
@@ -86,10 +77,9 @@ async fn redeem(
 
 pub(super) async fn renew(
     State(db): State<Db>,
-    connection: Connection,
     caller: Option<Extension<Caller>>,
     Json(request): Json<RenewRequest>,
-) -> Result<Json<JoinResponse>, Problem> {
+) -> Result<HttpResponse, Problem> {
     let key = cluster_key(&db)?;
     // The TLS handshake has verified the caller's certificate, and the middleware that it is not revoked.
     let Some(Extension(Caller(Some(principal)))) = caller else {
@@ -99,21 +89,11 @@ pub(super) async fn renew(
         .extend(principal, &request.certificate)
         .map_err(|error| Problem::of(ErrorCode::BadCertificate, error.to_string()));
     let credential = format!("certificate:{}", principal.name());
-    audit::record(&db, event(RENEW, connection, Some(principal.name()), credential), result.as_ref().err())
-        .await;
-    let certificates = result?;
-    tracing::info!(name = %principal.name(), "renewed a node's certificate");
-    Ok(Json(JoinResponse { certificates }))
-}
-
-fn event(route: &str, connection: Connection, node: Option<String>, credential: String) -> NodeEvent {
-    NodeEvent {
-        action: format!("POST {route}"),
-        node,
-        credential: Some(credential),
-        address: connection.map(|Extension(ConnectInfo(peer))| peer.ip().to_canonical()),
-        ..NodeEvent::default()
+    if result.is_ok() {
+        tracing::info!(name = %principal.name(), "renewed a node's certificate");
     }
+    let response = result.map(|certificates| Json(JoinResponse { certificates }));
+    Ok(audit::attributed(Some(principal.name()), credential, response))
 }
 
 fn cluster_key(db: &Db) -> Result<&ClusterKey, Problem> {

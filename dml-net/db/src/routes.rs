@@ -40,7 +40,9 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 
 use crate::{
-    Db, activity, allgather, authorization,
+    Db, activity, allgather,
+    audit::{self, BatchProblems},
+    authorization,
     dispatch::{dispatch_extended, leaving, refuse_if_slow, store_problem},
     isolation, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
@@ -74,9 +76,9 @@ impl Db {
             None => router,
         };
         let router = match &self.state.identity {
-            Some(identity) => {
-                router.layer(middleware::from_fn_with_state(identity.revoked(), require_node_certificate))
-            }
+            Some(identity) => router
+                .layer(middleware::from_fn_with_state(identity.revoked(), require_node_certificate))
+                .layer(middleware::from_fn_with_state(self.clone(), audit::observe)),
             None => router,
         };
         let budget = BodyBudget::new(MAX_BODY_MEMORY);
@@ -116,7 +118,7 @@ fn base_router(db: Db) -> Router {
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(RENEW, post(join::renew).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
-        .route(OUTBOX, post(crate::audit::exchange))
+        .route(OUTBOX, post(audit::exchange))
         .route(METRICS, get(metrics_endpoint::page))
         .route("/healthz", get(async || "alive\n"))
         .route("/readyz", get(ready))
@@ -165,15 +167,17 @@ async fn handle_owned(
     dispatch_extended(&db, request).await.map(Json)
 }
 
+type BatchResult<T> = Result<(Extension<BatchProblems>, Json<T>), Problem>;
+
 async fn handle_batch(
     db: State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     Json(requests): Json<Vec<Request>>,
-) -> Result<Json<BatchResponses<Response>>, Problem> {
+) -> BatchResult<BatchResponses<Response>> {
     let requests = requests.into_iter().map(Extended::from).collect();
-    let Json(responses) = handle_extended_batch(db, caller, headers, Json(requests)).await?;
-    Ok(Json(responses.into_iter().map(|response| Ok(response?.value)).collect()))
+    let (problems, Json(responses)) = handle_extended_batch(db, caller, headers, Json(requests)).await?;
+    Ok((problems, Json(responses.into_iter().map(|response| Ok(response?.value)).collect())))
 }
 
 /// Handles a batch of requests, each as if it had been sent individually.
@@ -182,7 +186,7 @@ async fn handle_extended_batch(
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     Json(requests): Json<Vec<Extended<Request>>>,
-) -> Result<Json<BatchResponses>, Problem> {
+) -> BatchResult<BatchResponses> {
     if requests.len() > MAX_BATCH {
         let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
         return Err(Problem::of(ErrorCode::TooManyRequests, detail));
@@ -195,7 +199,10 @@ async fn handle_extended_batch(
     };
     let responses =
         requests.into_iter().map(async |request| PendingResponse(&db, Some(handle(request).await)));
-    Ok(Json(join_all(responses).await.into_iter().filter_map(PendingResponse::send).collect()))
+    let responses: BatchResponses =
+        join_all(responses).await.into_iter().filter_map(PendingResponse::send).collect();
+    let problems = responses.iter().filter_map(|response| response.as_ref().err()).cloned().collect();
+    Ok((Extension(BatchProblems(problems)), Json(responses)))
 }
 
 /// A response that is waiting for the rest of its batch. If the caller disconnects first, dropping it

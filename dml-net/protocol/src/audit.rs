@@ -7,7 +7,12 @@ use serde::{Deserialize, Serialize};
 /// Takes the IDs of the events that are in the trail, and returns the node's other [`NodeEvent`]s.
 pub const OUTBOX: &str = "/v1/audit/outbox";
 
-/// A request for a certificate. Db nodes store it in this form.
+/// Returns `true` for the icons that browsers request on their own. No node serves them, so a refusal is no event.
+pub fn is_icon(path: &str) -> bool {
+    matches!(path, "/favicon.ico" | "/apple-touch-icon.png" | "/apple-touch-icon-precomposed.png")
+}
+
+/// A refusal, or a request for a certificate. Db nodes store it in this form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeEvent {

@@ -18,9 +18,11 @@ use axum::{
 };
 use dml_core::Digest;
 use dml_net_protocol::{
+    audit::is_icon,
     format::plain_value,
     literal,
     problem::{Problem, ProblemCode},
+    routes::INTERFACE_HEADER,
     view::{AuditEvent, AuditOutcome},
 };
 use dml_net_services::Requester;
@@ -90,11 +92,18 @@ pub(super) async fn observe(
     request: Request,
     next: Next,
 ) -> Response {
-    let is_page = matches!(subject, Subject::Page);
+    let is_console = match subject {
+        Subject::Page => true,
+        Subject::Operation { path, .. } if path.starts_with("/login") || path == "/logout" => true,
+        // The console's script uploads through the API.
+        Subject::Operation { .. } | Subject::Undeclared => {
+            request.headers().get(INTERFACE_HEADER).is_some_and(|client| client == "console")
+        }
+    };
     let mut observation = Observation {
         trail,
         subject,
-        origin: if is_page { Origin::console(&request) } else { Origin::of(request.extensions()) },
+        origin: if is_console { Origin::console(&request) } else { Origin::of(request.extensions()) },
         method: request.method().clone(),
         uri: request.uri().clone(),
         parameters: parameters.ok(),
@@ -192,7 +201,9 @@ impl Observation {
         let is_refused = event.outcome == AuditOutcome::Refused;
         let is_recorded = match self.subject {
             Subject::Operation { .. } => is_refused || self.is_admitted_change(&event),
-            Subject::Page | Subject::Undeclared => is_refused && event.user.is_none(),
+            Subject::Page | Subject::Undeclared => {
+                is_refused && event.user.is_none() && !is_icon(self.uri.path())
+            }
         };
         if !is_recorded && named_user.is_none() {
             return false;
