@@ -94,7 +94,8 @@ pub(crate) async fn run(session: &Session<'_>, command: FileCommand) -> Result<(
             console.show(&json!({ "purged": name, "version": version }), || format!("purged {reference}"))
         }
         FileCommand::Share(share) => {
-            client.share_file(&share.name, &share.reader, !share.revoke).await?;
+            let notes = client.set_reader("files", &share.name, &share.reader, !share.revoke).await?;
+            console.notes(&notes);
             show_sharing(console, &share)
         }
     }

@@ -26,6 +26,8 @@ pub(crate) async fn share(
     collection: Collection,
     args: &ShareArgs,
 ) -> Result<(), CliError> {
-    session.client.share(collection, &args.name, &args.reader, !args.revoke).await?;
+    let notes =
+        session.client.set_reader(&collection.to_string(), &args.name, &args.reader, !args.revoke).await?;
+    session.console.notes(&notes);
     show_sharing(session.console, args)
 }

@@ -96,7 +96,8 @@ pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Resul
             console.show(&json!({ "purged": name, "version": version }), || format!("purged {reference}"))
         }
         VersionCommand::Share(share) => {
-            client.share_model(&share.name, &share.reader, !share.revoke).await?;
+            let notes = client.set_reader("registry", &share.name, &share.reader, !share.revoke).await?;
+            console.notes(&notes);
             show_sharing(console, &share)
         }
     }

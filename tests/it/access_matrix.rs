@@ -3,12 +3,18 @@
 //! Each request names a private resource, in every position and spelling. The owner must reach the resource, which shows that
 //! the request is valid. Another owner must get the status that a missing resource gives, learn nothing and change nothing.
 
+mod provider;
 mod requests;
 mod team;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml::{Client, Cluster, Peer, cluster::Options, core::Scope, net::link::Link};
+use dml::{
+    Client, Cluster, Peer,
+    cluster::Options,
+    core::Scope,
+    net::{link::Link, worker::Resources},
+};
 use serde_json::{Value, json};
 
 use self::{
@@ -44,13 +50,19 @@ struct Matrix {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_keeps_an_owners_resources_private() {
-    let cluster = Cluster::start(Options { slots: 2, guarded: true, ..Options::default() }).unwrap();
+    let mut resources = Resources::default();
+    resources.identity_provider = Some(provider::start().await);
+    let options = Options { slots: 2, guarded: true, ..Options::default() };
+    let cluster = Cluster::builder().options(options).resources(resources).start().unwrap();
     let router = cluster.workers()[0].router();
     let api = Peer::router(router.clone());
     let link = Link::new([Peer::router(cluster.dbs()[0].router())]);
     let admin = User { label: "an administrator", peer: user(&link, &api, "root", Scope::Admin).await };
     Client::new([admin.peer.clone()]).isolate().await.unwrap();
     let mut matrix = Matrix::new(&admin, api).await;
+    check_warnings_of_sharing(&matrix.stranger.user).await;
+    assert_eq!(matrix.nobody.send("GET", "/login-with-token").await.status, 401);
+    assert_eq!(admin.ok("GET", "/v1/audit?action=login").await["items"][0]["via"], "console");
 
     // Reads come first, because a write can give the stranger a name like the owner's.
     let mut routes = Route::all(&router, &admin).await;
@@ -72,6 +84,25 @@ async fn every_route_keeps_an_owners_resources_private() {
     cluster.stop().await;
 }
 
+/// An owner is known by a token or by a group of the identity provider.
+async fn check_warnings_of_sharing(stranger: &User) {
+    let client = Client::new([stranger.peer.clone()]);
+    for collection in ["datasets", "files", "registry"] {
+        let name = format!("{STRANGER}-{collection}");
+        for reader in [GUEST, "staff", "*", "geust"] {
+            let notes = client.set_reader(collection, &name, reader, true).await.unwrap();
+            assert_eq!(
+                notes.iter().any(|note| note.code == "unknown-owner"),
+                reader == "geust",
+                "{name} {reader}"
+            );
+            assert!(client.set_reader(collection, &name, reader, false).await.unwrap().is_empty());
+        }
+    }
+    let form = format!("/registry/{STRANGER}-registry/readers reader=geust&is_granted=true");
+    assert!(stranger.send("POST", &form).await.contains("check the spelling"));
+}
+
 fn scope(route: &Route) -> Option<Scope> {
     expected_scope(&route.method, &route.path)
 }
@@ -87,6 +118,7 @@ fn is_for_nodes(route: &Route) -> bool {
 fn is_online(route: &Route) -> bool {
     let action = route.path.strip_prefix("/v1/deployments/{name}/");
     route.path.starts_with("/v2")
+        || route.path == "/v1/whoami"
         || matches!(action, Some("predict" | "invocations" | "ping" | "health" | "version"))
 }
 

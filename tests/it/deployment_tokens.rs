@@ -64,4 +64,5 @@ async fn a_deployment_token_reaches_only_the_online_routes_of_its_deployments() 
     }
     assert!(allowed >= 26);
     assert_eq!(send(&shop, "GET", "/v2").await.0, 200);
+    assert_eq!(send(&shop, "GET", "/v1/whoami").await.0, 200);
 }

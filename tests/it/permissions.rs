@@ -14,6 +14,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match (method, &segments[..]) {
         (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["v1", "login", ..]) => None,
+        (_, ["login", ..] | ["logout"]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
         (_, ["audit"] | ["usage", "quota"]) => Some(Scope::Admin),
         (_, ["v1", "audit"] | ["v1", "backup", "segments"]) => Some(Scope::Admin),

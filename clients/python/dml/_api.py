@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from . import _display
 from ._http import Body, Workers, encoded, left, segment, with_query
+from ._notes import read_warned
 from ._progress import INTERVAL, Progress
 
 if TYPE_CHECKING:
@@ -102,7 +103,7 @@ def write_body(workers: Workers, method: str, path: str, body: Body | None, medi
     """Sends a change with an idempotency key, so that it takes effect once even after a failover."""
     key = {"idempotency-key": uuid.uuid4().hex}
     with workers.send(method, path, body, media_type, "application/json", extra_headers=key) as answer:
-        text = answer.read()
+        text = read_warned(answer)
     return json.loads(text) if text else None
 
 

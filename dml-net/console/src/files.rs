@@ -218,8 +218,7 @@ async fn share(
     Path(name): Path<String>,
     Form(form): Form<ShareForm>,
 ) -> PageResult {
-    client.share_file(&name, form.reader.trim(), form.is_granted).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &file_path(&name)))
+    crate::sharing::apply(&client, &layout, "files", &name, &form, &file_path(&name)).await
 }
 
 async fn create_dataset(

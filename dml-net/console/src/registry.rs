@@ -217,8 +217,7 @@ async fn share(
     Path(name): Path<String>,
     Form(form): Form<ShareForm>,
 ) -> PageResult {
-    client.share_model(&name, form.reader.trim(), form.is_granted).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &model_path(&name)))
+    crate::sharing::apply(&client, &layout, "registry", &name, &form, &model_path(&name)).await
 }
 
 #[derive(Deserialize)]

@@ -36,6 +36,29 @@ pub(super) async fn submit(
     Path((collection, id)): Path<(Collection, String)>,
     Form(form): Form<ShareForm>,
 ) -> PageResult {
-    client.share(collection, &id, form.reader.trim(), form.is_granted).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &resource_path(collection, &id)))
+    apply(&client, &layout, &collection.to_string(), &id, &form, &resource_path(collection, &id)).await
+}
+
+/// Changes the readers, and returns to the page `back` unless there is a warning to show.
+pub(super) async fn apply(
+    client: &Client,
+    layout: &Layout,
+    collection: &str,
+    name: &str,
+    form: &ShareForm,
+    back: &str,
+) -> PageResult {
+    let notes = client
+        .set_reader(collection, name, form.reader.trim(), form.is_granted)
+        .await
+        .map_err(layout.error_page())?;
+    if notes.is_empty() {
+        return Ok(redirect(layout, back));
+    }
+    let main = html! {
+        h1 { "Shared, with a warning" }
+        @for note in &notes { p.alert role="alert" { (note.message) } }
+        p { a.button href=(back) { "Continue" } }
+    };
+    Ok(layout.page("Sharing", main))
 }

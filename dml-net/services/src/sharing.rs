@@ -1,9 +1,9 @@
 //! Sharing private datasets, trainings, studies and batch predictions with other owners.
 
 use dml_core::{
-    Body, Digest, ErrorCode, Record, RecordKind, Scope,
+    Body, Digest, ErrorCode, Note, Record, RecordKind, Scope,
     job::LearningProblem,
-    ledger::{EVERYONE, check_owner},
+    ledger::{DEFAULT_OWNER, EVERYONE, check_owner},
     node::RecordEntry,
     record::Metadata,
     training::State,
@@ -40,6 +40,32 @@ impl Services {
             readers: root.names.metadata().readers().filter(|_| is_own).map(String::from).collect(),
             is_writable: is_own && user.scope >= Scope::Write,
         }))
+    }
+
+    /// Returns a warning if no one can act as `reader`. A grant is valid all the same, because it may precede the first token.
+    pub async fn check_reader(&self, user: &Requester, reader: &str) -> Result<Option<Note>, Problem> {
+        self.authorize(user, Scope::Write)?;
+        let has_group = self.identity_provider().is_some_and(|provider| provider.has_owner(reader));
+        if !self.is_guarded() || has_group || [EVERYONE, DEFAULT_OWNER].contains(&reader) {
+            return Ok(None);
+        }
+        // The user learns only whether this one owner exists.
+        let cx = self.authorize(&Requester::anonymous(Scope::Admin), Scope::Admin)?;
+        let mut paging = Paging::newest(1000);
+        loop {
+            let (tokens, next) = fetch_page(&cx, RecordKind::Token, &paging).await?;
+            if tokens.iter().any(|token| token.record.names.metadata().owner() == Some(reader)) {
+                return Ok(None);
+            }
+            paging.cursor = next;
+            if paging.cursor.is_none() {
+                let message = format!(
+                    "no token or group has the owner '{reader}': check the spelling, and revoke a mistaken grant, \
+                     which would apply to a future owner of that name"
+                );
+                return Ok(Some(Note::warning("unknown-owner", message)));
+            }
+        }
     }
 
     /// Grants or revokes another owner's read access. A study includes the training of its best trials.

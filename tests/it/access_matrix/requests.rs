@@ -56,6 +56,7 @@ fn fields() -> Value {
 const EXAMPLES: &str = r#"
 GET /compare?id=<trainings>&model=<models>
 GET /compare/plot.svg?id=<ensembles>&model=<models>
+GET /login/callback?state=unknown&code=unknown
 GET /models/{id}/dependence
 GET /models/{id}/dependence?feature=x&dataset=<datasets>
 GET /tasks
@@ -78,6 +79,7 @@ POST /deployments name=<deployments>&model=<registry>@1
 POST /deployments/{name}/tasks dataset=<datasets>&format=csv
 POST /files --b|content-disposition: form-data; name="name"||<files>|FILE
 POST /files/{name}/readers reader={reader}&is_granted=true
+POST /login/owner owner=<owners>
 POST /models/{id} x=1
 POST /models/{id}/inputs FILE
 POST /predictions model=<models>&dataset=<datasets>

@@ -120,8 +120,7 @@ impl Client {
 
     /// Grants or revokes read access to a file for another owner, or for everyone if `reader` is `*`.
     pub async fn share_file(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
-        let path = format!("/v1/file-readers/{}?reader={}", escape(name), escape(reader));
-        self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await.map(drop)
+        self.set_reader("files", name, reader, is_granted).await.map(drop)
     }
 
     /// Creates a dataset from a versioned file, given as `NAME` or `NAME@VERSION`, without downloading it.

@@ -2,8 +2,8 @@
 
 use dml_net_protocol::{
     compile_once,
-    routes::{ISOLATION, escape},
-    view::{Collection, IsolationView, SharingView},
+    routes::{ISOLATION, NOTES_HEADER, escape},
+    view::{Collection, IsolationView, Note, SharingView},
 };
 use hyper::Method;
 
@@ -37,7 +37,27 @@ impl Client {
         reader: &str,
         is_granted: bool,
     ) -> Result<(), ClientError> {
-        let path = format!("/v1/readers/{collection}/{}/{}", escape(id), escape(reader));
-        self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await.map(drop)
+        self.set_reader(&collection.to_string(), id, reader, is_granted).await.map(drop)
+    }
+
+    /// Grants or revokes read access, and returns the warnings, such as that `reader` is no known owner. `collection` is
+    /// `files`, `registry`, `datasets`, `trainings`, `studies` or `predictions`.
+    pub async fn set_reader(
+        &self,
+        collection: &str,
+        name: &str,
+        reader: &str,
+        is_granted: bool,
+    ) -> Result<Vec<Note>, ClientError> {
+        let name = escape(name);
+        let reader = escape(reader);
+        let path = match collection {
+            "files" => format!("/v1/file-readers/{name}?reader={reader}"),
+            "registry" => format!("/v1/registry/{name}/readers/{reader}"),
+            _ => format!("/v1/readers/{}/{name}/{reader}", escape(collection)),
+        };
+        let response = self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await?;
+        let notes = response.headers().get(NOTES_HEADER);
+        Ok(notes.and_then(|notes| serde_json::from_slice(notes.as_bytes()).ok()).unwrap_or_default())
     }
 }

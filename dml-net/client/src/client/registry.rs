@@ -146,7 +146,6 @@ impl Client {
 
     /// Grants or revokes the use of a registered model for another owner, or for everyone if `reader` is `*`.
     pub async fn share_model(&self, name: &str, reader: &str, is_granted: bool) -> Result<(), ClientError> {
-        let path = format!("{}/readers/{}", path(name, None), escape(reader));
-        self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await.map(drop)
+        self.set_reader("registry", name, reader, is_granted).await.map(drop)
     }
 }

@@ -168,8 +168,9 @@ async fn share(
     PathParams(name): PathParams<String>,
     QueryParams(ReaderQuery { reader }): QueryParams<ReaderQuery>,
     Idempotent(key): Idempotent,
-) -> Result<StatusCode, Problem> {
-    services.files().share(&user, &name, reader, method == Method::PUT, &key).await.map(no_content)
+) -> Result<(StatusCode, HeaderMap), Problem> {
+    services.files().share(&user, &name, reader.clone(), method == Method::PUT, &key).await?;
+    Ok(super::isolation::shared(&services, &user, method, &reader).await)
 }
 
 async fn download(

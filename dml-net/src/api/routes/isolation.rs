@@ -8,14 +8,16 @@ use dml_net_protocol::{
     routes::ISOLATION,
     view::{Collection, IsolationView, SharingView},
 };
+use dml_net_services::{Requester, Services};
 use dml_net_transport::identity::admin_proof::credential;
 use serde_json::json;
 
 use crate::api::{
     call::Call,
     extract::{NoParameters, PathParams, QueryParams},
+    note_headers,
     operations::Operations,
-    responses::{JsonResult, no_content},
+    responses::JsonResult,
 };
 
 pub(super) fn declare(api: &mut Operations) {
@@ -65,6 +67,24 @@ async fn share(
     method: Method,
     PathParams((collection, id, reader)): PathParams<(Collection, String, String)>,
     _: QueryParams<NoParameters>,
-) -> Result<StatusCode, Problem> {
-    services.share(&user, collection, &id, &reader, method == Method::PUT).await.map(no_content)
+) -> Result<(StatusCode, HeaderMap), Problem> {
+    services.share(&user, collection, &id, &reader, method == Method::PUT).await?;
+    Ok(shared(&services, &user, method, &reader).await)
+}
+
+/// Returns the response to a change of readers, with a warning about an unknown owner.
+pub(super) async fn shared(
+    services: &Services,
+    user: &Requester,
+    method: Method,
+    reader: &str,
+) -> (StatusCode, HeaderMap) {
+    let mut headers = HeaderMap::new();
+    // The grant has taken effect, so a failed check must not fail the request.
+    if method == Method::PUT
+        && let Ok(Some(warning)) = services.check_reader(user, reader).await
+    {
+        note_headers::insert(&mut headers, &[warning]);
+    }
+    (StatusCode::NO_CONTENT, headers)
 }

@@ -6,7 +6,7 @@ use axum::{
 };
 use dml_net_protocol::{
     json::Json,
-    permission::Permission::{Public, Read},
+    permission::Permission::{Online, Public},
     problem::Problem,
     view::{LoginView, NewSession, SessionView, UserView},
 };
@@ -24,7 +24,7 @@ pub(super) fn declare(api: &mut Operations) {
         .body_limit(MAX_BODY_BYTES)
         .json_request::<NewSession>()
         .json::<SessionView>("200", "The session.");
-    api.get("/v1/whoami", Read, whoami, "Shows the caller's name, owner and scope")
+    api.get("/v1/whoami", Online, whoami, "Shows the caller's name, owner and scope")
         .json::<UserView>("200", "The caller.");
 }
 

@@ -2,7 +2,7 @@
 
 use axum::{
     extract::{FromRequest, Request},
-    http::{Method, StatusCode},
+    http::{HeaderMap, Method, StatusCode},
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::{
@@ -227,8 +227,9 @@ async fn share(
     method: Method,
     PathParams((name, reader)): PathParams<(String, String)>,
     Change(services, user, key): Change,
-) -> Result<StatusCode, Problem> {
-    services.registry().share(&user, &name, reader, method == Method::PUT, &key).await.map(no_content)
+) -> Result<(StatusCode, HeaderMap), Problem> {
+    services.registry().share(&user, &name, reader.clone(), method == Method::PUT, &key).await?;
+    Ok(super::isolation::shared(&services, &user, method, &reader).await)
 }
 
 /// Takes JSON that names a model, or a body that is itself a model file.

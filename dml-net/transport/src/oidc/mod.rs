@@ -49,6 +49,12 @@ impl IdentityProvider {
         Ok(Self { settings: Arc::new(settings), remote })
     }
 
+    /// Returns `true` if the members of some group act for this owner.
+    #[doc(hidden)]
+    pub fn has_owner(&self, owner: &str) -> bool {
+        self.settings.groups.iter().any(|group| group.owner == owner)
+    }
+
     /// Returns the address at which users open the console, without a trailing slash.
     pub fn console_url(&self) -> &str {
         self.settings.console_url.trim_end_matches('/')
