@@ -63,6 +63,7 @@ impl Run {
             for index in 0..state.items.len().max(1) {
                 if let Some(item) = state.items.get(index) {
                     scope.insert("item".into(), item.value.clone());
+                    scope.insert("index".into(), index.into());
                 }
                 for value in templates.iter().filter_map(|text| compute(text, &scope)) {
                     visit(&value);

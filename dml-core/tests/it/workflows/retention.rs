@@ -120,7 +120,7 @@ fn a_kept_run_keeps_the_version_that_it_read_however_it_named_the_file() {
         ("in/a.csv", &[1, 3]),
         ("file:in/", &[1, 3]),
         ("file:in/${item}.csv", &[1, 3]),
-        ("file:in/a.csv@${2 - 1}", &[2, 3]),
+        ("file:in/a.csv@${index + 1}", &[2, 3]),
         ("file:in/a", &[1, 2, 3]),
         ("file:other:in/a.csv", &[1, 2, 3]),
     ];
