@@ -46,8 +46,9 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
         let rows = counted(confusion.matrix[row].iter().sum(), "row");
         Some(format!("; {rows} have a class that was not seen in training"))
     });
+    let weighted = if report.effective_rows().is_some() { ", with its sample weights" } else { "" };
     format!(
-        "evaluated against the table's {target} column: {}{}",
+        "evaluated against the table's {target} column{weighted}: {}{}",
         scores.join(", "),
         unseen.unwrap_or_default()
     )

@@ -235,6 +235,11 @@ impl<'a> Fixture<'a> {
             pipeline["sections"] = serde_json::json!({"temperature": {"exponent": 1.35}});
             model.pipeline = serde_json::from_value(pipeline)?;
             self.write(&model, &out.join(format!("{prefix}-ensemble-calibrated")))?;
+            let mut pipeline = serde_json::to_value(&model.pipeline)?;
+            let weights = Vec::from_iter((1..=model.classes.len()).map(|class| (class * class) as f64));
+            pipeline["sections"]["decision_weights"] = weights.into();
+            model.pipeline = serde_json::from_value(pipeline)?;
+            self.write(&model, &out.join(format!("{prefix}-ensemble-decision-weights")))?;
         }
         Ok(())
     }

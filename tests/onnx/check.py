@@ -84,6 +84,8 @@ def check(place):
     names = "version model digest kind params task target classes schema outputs".split()
     if place.name.endswith("-threshold"):
         names += ["threshold", "positive"]
+    if place.name.endswith("-decision-weights"):
+        names += ["decision_weights"]
     assert set(facts) == {f"dml.{name}" for name in names}, "the metadata differ"
     header, rows = read(place / "inputs.csv")
     assert [value.name for value in session.get_inputs()] == header, "the inputs are not the columns"

@@ -102,3 +102,11 @@ fn headline_uses_the_ranking_metric() {
     assert_eq!(headline(Some(&json!({"rows": 0})), None), None);
     assert_eq!(headline(None, None), None);
 }
+
+#[test]
+fn a_weighted_evaluation_says_so() {
+    let summary =
+        |report: Json| evaluation_summary(Task::Regression, "y", &serde_json::from_value(report).unwrap());
+    assert!(summary(json!({"rows": 9, "rmse": 1.0, "effective_rows": 4.5})).contains("sample weights"));
+    assert!(!summary(json!({"rows": 9, "rmse": 1.0})).contains("weights"));
+}

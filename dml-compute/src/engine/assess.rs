@@ -23,6 +23,9 @@ pub(super) const HOLDOUT_PARTS: usize = 5;
 /// Approximate number of rows sampled for the learning curve, which only the last fold has.
 const LEARNING_ROWS: f64 = 20_000.0;
 
+/// Maximum number of rows times classes on which decision weights are tuned and scored.
+pub(super) const MAX_DECISION_SCORES: usize = 1 << 21;
+
 /// Returns the number of jackknife blocks in each part of a validation with this many splits.
 pub(super) fn blocks_per_part(params: &Params, splits: usize) -> usize {
     if params.is_v3() { JACKKNIFE_BLOCKS.div_ceil(splits.max(1)) } else { 1 }
@@ -161,8 +164,24 @@ impl<'a> Assessor<'a> {
         )
     }
 
+    /// Returns the metrics and curves of models whose decision weights are tuned, or `None` for any others. Unlike a
+    /// threshold, the weights need all probabilities of a row, which tallies do not keep.
+    fn tune_decision_weights(&self) -> Result<Option<Assessment>, WorkError> {
+        let evaluator = self.evaluator;
+        let params = &evaluator.models[0].0.params;
+        if Recipe::from_params(params).unwrap_or_default().decision_metric().is_none() {
+            return Ok(None);
+        }
+        let max_rows = MAX_DECISION_SCORES / evaluator.classes.len().max(1);
+        let predictions = evaluator.out_of_fold(max_rows.min(evaluator.budget.max_predictions() as usize))?;
+        Ok(Some(predictions.assess(evaluator.problem.task, params)))
+    }
+
     /// Computes only the metrics, on the whole table.
     pub(super) fn report(&self) -> Result<Report, WorkError> {
+        if let Some(tuned) = self.tune_decision_weights()? {
+            return Ok(tuned.evaluation.report);
+        }
         let evaluator = self.evaluator;
         let mut all = Vec::new();
         for model in &evaluator.models {
@@ -260,8 +279,10 @@ impl<'a> Assessor<'a> {
             parts.extend(sum.parts);
             diagnostics.add(sum.diagnostics);
         }
-        let summary = self.scoring.summarize_blocks(parts, self.blocks, self.is_cross_validation());
-        let mut assessment = Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction());
+        let mut assessment = self.tune_decision_weights()?.unwrap_or_else(|| {
+            let summary = self.scoring.summarize_blocks(parts, self.blocks, self.is_cross_validation());
+            Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction())
+        });
         assessment.baseline = baseline;
         diagnostics.add_to(&mut assessment.evaluation, evaluator.problem);
         if let Some(loss) = evaluator.permutation_loss() {

@@ -1,6 +1,6 @@
 //! The evaluation of a model with a recipe, and the choice among several.
 
-use std::cmp::Ordering;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The result of an evaluation job for models with a [`Recipe`](dml_core::Recipe). Its JSON form is that of
-/// [`Evaluation`] plus [`Self::EXTRA_KEYS`] and `thresholds`.
+/// [`Evaluation`] plus [`Self::EXTRA_KEYS`], `thresholds` and `decision_weights`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Assessment {
@@ -46,6 +46,9 @@ pub struct Assessment {
     /// The confusion matrix of a binary classifier at other thresholds. From recipe 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thresholds: Option<ThresholdCurve>,
+    /// The [decision weights](crate::Model::decision_weights) by class, which are cross-fitted like a tuned threshold.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub decision_weights: BTreeMap<String, f64>,
 }
 
 impl Assessment {
@@ -71,6 +74,7 @@ impl Assessment {
             calibration: summary.calibration,
             precision_recall: summary.precision_recall,
             thresholds: summary.thresholds,
+            decision_weights: BTreeMap::new(),
         }
     }
 
@@ -88,6 +92,12 @@ impl Assessment {
     /// Returns the metrics of all validation rows.
     pub fn report(&self) -> &Report {
         &self.evaluation.report
+    }
+
+    /// Returns the decision weights, if any, for a final model with these classes.
+    pub(super) fn decision_weights_for(&self, classes: &[String]) -> Option<Vec<f64>> {
+        let weight = |class: &String| self.decision_weights.get(class).copied().unwrap_or(1.0);
+        (!self.decision_weights.is_empty()).then(|| classes.iter().map(weight).collect())
     }
 
     /// Returns the mean of a metric over all parts but one, or `None` if none of them defines it.

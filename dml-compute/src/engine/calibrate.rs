@@ -5,7 +5,8 @@ use dml_core::{
 };
 
 use super::{
-    Engine, Inputs, RoundOutcome, evaluate::Evaluator, finish::load_models, kind_of, out_of_fold::OutOfFold,
+    Assessment, Engine, Inputs, RoundOutcome, evaluate::Evaluator, finish::load_models, kind_of,
+    out_of_fold::OutOfFold,
 };
 use crate::{
     calibration::{Intervals, SpreadInput, Temperature, TemperatureLosses, ValidationRow},
@@ -40,7 +41,7 @@ impl Engine {
         Ok(outcome)
     }
 
-    /// Adds prediction intervals to a job's result if it is a final regression model of recipe 3.
+    /// Adds prediction intervals or decision weights to a job's result if it is a final model of recipe 3.
     pub(super) fn calibrate(
         &self,
         job: &JobSpec,
@@ -48,11 +49,23 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let Work::Fit { problem, split, params, .. } = &job.work else { return Ok(result) };
-        if problem.task != Task::Regression || !params.is_v3() {
+        if !params.is_v3() {
             return Ok(result);
         }
         let kind = kind_of(job)?;
         let recipe = Recipe::from_params(params).unwrap_or_default();
+        if let JobKind::Stage { stage: Stage::Finish { candidate, .. }, .. } = &kind
+            && recipe.decision_metric().is_some()
+        {
+            let assessment = Assessment::from_json(&inputs.blob(candidate.report)?)?;
+            let mut model = Model::from_bytes(&result)?;
+            drop(result);
+            model.pipeline.sections.decision_weights = assessment.decision_weights_for(&model.classes);
+            return Ok(model.to_bytes());
+        }
+        if problem.task != Task::Regression {
+            return Ok(result);
+        }
         let (models, splits) = if let JobKind::Stage { stage: Stage::Finish { candidate, .. }, .. } = &kind {
             (load_models(&candidate.models, inputs)?, candidate.splits.clone())
         } else if kind == JobKind::Fit && matches!(split, Split::Holdout { .. }) && !recipe.has_final_stage()

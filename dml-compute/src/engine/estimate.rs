@@ -285,7 +285,12 @@ impl MemoryEstimator<'_> {
             + folds * (32_768.0 + 8.0 * table.shape.columns as f64);
         let reducing =
             f64::from(training.evaluate.units) * serialized + (entries + unit_entries) * TALLY_ENTRY_BYTES;
-        (BASE_BYTES + models + folds * per_fold + mapping.max(reducing)) as u64
+        let tuning = self.decision_scores(&model.params, classes);
+        // Tuning predicts and tallies the validation rows once more, in the reduce step.
+        let peak = tuning.map_or(mapping.max(reducing), |scores| {
+            scores + mapping + reducing + entries * TALLY_ENTRY_BYTES
+        });
+        (BASE_BYTES + models + folds * per_fold + peak) as u64
     }
 
     /// Returns the estimate for the trials of a study, at the most demanding point of its search spaces.
@@ -319,7 +324,7 @@ impl MemoryEstimator<'_> {
             let copies = 2.0 + (2.0 + GROWTH) / f64::from(study.reduction.max(2));
             let states =
                 if is_halving && study.search.rounds > 1 { copies * trials * folds * fit.model } else { 0.0 };
-            fitting.max(scoring) + states
+            fitting.max(scoring + self.decision_scores(params, classes).unwrap_or(0.0)) + states
         };
         let worst = |space: &Space| {
             self.engine

@@ -68,7 +68,7 @@ impl EvaluationBudget {
         self.test_rows * (self.sample_fraction().unwrap_or(1.0) + permuted) * self.cost
     }
 
-    fn max_predictions(&self) -> f64 {
+    pub(super) fn max_predictions(&self) -> f64 {
         (MAX_COST / self.cost).max(MIN_PREDICTIONS)
     }
 }

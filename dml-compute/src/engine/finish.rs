@@ -105,6 +105,7 @@ pub(super) fn assemble(
         let mut model = Model::from_bytes(&inputs.blob(*digest)?)?;
         // The ensemble has its own.
         model.pipeline.sections.intervals = None;
+        model.pipeline.sections.decision_weights = None;
         // Ensembles cannot be nested, so a bag contributes its members.
         match model.decode_ensemble()? {
             Some(bag) => {
@@ -115,8 +116,10 @@ pub(super) fn assemble(
     }
     let members: Vec<_> = members.iter().map(|(model, weight)| (model, *weight)).collect();
     let mut ensemble = Model::ensemble(Method::Stacking, &members)?;
-    ensemble.params = final_recipe(recipe, &Selection::assessment(&report)?).apply(&ensemble.params);
+    let assessment = Selection::assessment(&report)?;
+    ensemble.params = final_recipe(recipe, &assessment).apply(&ensemble.params);
     ensemble.pipeline.sections = Selection::sections(&report)?;
+    ensemble.pipeline.sections.decision_weights = assessment.decision_weights_for(&ensemble.classes);
     Ok(ensemble.to_bytes())
 }
 

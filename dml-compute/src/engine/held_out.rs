@@ -88,6 +88,7 @@ impl HeldOut {
             None if *rule == self.plain.rule => self.plain.clone(),
             None => {
                 Sample::read(&self.dataset, &self.problem, &self.classes, rule.clone(), self.most, inputs)?
+                    .distinguished_from(&self.plain)
             }
         };
         Ok(self.chosen.get_or_init(|| sample))
@@ -124,9 +125,17 @@ impl HeldOut {
 
     /// Computes the members' weights and evaluates their combined predictions, given each member's scores.
     /// Stacking fits the weights on about half of the rows and is evaluated on the rest; other methods are
-    /// evaluated on all rows. Returns `None` if there are no members or their scores differ in shape.
+    /// evaluated on all rows. Returns `None` if there are no members, or their scores differ in shape from each other or
+    /// from the sample, as do those of a recipe that only another instance has scored.
     pub fn evaluate(&self, method: Method, members: &[&Scores]) -> Option<EnsembleEvaluation> {
         let sample = self.chosen.get().unwrap_or(&self.plain);
+        let has_other_rows = |scores: &&Scores| match scores {
+            Scores::Values(values) => values.len() != sample.truth.len(),
+            Scores::Probabilities(p) => p.nrows() != sample.truth.len(),
+        };
+        if members.iter().any(has_other_rows) {
+            return None;
+        }
         let stacked = method == Method::Stacking;
         let weights = if stacked {
             stacking_weights(members, &sample.truth, |row| sample.fits_weights[row])
@@ -145,6 +154,20 @@ impl HeldOut {
 }
 
 impl Sample {
+    /// Scores do not name their rows, so only their number tells the samples of two recipes apart. If it would not, this
+    /// repeats the last row without a target, which counts in no result.
+    fn distinguished_from(mut self, other: &Self) -> Self {
+        if self.truth.len() == other.truth.len()
+            && self.rows != other.rows
+            && let Some((_, rows)) = self.rows.iter_mut().rfind(|(_, rows)| !rows.is_empty())
+        {
+            rows.extend_from_within(rows.len() - 1..);
+            self.truth = self.truth.iter().copied().chain([f64::NAN]).collect();
+            self.fits_weights.push(false);
+        }
+        self
+    }
+
     fn read(
         dataset: &Dataset,
         problem: &LearningProblem,

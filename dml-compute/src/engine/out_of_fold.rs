@@ -1,6 +1,6 @@
 //! A model's predictions for its validation rows, held in memory so that they can be combined with those of others.
 
-use dml_core::{Params, Task, rng};
+use dml_core::{Params, Recipe, Task, rng};
 use ndarray::{Array1, Array2, Axis};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
@@ -12,7 +12,7 @@ use super::{
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::{PartTally, PredictionSample, Scoring, Weight, WeightScale},
+    metrics::{DecisionTuner, PartTally, PredictionSample, Scoring, Weight, WeightScale},
     model::concat_scores,
 };
 
@@ -41,6 +41,14 @@ pub(super) struct PartPredictions {
     /// Each row's [block](Assessor::block). It is sent separately, by the recipes that use it.
     #[serde(skip)]
     pub(super) blocks: Vec<u8>,
+}
+
+impl PartPredictions {
+    /// Returns the class index and the sample weight of each row.
+    fn weighted_classes(&self) -> impl Iterator<Item = (usize, f64)> {
+        let weight = move |row: usize| self.weights.as_ref().map_or(1.0, |weights| weights[row]);
+        self.truth.iter().enumerate().map(move |(row, truth)| (*truth as usize, weight(row)))
+    }
 }
 
 /// The rows of a part that have been predicted so far.
@@ -128,14 +136,19 @@ impl OutOfFold {
     /// Computes the metrics and curves of the predictions, with the recipe and the objective in `params`. The result
     /// has no baseline, feature importance or learning curve.
     pub(super) fn assess(&self, task: Task, params: &Params) -> Assessment {
-        let scoring = Scoring::new(task, &self.classes, params);
+        let mut scoring = Scoring::new(task, &self.classes, params);
+        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let tuning = recipe.decision_metric().map(|metric| (metric, self.decision_tuner()));
         let weights = || self.parts.iter().flat_map(|part| part.weights.iter().flatten());
         let scale = WeightScale::new(weights().sum::<f64>() / weights().count() as f64);
         let mut sample = PredictionSample::default();
         let blocks = blocks_per_part(params, if self.is_cross_validation { self.parts.len() } else { 1 });
         let mut tallies = Vec::new();
         let mut first_row = 0;
-        for part in &self.parts {
+        for (index, part) in self.parts.iter().enumerate() {
+            if let Some((metric, tuner)) = &tuning {
+                scoring.decision_weights = tuner.best(metric, Some(index)).to_vec();
+            }
             let mut by_block = vec![PartTally::new(&scoring); blocks];
             for (row, truth) in part.truth.iter().enumerate() {
                 let weight =
@@ -155,7 +168,28 @@ impl OutOfFold {
         if !predicted.is_empty() {
             assessment.evaluation.curves.get_or_insert_default().predicted = predicted;
         }
+        if let Some((metric, tuner)) = &tuning {
+            let best = tuner.best(metric, None).iter().copied();
+            assessment.decision_weights = self.classes.iter().cloned().zip(best).collect();
+        }
         assessment
+    }
+
+    fn decision_tuner(&self) -> DecisionTuner {
+        let mut sizes = vec![0.0_f64; self.classes.len()];
+        for (class, weight) in self.parts.iter().flat_map(PartPredictions::weighted_classes) {
+            if let Some(size) = sizes.get_mut(class) {
+                *size += weight;
+            }
+        }
+        let mut tuner = DecisionTuner::new(&sizes, self.parts.len());
+        for (index, part) in self.parts.iter().enumerate() {
+            let Scores::Probabilities(p) = &part.scores else { continue };
+            for (row, (class, weight)) in p.rows().into_iter().zip(part.weighted_classes()) {
+                tuner.record(index, row, class, weight);
+            }
+        }
+        tuner
     }
 }
 

@@ -122,7 +122,7 @@ impl PartTally {
     }
 
     /// Returns the weight of all recorded rows.
-    pub(super) fn weight(&self) -> Weight {
+    pub(crate) fn weight(&self) -> Weight {
         match self {
             Self::Classification(statistics) => statistics.weights.total(),
             Self::Regression(statistics) => statistics.weight,
@@ -153,7 +153,7 @@ impl ValueStatistics {
 
 impl ClassStatistics {
     fn record(&mut self, scoring: &Scoring, p: ArrayView1<f64>, class: usize, weight: Weight) {
-        let prediction = decide(p, scoring.fixed_threshold());
+        let prediction = decide(p, scoring.fixed_threshold(), &scoring.decision_weights);
         self.weights.record(class as u32, weight);
         self.confusion.record(class as u32, prediction as u32, weight.sum);
         self.row_confusion.record(class as u32, prediction as u32, weight.rows);

@@ -15,6 +15,8 @@ pub const MAX_CONFUSION: usize = 100;
 
 /// The entry of [`Report::values`] that marks an evaluation on a sample. See [`Report::sample_fraction`].
 const SAMPLE_FRACTION: &str = "sample_fraction";
+/// The key of [`Report::effective_rows`].
+const EFFECTIVE_ROWS: &str = "effective_rows";
 
 /// Returns the default metric for ranking the models of a task.
 pub fn primary(task: Task) -> &'static str {
@@ -200,7 +202,10 @@ impl Report {
 
     /// Returns the names of the metrics that are defined.
     pub fn metric_names(&self) -> impl Iterator<Item = &str> {
-        self.values.keys().map(String::as_str).filter(|name| *name != SAMPLE_FRACTION)
+        self.values
+            .keys()
+            .map(String::as_str)
+            .filter(|name| *name != SAMPLE_FRACTION && *name != EFFECTIVE_ROWS)
     }
 
     /// Returns the fraction of the test rows that was sampled, or `None` if all were evaluated.
@@ -211,6 +216,17 @@ impl Report {
     /// Sets [`Report::sample_fraction`].
     pub(crate) fn with_sample_fraction(mut self, fraction: Option<f64>) -> Self {
         self.values.extend(fraction.map(|fraction| (SAMPLE_FRACTION.into(), fraction)));
+        self
+    }
+
+    /// Returns the effective sample size if [a table was evaluated](crate::model::Predictor::evaluate) with sample weights.
+    pub fn effective_rows(&self) -> Option<f64> {
+        self.get(EFFECTIVE_ROWS)
+    }
+
+    /// Sets [`Report::effective_rows`].
+    pub(crate) fn with_effective_rows(mut self, rows: Option<f64>) -> Self {
+        self.values.extend(rows.map(|rows| (EFFECTIVE_ROWS.into(), rows)));
         self
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct Scoring {
     /// The positive class, if there are exactly two.
     pub(super) positive: Option<usize>,
     pub(super) threshold: Option<Threshold>,
+    /// See [`Model::decision_weights`](crate::Model::decision_weights).
+    pub(crate) decision_weights: Vec<f64>,
     pub(super) objective: Option<ObjectiveLoss>,
     /// `true` if the predictions of all folds are scored as one test set.
     pub(crate) is_pooled: bool,
@@ -57,6 +59,7 @@ impl Scoring {
             positive: positive_class(classes, recipe.positive.as_deref()),
             has_threshold_curve: recipe.is_v3() && !recipe.is_nested,
             threshold: recipe.threshold,
+            decision_weights: Vec::new(),
             is_pooled: params.is_v3(),
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }

@@ -36,11 +36,11 @@ impl SelectionLoss {
         Self::new(task, ObjectiveLoss::from_params(params).map_or("rmse", ObjectiveLoss::metric), params)
     }
 
-    /// Returns `true` if `metric` is the mean recall of the classes, and no threshold accounts for their sizes.
+    /// Returns `true` if `metric` is the mean recall of the classes, and no decision rule accounts for their sizes.
     pub(crate) fn is_balanced(metric: &str, recipe: &Recipe) -> bool {
         let is_mean_recall =
             metric == "balanced_accuracy" || (metric == "recall" && recipe.positive.is_none());
-        is_mean_recall && recipe.is_v3() && recipe.threshold.is_none()
+        is_mean_recall && recipe.is_v3() && recipe.threshold.is_none() && recipe.decision_metric().is_none()
     }
 
     /// Gives all classes the same total weight if the metric [is balanced](Self::is_balanced). Otherwise the log loss

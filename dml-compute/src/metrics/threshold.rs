@@ -1,6 +1,6 @@
 //! Decision thresholds of binary classifiers, and their tuning on a score histogram.
 
-use ndarray::ArrayView1;
+use ndarray::{ArrayView1, aview1};
 
 use super::{
     argmax,
@@ -21,8 +21,17 @@ pub struct DecisionThreshold {
     pub probability: f64,
 }
 
-/// Returns the predicted class, which without a threshold is the most probable one.
-pub(crate) fn decide(probabilities: ArrayView1<f64>, threshold: Option<DecisionThreshold>) -> usize {
+/// Returns the predicted class, which without a threshold has the highest product of probability and decision weight.
+/// `weights` is empty if there are none.
+pub(crate) fn decide(
+    probabilities: ArrayView1<f64>,
+    threshold: Option<DecisionThreshold>,
+    weights: &[f64],
+) -> usize {
+    if threshold.is_none() && weights.len() == probabilities.len() {
+        let weighted = Vec::from_iter(probabilities.iter().zip(weights).map(|(p, weight)| p * weight));
+        return argmax(aview1(&weighted));
+    }
     let Some(DecisionThreshold { positive, probability }) = threshold else { return argmax(probabilities) };
     if probabilities.get(positive).is_some_and(|p| *p >= probability) {
         positive

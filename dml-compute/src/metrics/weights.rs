@@ -51,7 +51,7 @@ impl Weight {
 
     /// Returns the number of unweighted rows whose mean is as precise as the weighted mean of these (Kish 1965, "Survey
     /// sampling").
-    pub(super) fn effective_rows(self) -> f64 {
+    pub(crate) fn effective_rows(self) -> f64 {
         self.sum as f64 / self.per_effective_row()
     }
 

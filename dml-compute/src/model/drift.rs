@@ -80,7 +80,10 @@ impl Values {
             Scores::Probabilities(p) => {
                 let threshold = model.threshold();
                 Self::Strings(
-                    rows.map(|row| model.classes.get(decide(p.row(row), threshold)).cloned()).collect(),
+                    rows.map(|row| {
+                        model.classes.get(decide(p.row(row), threshold, model.decision_weights())).cloned()
+                    })
+                    .collect(),
                 )
             }
         }

@@ -21,7 +21,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// model was not trained on are pooled as [`OTHER_CLASS`].
     ///
     /// A model with a [`Recipe`] gets the metrics of a training with one, at its [threshold](Model::threshold). If it
-    /// was trained with sample weights and the table has that column, the metrics are weighted.
+    /// was trained with sample weights and the table has that column, the metrics are weighted, and the report has
+    /// [`Report::effective_rows`].
     pub fn evaluate(
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
@@ -64,6 +65,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let model = self.model();
         let threshold = model.threshold().map(|threshold| threshold.probability);
         let mut scoring = Scoring::new(model.task, &model.classes, &model.params).with_threshold(threshold);
+        scoring.decision_weights = model.decision_weights().to_vec();
         let mut tally = PartTally::new(&scoring);
         let mut weights = WeightReader { column: weight_column, ..WeightReader::default() };
         let mut has_others = false;
@@ -80,7 +82,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         if has_others {
             scoring = scoring.with_unknown_class(OTHER_CLASS);
         }
-        Ok(scoring.summarize(vec![tally], false).report)
+        let effective_rows = weights.mean.map(|_| tally.weight().effective_rows());
+        Ok(scoring.summarize(vec![tally], false).report.with_effective_rows(effective_rows))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
     error::WorkError,
     explain::{ExplainError, Explainer, Explanation, Scale, background, rescale::LinearOutput},
     learner::Scores,
-    metrics::{DecisionThreshold, argmax},
+    metrics::{DecisionThreshold, decide},
     registry::AnyModel,
 };
 
@@ -100,8 +100,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     /// Returns the contribution of each input column to the prediction of each row.
     ///
-    /// A binary classifier explains the score of its positive class, and any other classifier that of the row's most
-    /// probable class. A single model is explained on the scale of its raw scores, and an ensemble on that of its
+    /// A binary classifier explains the score of its positive class, and any other classifier that of the row's
+    /// predicted class. A single model is explained on the scale of its raw scores, and an ensemble on that of its
     /// predicted values or probabilities.
     pub fn explain(&self, batch: &RecordBatch) -> Result<Explanation, PredictError> {
         let batch = &*self.decoded(batch)?;
@@ -138,9 +138,11 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let positive = positive.or_else(|| model.positive_class());
         let classes: Vec<usize> = match scores {
             Scores::Values(values) => vec![0; values.len()],
-            Scores::Probabilities(p) => {
-                p.rows().into_iter().map(|row| positive.unwrap_or_else(|| argmax(row))).collect()
-            }
+            Scores::Probabilities(p) => p
+                .rows()
+                .into_iter()
+                .map(|row| positive.unwrap_or_else(|| decide(row, None, model.decision_weights())))
+                .collect(),
         };
         if classes.len() != batch.num_rows()
             || classes.iter().any(|class| *class >= model.classes.len().max(1))

@@ -51,6 +51,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             metadata["threshold"] = json!(threshold.probability);
             metadata["positive"] = json!(model.classes[threshold.positive]);
         }
+        if !model.decision_weights().is_empty() {
+            metadata["decision_weights"] = json!(model.decision_weights());
+        }
         let metadata = format!("{metadata:#}");
         let metadata = metadata.strip_suffix("\n}").expect("the metadata is a non-empty JSON object");
         Ok(format!("{metadata},\n  \"model\": {fitted}\n}}"))

@@ -234,6 +234,9 @@ impl Model {
         {
             return Err(corrupt("it has a temperature, but is not an ensemble of classifiers".into()));
         }
+        if ![0, model.classes.len()].contains(&model.decision_weights().len()) {
+            return Err(corrupt("its decision weights do not match its classes".into()));
+        }
         let expected = model.format_version(model.decode_ensemble()?.as_ref());
         // Versions 1 and 2 are interchangeable, because the algorithm recognizes compact trees itself.
         if version.max(COMPACT_VERSION) != expected.max(COMPACT_VERSION) {
@@ -269,12 +272,13 @@ impl Model {
     }
 
     /// Converts scores to output columns: `prediction` (a number or a class label) and, for a classifier,
-    /// `probability_<class>` for each class. Labels follow [`Self::threshold`].
+    /// `probability_<class>` for each class. Labels follow [`Self::threshold`] or [`Self::decision_weights`].
     pub fn output(&self, scores: &Scores) -> RecordBatch {
         self.output_with_threshold(scores, self.threshold())
     }
 
-    /// Like [`Self::output`], with another threshold. Without one, the label is the most probable class.
+    /// Like [`Self::output`], with another threshold. Without one, the label is the most probable class after any
+    /// decision weights.
     pub fn output_with_threshold(
         &self,
         scores: &Scores,
@@ -285,10 +289,9 @@ impl Model {
                 (Arc::new(Float64Array::from_iter_values(values.iter().copied())), None)
             }
             Scores::Probabilities(p) => {
-                let labels = p
-                    .rows()
-                    .into_iter()
-                    .map(|row| self.classes.get(decide(row, threshold)).map(String::as_str));
+                let labels = p.rows().into_iter().map(|row| {
+                    self.classes.get(decide(row, threshold, self.decision_weights())).map(String::as_str)
+                });
                 (Arc::new(labels.collect::<StringArray>()), Some(p))
             }
         };

@@ -1,4 +1,4 @@
-//! The decision threshold of a binary classifier, which is stored with the recipe in [`Model::params`].
+//! The decision rule of a classifier: a threshold, which is stored with the recipe in [`Model::params`], or decision weights.
 
 use dml_core::{Params, Recipe, recipe::Threshold};
 
@@ -16,12 +16,18 @@ impl Model {
         positive_class(&self.classes, recipe.positive.as_deref())
     }
 
-    /// Returns the decision threshold, or `None` if the model predicts the most probable class.
+    /// Returns the decision threshold, if the model has one.
     pub fn threshold(&self) -> Option<DecisionThreshold> {
         let Threshold::Fixed(probability) = Recipe::from_params(&self.params)?.threshold? else {
             return None;
         };
         Some(DecisionThreshold { positive: self.positive_class()?, probability })
+    }
+
+    /// Returns one factor for each class, or none. The predicted label has the highest product of probability and factor.
+    /// A training tunes them for its [decision metric](Recipe::decision_metric).
+    pub fn decision_weights(&self) -> &[f64] {
+        self.pipeline.sections.decision_weights.as_deref().unwrap_or_default()
     }
 
     /// Returns a threshold for [`Self::output_with_threshold`]. `positive` defaults to [`Self::positive_class`].

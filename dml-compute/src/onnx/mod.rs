@@ -16,6 +16,7 @@
 //! `dml.kind`, `dml.params`, `dml.task`, `dml.target`, `dml.classes` in the order of `probabilities`, `dml.schema` (the
 //! inputs and their columns' types), `dml.outputs`. Structured values are JSON. A model with a decision threshold also has
 //! `dml.threshold` and `dml.positive`: `label` is that class if its probability is at least the threshold.
+//! With `dml.decision_weights`, `label` is the class with the highest product of probability and weight.
 //!
 //! Single precision and `ai.onnx.ml` versions below 5 are not supported. Version 5 needs onnxruntime 1.21.
 //! The default domain has version 17, or 20 if the model has word features.

@@ -28,6 +28,9 @@ pub(crate) struct Sections {
     /// The calibration of an ensemble's probabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) temperature: Option<Temperature>,
+    /// See [`Model::decision_weights`](crate::Model::decision_weights).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decision_weights: Option<Vec<f64>>,
 }
 
 impl Sections {
@@ -38,6 +41,7 @@ impl Sections {
     pub(super) fn has_valid_calibration(&self) -> bool {
         self.intervals.as_ref().is_none_or(Intervals::is_valid)
             && self.temperature.is_none_or(Temperature::is_valid)
+            && self.decision_weights.iter().flatten().all(|weight| weight.is_finite() && *weight > 0.0)
     }
 
     pub(super) fn to_entries(&self) -> Entries {
@@ -45,6 +49,7 @@ impl Sections {
         put(&mut entries, "generated", self.generated.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
         put(&mut entries, "temperature", self.temperature.as_ref());
+        put(&mut entries, "decision_weights", self.decision_weights.as_ref());
         entries
     }
 
@@ -53,6 +58,7 @@ impl Sections {
             generated: take(&mut entries, "generated")?,
             intervals: take(&mut entries, "intervals")?,
             temperature: take(&mut entries, "temperature")?,
+            decision_weights: take(&mut entries, "decision_weights")?,
         };
         match entries.keys().next() {
             Some(name) => Err(format!("the section '{name}' is unknown: upgrade this program")),
@@ -85,5 +91,16 @@ mod tests {
         assert_eq!(read("generated", &[0]).unwrap().generated, Some(Vec::new()));
         assert!(read("generated", &[0, 0]).unwrap_err().contains("invalid"));
         assert!(read("later", &[0]).unwrap_err().contains("'later' is unknown"));
+    }
+
+    #[test]
+    fn the_section_with_decision_weights_is_golden() {
+        let bytes = b"\x02\0\0\0\0\0\0\xf0\x3f\0\0\0\0\0\0\x04\x40".to_vec();
+        let entries = Entries::from([("decision_weights".into(), bytes)]);
+        let mut sections = Sections::from_entries(entries.clone()).unwrap();
+        assert_eq!(sections.decision_weights, Some(vec![1.0, 2.5]));
+        assert_eq!(sections.to_entries(), entries);
+        sections.decision_weights = Some(vec![1.0, -2.5]);
+        assert!(!sections.has_valid_calibration());
     }
 }

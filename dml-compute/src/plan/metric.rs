@@ -1,4 +1,4 @@
-//! The objectives, class weights and thresholds that follow from the ranking metric in recipe 3.
+//! The objectives, class weights and decision rules that follow from the ranking metric in recipe 3.
 
 use dml_core::{ErrorCode, Params, Recipe, Summary, Task, Threshold, TrainingSpec, Value};
 
@@ -52,6 +52,11 @@ impl MetricDefaults {
         // The most probable class already maximizes the accuracy.
         if is_binary && allows_threshold && metric != "accuracy" && THRESHOLD_METRICS.contains(&metric) {
             recipe.threshold.get_or_insert_with(|| Threshold::Tuned(metric.into()));
+        }
+        if planner.task == Task::Classification && !is_binary && allows_threshold {
+            recipe.metric = Some(metric.into());
+            // Other metrics must leave the recipe, and thus the models, unchanged.
+            recipe.metric = recipe.decision_metric().map(String::from);
         }
         // A request that sets a hyperparameter for one model compares it with the usual default of the others.
         let is_unset = |name: &str| named.iter().all(|params| !params.0.contains_key(name));
@@ -128,7 +133,7 @@ pub(super) fn metric_note(spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> 
     }
     let remedy = match (metric, recipe.positive.is_some()) {
         ("precision" | "recall", true) => "set a threshold, or use the metric f1",
-        ("precision" | "macro_f1" | "mcc", false) => {
+        ("precision" | "macro_f1" | "mcc", false) if recipe.decision_metric().is_none() => {
             "if rare classes matter, also try the metric balanced_accuracy"
         }
         _ => return None,
@@ -155,12 +160,13 @@ fn check_target(planner: &Planner<'_>, metric: &str, objective: ObjectiveKind) -
 mod tests {
     use std::sync::Arc;
 
+    use arrow_array::cast::AsArray;
     use dml_core::Dataset;
     use serde_json::{Value as Json, json};
 
     use super::*;
     use crate::{
-        MemoryInputs, Registry,
+        MemoryInputs, Model, Registry,
         learners::testing::noise,
         plan::{self, LocalTraining, StudyRequest},
         table::{ReadOptions, TableReader},
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_metric_of_labels_chooses_a_threshold_or_class_weights() {
+    fn a_metric_of_labels_chooses_a_threshold_or_decision_weights() {
         let rare: fn(u64) -> f64 = |row| f64::from(noise(row, 0) > 0.0 && noise(row, 1) > 0.6);
         let threshold =
             |request| train(rare, request).unwrap().model.threshold().map(|rule| rule.probability);
@@ -216,7 +222,8 @@ mod tests {
         assert_eq!(threshold(json!({"metric": "f1", "recipe": 2})), None);
         let request = json!({"metric": "balanced_accuracy", "task": "classification"});
         let multiclass = train(|row| (row % 3) as f64, request).unwrap();
-        assert_eq!(multiclass.model.params.text(CLASS_WEIGHT), "balanced");
+        assert_eq!(multiclass.model.decision_weights().len(), 3);
+        assert_ne!(multiclass.model.params.text(CLASS_WEIGHT), "balanced");
     }
 
     fn skewed_dataset() -> Arc<Dataset> {
@@ -271,12 +278,46 @@ mod tests {
     }
 
     #[test]
-    fn a_multiclass_metric_balances_the_classes_or_gets_a_note() {
-        for (metric, is_balanced) in [("recall", true), ("macro_f1", false)] {
+    fn a_multiclass_metric_gets_decision_weights_or_a_note() {
+        for (metric, is_tuned) in [("recall", true), ("macro_f1", true), ("precision", false)] {
             let trained =
                 train(|row| (row % 3) as f64, json!({"metric": metric, "task": "classification"})).unwrap();
-            assert_eq!(trained.model.params.text(CLASS_WEIGHT) == "balanced", is_balanced);
-            assert_ne!(trained.notes.iter().any(|note| note.message.contains("only ranks")), is_balanced);
+            assert_ne!(trained.model.decision_weights().is_empty(), is_tuned);
+            assert_ne!(trained.notes.iter().any(|note| note.message.contains("only ranks")), is_tuned);
+        }
+    }
+
+    #[test]
+    fn decision_weights_improve_their_metric_on_new_rows() {
+        // Each rare class has a fifth of the rows at one end of the feature's range, so it is never the most probable.
+        fn class(row: u64) -> f64 {
+            let x = noise(row, 0);
+            if x.abs() > 0.6 && noise(row, 1) > 0.6 { 1.0 + f64::from(x > 0.0) } else { 0.0 }
+        }
+        let rows = Vec::from_iter((600..3600).map(|row| format!("{},{}", noise(row, 0), class(row))));
+        let table = format!("x,y\n{}\n", rows.join("\n"));
+        let mut chunks = Vec::new();
+        TableReader::new(ReadOptions::default()).read(table.as_bytes(), &mut chunks).unwrap();
+        let registry = Registry::default();
+        let evaluate = |model: &Model| {
+            model.predictor(&registry).unwrap().evaluate(chunks.iter().cloned().map(Ok)).unwrap()
+        };
+        for (metric, effort) in [("macro_f1", "fast"), ("mcc", "default"), ("balanced_accuracy", "best")] {
+            let request = json!({
+                "metric": metric, "effort": effort, "task": "classification", "validation": {"folds": 3},
+                "models": [{"kind": "logistic"}, {"kind": "gaussian_nb"}],
+            });
+            let mut model = train(class, request).unwrap().model;
+            let tuned = evaluate(&model);
+            let output = model.predict(&registry, &chunks[0]).unwrap();
+            let labels = output.column(0).as_string::<i32>().iter().flatten();
+            let hits =
+                labels.zip(600..).filter(|(label, row)| label.parse::<f64>() == Ok(class(*row))).count();
+            assert_eq!(hits as f64 / 3000.0, tuned.values["accuracy"]);
+
+            model.pipeline.sections.decision_weights = None;
+            assert!(tuned.values[metric] > evaluate(&model).values[metric] + 0.04, "{metric}: {tuned:?}");
+            assert_eq!(model.predict(&registry, &chunks[0]).unwrap().columns()[1..], output.columns()[1..]);
         }
     }
 

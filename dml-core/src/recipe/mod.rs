@@ -93,7 +93,8 @@ pub struct Recipe {
     pub positive: Option<String>,
     /// The decision threshold, or `None` to predict the most probable class.
     pub threshold: Option<Threshold>,
-    /// The regression metric that the models are trained for and report, if it is `mae`, `mape` or `rmsle`. From version 3.
+    /// The metric that the models are trained for: `mae`, `mape` or `rmsle`, or a [decision metric](Self::decision_metric).
+    /// From version 3.
     pub metric: Option<String>,
     /// `true` for the trials of a study, whose splits leave out a holdout of [`RESERVED_FRACTION`]. The best trials are
     /// then evaluated on rows that did not select them.
@@ -140,9 +141,17 @@ impl Recipe {
         self.effort == Effort::Best || self.race.is_some()
     }
 
+    /// Returns the metric for which the decision weights of a target with more than two classes are tuned.
+    pub fn decision_metric(&self) -> Option<&str> {
+        let metric = self.metric.as_deref()?;
+        matches!(metric, "balanced_accuracy" | "macro_f1" | "mcc" | "recall").then_some(metric)
+    }
+
     /// Returns `true` if the final models depend on the results of validation.
     pub fn has_final_stage(&self) -> bool {
-        self.effort != Effort::Fast || matches!(self.threshold, Some(Threshold::Tuned(_)))
+        self.effort != Effort::Fast
+            || matches!(self.threshold, Some(Threshold::Tuned(_)))
+            || self.decision_metric().is_some()
     }
 }
 

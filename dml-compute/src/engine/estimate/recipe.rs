@@ -1,10 +1,13 @@
 //! Memory estimates for the stages that follow validation.
 
-use dml_core::{Effort, ModelSpec, TrainingSpec};
+use dml_core::{Effort, ModelSpec, Params, Recipe, TrainingSpec};
 
 use super::{BASE_BYTES, FOLD_BYTES, MemoryEstimator};
 use crate::{
-    engine::{calibrate::sample_bytes, ensemble_selection::MAX_BYTES, select::MAX_SCORES},
+    engine::{
+        assess::MAX_DECISION_SCORES, calibrate::sample_bytes, ensemble_selection::MAX_BYTES,
+        select::MAX_SCORES,
+    },
     memory::GROWTH,
 };
 
@@ -30,6 +33,13 @@ impl MemoryEstimator<'_> {
             .max()
             .unwrap_or(0);
         predicting.saturating_add((reports + (candidates.len() + 1) as f64 * predictions) as u64)
+    }
+
+    /// Returns the bytes of the predictions on which a model's decision weights are tuned, if it gets any.
+    pub(super) fn decision_scores(&self, params: &Params, classes: usize) -> Option<f64> {
+        Recipe::from_params(params)?.decision_metric()?;
+        let rows = self.dataset.rows.min((MAX_DECISION_SCORES / classes.max(1)) as u64);
+        Some((1.0 + GROWTH) * 8.0 * rows as f64 * (classes + 3) as f64)
     }
 
     /// Returns the estimate for calibrating a model's prediction intervals, or 0 if it gets none.

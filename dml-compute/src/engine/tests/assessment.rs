@@ -231,6 +231,8 @@ fn a_table_with_the_weight_column_is_evaluated_with_weights() {
     };
     let report = evaluate("x0,x1,y\n0.1,6,no\n0.1,1,yes\n0.1,0,yes\n0.1,,yes\n0.1,1,unsure\n").unwrap();
     assert!(report.rows == 3 && (report.values["accuracy"] - 0.75).abs() < 1e-6, "{report:?}");
+    assert!((report.effective_rows().unwrap() - 64.0 / 38.0).abs() < 1e-6);
+    assert_eq!(evaluate("x0,y\n0.1,no\n0.1,yes\n").unwrap().effective_rows(), None);
     assert_eq!(report.confusion.unwrap().labels, ["no", "yes", OTHER_CLASS]);
     assert_eq!(evaluate("x0,y\n0.1,no\n0.1,yes\n").unwrap().get("accuracy"), Some(0.5));
     let error = evaluate("x0,x1,y\n0.1,6,no\n0.1,-1,yes\n").unwrap_err().to_string();
@@ -280,4 +282,33 @@ fn a_clear_winner_keeps_its_report() {
     assert_eq!(winner("rmse", &[&poor, &good, &good]), Some(1));
     assert_eq!(cross_fitted("rmse", &[&poor, &good, &good]).as_ref(), Some(good.report()));
     assert_eq!((winner("rmse", &[]), cross_fitted("rmse", &[])), (None, None));
+}
+
+#[test]
+fn decision_weights_are_not_scored_on_the_rows_that_tuned_them() {
+    // The most probable class is always right in the first part. Only the second has a rare row that needs a weight.
+    let part = |rare: [f64; 3]| {
+        let mut rows = vec![[1.0, 0.0, 0.0]; 4];
+        rows.extend([[0.0, 1.0, 0.0], rare]);
+        let scores = Scores::Probabilities(ndarray::arr2(&rows));
+        PartPredictions {
+            scores,
+            truth: vec![0.0, 0.0, 0.0, 0.0, 1.0, 2.0],
+            weights: None,
+            blocks: Vec::new(),
+        }
+    };
+    let predictions = OutOfFold {
+        classes: vec!["a".into(), "b".into(), "c".into()],
+        is_cross_validation: true,
+        sample_fraction: None,
+        parts: vec![part([0.0, 0.0, 1.0]), part([0.65, 0.0, 0.35])],
+    };
+    for metric in ["balanced_accuracy", "macro_f1", "mcc"] {
+        let mut tuned = dml_core::Recipe::current(dml_core::Effort::Fast);
+        tuned.metric = Some(metric.into());
+        let assessment = predictions.assess(Task::Classification, &tuned.apply(&Params::default()));
+        assert_eq!(Vec::from_iter(assessment.decision_weights.values().copied()), [1.0, 2.0, 2.0]);
+        assert_eq!(assessment.report().get("accuracy"), Some(11.0 / 12.0), "{metric}");
+    }
 }

@@ -62,7 +62,10 @@ impl Model {
                 use Attribute::Int;
                 let best = match self.threshold() {
                     Some(threshold) => decide(graph, scores, threshold),
-                    None => graph.node("ArgMax", &[scores], &[("axis", Int(1)), ("keepdims", Int(0))]),
+                    None => {
+                        let weighted = apply_decision_weights(graph, scores, self.decision_weights());
+                        graph.node("ArgMax", &[weighted], &[("axis", Int(1)), ("keepdims", Int(0))])
+                    }
                 };
                 let classes = graph.strings(&self.classes);
                 let label = graph.node("Gather", &[classes, best], &[("axis", Int(0))]);
@@ -103,6 +106,9 @@ impl Model {
         if let Some(threshold) = self.threshold() {
             metadata.push(("dml.threshold", json!(threshold.probability).to_string()));
             metadata.push(("dml.positive", self.classes[threshold.positive].clone()));
+        }
+        if !self.decision_weights().is_empty() {
+            metadata.push(("dml.decision_weights", json!(self.decision_weights()).to_string()));
         }
         metadata
     }
@@ -146,6 +152,15 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             }
         }
     }
+}
+
+/// Multiplies `[N, K]` probabilities by the decision weights, if there are any.
+fn apply_decision_weights(graph: &mut Graph, probabilities: Value, weights: &[f64]) -> Value {
+    if weights.is_empty() {
+        return probabilities;
+    }
+    let weights = graph.doubles(&[1, weights.len()], weights);
+    graph.node("Mul", &[probabilities, weights], &[])
 }
 
 /// Converts `[N, 2]` probabilities to `[N]` class indices.

@@ -161,4 +161,12 @@ fn an_ensemble_is_evaluated_on_the_test_rows_of_its_members() {
     let scores = rows.scores(&member, inputs).unwrap();
     assert_eq!(rows.evaluate(Method::Bagging, &[&scores]).unwrap().report.confusion, expected);
     assert!(rows.scores(&earlier.predictor(engine.registry()).unwrap(), inputs).is_err());
+
+    // At this limit, the samples of both recipes have the same size.
+    let read =
+        || HeldOut::read(dataset.clone(), problem.clone(), &HOLDOUT, &model.classes, 30, inputs).unwrap();
+    let own = read();
+    let scores = own.scores(&member, inputs).unwrap();
+    assert_eq!(own.evaluate(Method::Bagging, &[&scores]).unwrap().report.rows, 30);
+    assert_eq!(read().evaluate(Method::Bagging, &[&scores]), None);
 }
