@@ -15,6 +15,7 @@ pub mod ensemble;
 pub mod error;
 pub mod explain;
 mod features;
+pub mod import;
 pub mod learner;
 pub mod learners;
 pub mod memory;

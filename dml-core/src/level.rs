@@ -99,6 +99,8 @@ pub enum Feature {
     RunOutcomes,
     /// Owners' quotas, and their shares of the ledger.
     Quotas,
+    /// Imported tree models, and the declared target of an ONNX model.
+    ImportedModels,
     /// Prediction logs, shadow versions, sticky canaries, and the steps and triggers that use them.
     Monitoring,
 }
@@ -126,6 +128,7 @@ impl Feature {
             | Self::Isolation
             | Self::RunOutcomes
             | Self::Quotas
+            | Self::ImportedModels
             | Self::Monitoring
             | Self::TaskInput2 => FeatureLevel(3),
         }
@@ -150,6 +153,7 @@ impl fmt::Display for Feature {
             Self::ManyAliases => "more than 64 aliases",
             Self::Isolation => "isolated owners",
             Self::RunOutcomes => "counts of the outcomes of runs",
+            Self::ImportedModels => "imported tree models and declared targets",
             Self::Quotas => "quotas",
             Self::Monitoring => "prediction logs, shadow versions and sticky canaries",
             Self::LocalDates => "local dates of runs",

@@ -31,6 +31,8 @@ pub enum Scale {
     Logit,
     /// The natural logarithm of 1 plus the predicted value.
     Log1pValue,
+    /// The score of an imported model before a link function that no other scale describes.
+    RawScore,
 }
 
 impl Scale {
@@ -43,6 +45,7 @@ impl Scale {
             Self::Probability => "probability",
             Self::LogOdds => "log_odds",
             Self::Logit => "logit",
+            Self::RawScore => "raw_score",
         }
     }
 
@@ -50,6 +53,7 @@ impl Scale {
     pub(crate) fn fits(self, scores: usize, classes: usize) -> bool {
         match self {
             Self::Value | Self::LogValue | Self::Log1pValue => scores == 1 && classes == 0,
+            Self::RawScore => scores == classes.max(1) || (scores, classes) == (1, 2),
             Self::LogOdds => scores == 1 && classes == 2,
             Self::Probability | Self::Logit => scores == classes && classes > 0,
         }
@@ -106,6 +110,11 @@ pub enum ExplainError {
     /// The stored background does not belong to the model.
     #[error("its statistics of the training rows are corrupt; download or train it again")]
     Corrupt,
+    /// SHAP values cannot be computed from an imported file.
+    #[error(
+        "its file has linear leaves, lacks the row counts of its nodes, or is too large; explain it with its own library"
+    )]
+    Imported,
 }
 
 /// The contributions of a model's input columns to its predictions for a batch of rows.

@@ -71,7 +71,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             return ensemble.combine(|member| member.score_rows(batch, rows, check_interrupt));
         }
         let columns = self.model.pipeline.input_columns(batch)?;
-        let encode = |range| self.model.pipeline.encode_values(&columns, &rows[range]);
+        let encode = |range| self.encode(&columns, &rows[range]);
         let mut all = ScoreBuffer::new(&self.model, rows.len());
         self.score_batches(rows.len(), check_interrupt, encode, |_, part| append_scores(&mut all.0, part))?;
         Ok(all.finish(&self.model))
@@ -95,8 +95,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             return Ok(());
         }
         self.with_columns(batch, None, |columns| {
-            let encode =
-                |rows: Range<usize>| self.model.pipeline.encode_values(columns, &rows.collect::<Vec<_>>());
+            let encode = |rows: Range<usize>| self.encode(columns, &rows.collect::<Vec<_>>());
             self.score_batches(batch.num_rows(), check_interrupt, encode, |_, part| {
                 append_scores(&mut all.0, part)
             })

@@ -52,6 +52,9 @@ impl CategoryMatcher {
             let may_respell = !is_pooled || is_reformatted_number(value);
             let known = may_respell.then(|| self.find(categories, value)).flatten();
             let known = known.filter(|known| !is_pooled || is_unpadded_number(known));
+            // To the library of an imported model, another spelling is another category.
+            let known =
+                known.filter(|known| pipeline.sections.imported.is_none() || is_same_value(known, value));
             if known.is_some() {
                 respelled.get_or_insert_with(|| values.iter().collect())[row] = known;
             }
@@ -72,6 +75,12 @@ impl CategoryMatcher {
         });
         Some(&categories[(*by_key.get(&spelling_key(value))?)?])
     }
+}
+
+/// Returns true for the same integer with and without `.0`, or the same boolean.
+fn is_same_value(a: &str, b: &str) -> bool {
+    a.trim_end_matches(".0") == b.trim_end_matches(".0")
+        || ["true", "false"].iter().any(|word| a.eq_ignore_ascii_case(word) && b.eq_ignore_ascii_case(word))
 }
 
 /// Returns true for a number as a program writes it after parsing, such as `250.1` and `-1.0`, but not `1.10`.

@@ -31,6 +31,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         if let Some(recipe) = Recipe::from_params(params) {
             return self.evaluate_with_recipe(batches, recipe.weight.as_deref());
         }
+        if self.model().is_imported() {
+            return self.evaluate_with_recipe(batches, None);
+        }
         let all = [&classes[..], &[OTHER_CLASS.into()]].concat();
         let mut tallies = [classes, &all].map(|classes| Tally::new(*task, classes.len()));
         let mut has_others = false;
@@ -136,6 +139,11 @@ impl Model {
     /// Returns each row's target value or class index, or NaN if it is missing. An unknown class gets the
     /// index `classes.len()`, so every prediction for it counts as wrong.
     fn truth(&self, batch: &RecordBatch) -> Result<Array1<f64>, PredictError> {
+        if self.target.is_empty() {
+            let why =
+                "the imported model has no target to evaluate: import it again, and declare its `target`";
+            return Err(WorkError::Input(why.into()).into());
+        }
         let names = column_names(batch);
         let name = self.find_target(&names).map_or(self.target.as_str(), |at| names[at]);
         let column = |as_type| cast(batch, &[(name.into(), as_type)]);

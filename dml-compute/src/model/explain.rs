@@ -113,7 +113,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     pub fn explanation_cost(&self) -> Result<u64, PredictError> {
         let mut total = 0_u64;
         match &self.loaded {
-            Loaded::Single(_) => total = self.explainer()?.encoded.cost(),
+            Loaded::Single(_) | Loaded::External(_) => total = self.explainer()?.encoded.cost(),
             Loaded::Ensemble(ensemble) => {
                 if ensemble.method == Method::Voting && self.model.task == Task::Classification {
                     return Err(self.unexplainable(ExplainError::Voting));
@@ -155,7 +155,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let row_len = model.features.len() + 1;
         let mut totals = Totals { cells: vec![0.0; classes.len() * row_len], row_len, classes: &classes };
         let scale = match &self.loaded {
-            Loaded::Single(_) => {
+            Loaded::Single(_) | Loaded::External(_) => {
                 let raw = |explainer: &dyn Explainer, _: &[f64], class| LinearOutput::raw(explainer, class);
                 self.add_contributions(batch, 1.0, raw, &mut totals)?;
                 self.explainer()?.encoded.scale()
@@ -200,7 +200,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         self.with_columns(batch, None, |columns| {
             totals.cells.par_chunks_mut(BATCH_ROWS * row_len).enumerate().for_each(|(part, cells)| {
                 let rows: Vec<usize> = (part * BATCH_ROWS..).take(cells.len() / row_len).collect();
-                let x = self.model.pipeline.encode_values(columns, &rows);
+                let x = self.encode(columns, &rows);
                 for ((row, features), cells) in rows.iter().zip(x.rows()).zip(cells.chunks_mut(row_len)) {
                     let features = features.to_vec();
                     let LinearOutput { base, coefficients } = output(&**explainer, &features, classes[*row]);
@@ -220,7 +220,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     fn explainer(&self) -> Result<&ColumnExplainer, PredictError> {
         let built = self.explainer.built.get_or_init(|| match &self.loaded {
             Loaded::Single(loaded) => self.build_explainer(&**loaded),
-            Loaded::Ensemble(_) => Err(ExplainError::Unsupported),
+            Loaded::Ensemble(_) | Loaded::External(_) => Err(ExplainError::Unsupported),
         });
         built.as_ref().map_err(|reason| self.unexplainable(*reason))
     }

@@ -49,7 +49,7 @@ impl Model {
     pub fn find_target(&self, columns: &[&str]) -> Option<usize> {
         let features = self.features.iter().map(|(name, _)| name.as_str());
         let names: Vec<&str> = [self.target.as_str()].into_iter().chain(features).collect();
-        match_names(&names, columns)[0]
+        match_names(&names, columns)[0].filter(|_| !self.target.is_empty())
     }
 
     /// Returns a reader that decodes rows by the model's [signature](Self::signature). To read many files, reuse it.

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use serde_json::json;
 
 use super::{Loaded, Model, Predictor, VERSION};
-use crate::{error::WorkError, registry::Registry};
+use crate::{error::WorkError, import::trees::no_json, registry::Registry};
 
 impl Model {
     /// Exports the whole model as JSON. The fitted parameters are written on one line, because a forest has
@@ -20,6 +20,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let model = self.model();
         let (encoded, fitted): (_, Box<str>) = match &self.loaded {
             Loaded::Single(loaded) => (model.pipeline.names(), loaded.json()?.into()),
+            Loaded::External(_) => return Err(no_json()),
             Loaded::Ensemble(ensemble) => {
                 let mut members = Vec::new();
                 for (member, weight) in &ensemble.members {

@@ -26,6 +26,7 @@ pub mod drift;
 mod ensemble;
 mod evaluate;
 mod explain;
+mod imported;
 mod inputs;
 mod intervals;
 mod json;
@@ -39,6 +40,8 @@ pub use dependence::PartialDependence;
 pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 pub use explain::OutputOptions;
+#[doc(hidden)]
+pub use imported::ExternalScorer;
 pub use inputs::{reader_for, rows_from_json};
 pub(crate) use intervals::append_bounds;
 pub use signature::{FEATURE_SET_MARKER, signature_of};
@@ -66,6 +69,7 @@ pub use crate::compat::model::*;
 use crate::{
     error::WorkError,
     explain::ExplainError,
+    import::trees::ImportedTrees,
     learner::Scores,
     learners::trees::TreeEnsemble,
     metrics::{DecisionThreshold, decide},
@@ -314,6 +318,8 @@ pub struct Predictor<M> {
     matchers: Vec<CategoryMatcher>,
     signature: OnceLock<Arc<InputSignature>>,
     loaded: Loaded,
+    /// Set for imported trees, which encode their own rows.
+    trees: Option<ImportedTrees>,
     explainer: LazyExplainer,
     /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost). Each member of an ensemble has its own.
     cost: u64,
@@ -323,14 +329,17 @@ pub struct Predictor<M> {
 enum Loaded {
     Single(Box<dyn AnyModel>),
     Ensemble(Ensemble<LoadedMember>),
+    External(ExternalScorer),
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Loads a model. This is slow for large tree ensembles, so reuse the predictor.
     pub fn new(model: M, registry: &Registry) -> Result<Self, WorkError> {
-        let (loaded, cost) = match model.decode_ensemble()? {
-            Some(ensemble) => (Loaded::Ensemble(ensemble.load(registry)?), 0),
-            None => {
+        let trees = model.is_imported().then(|| ImportedTrees::load(&model)).transpose()?;
+        let (loaded, cost) = match (model.decode_ensemble()?, &trees) {
+            (Some(ensemble), _) => (Loaded::Ensemble(ensemble.load(registry)?), 0),
+            (None, Some(trees)) => (Loaded::Single(Box::new(trees.clone())), 0),
+            (None, None) => {
                 let learner =
                     registry.get(&model.kind).map_err(|error| WorkError::Input(error.to_string()))?;
                 (Loaded::Single(learner.load(&model.learner)?), model.prediction_cost(registry))
@@ -347,6 +356,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             matchers,
             signature: OnceLock::new(),
             loaded,
+            trees,
             explainer,
             cost,
             model,
@@ -385,6 +395,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         batch: &RecordBatch,
         report: Option<&mut CategoryReport>,
     ) -> Result<Scores, PredictError> {
+        if let Loaded::External(scorer) = &self.loaded {
+            return self.model.score_externally(scorer, batch);
+        }
         if let Loaded::Ensemble(ensemble) = &self.loaded {
             self.check_columns(batch)?;
             if let Some(report) = report {
@@ -395,8 +408,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         }
         self.with_columns(batch, report, |columns| {
             let rows: Vec<usize> = (0..batch.num_rows()).collect();
-            let scores =
-                |rows: &[usize]| self.score_encoded(&self.model.pipeline.encode_values(columns, rows));
+            let scores = |rows: &[usize]| self.score_encoded(&self.encode(columns, rows));
             if rows.len() <= BATCH_ROWS {
                 return scores(&rows);
             }
@@ -466,6 +478,13 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         Ok(use_columns(&columns)?)
     }
 
+    fn encode(&self, columns: &[Option<ColumnValues>], rows: &[usize]) -> Array2<f64> {
+        match &self.trees {
+            Some(trees) => trees.encode(&self.model.pipeline, columns, rows),
+            None => self.model.pipeline.encode_values(columns, rows),
+        }
+    }
+
     /// Returns the scores of encoded rows, after checking their shape.
     pub(crate) fn score_encoded(&self, x: &Array2<f64>) -> Result<Scores, WorkError> {
         let Loaded::Single(loaded) = &self.loaded else {
@@ -506,6 +525,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let encoded = match &self.loaded {
             Loaded::Single(loaded) => loaded.importance()?,
             Loaded::Ensemble(ensemble) => return ensemble.importance(),
+            Loaded::External(_) => return None,
         };
         let features = &self.model.features;
         let means = self.model.pipeline.sum_by_feature(&encoded);

@@ -43,8 +43,16 @@ impl Model {
             ..SignatureColumn::new(&feature.name, feature.r#type, feature.code.width() > 0, &formats)
         });
         let mut signature = InputSignature::trained(features.collect(), &formats);
-        // A column of integers accepts any number.
-        let target_type = if self.task == Task::Regression { ColumnType::Integer } else { ColumnType::Text };
+        // A trained model's column of integers accepts any number.
+        let mut number_type = ColumnType::Integer;
+        if self.is_imported() {
+            signature = signature.into_declared();
+            number_type = ColumnType::Float;
+            if self.target.is_empty() {
+                return signature;
+            }
+        }
+        let target_type = if self.task == Task::Regression { number_type } else { ColumnType::Text };
         let outcome = |name: &str, r#type| SignatureColumn::new(name, r#type, false, &formats);
         signature
             .outcomes
@@ -77,7 +85,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     fn build_signature(&self) -> InputSignature {
         let mut signature = self.model.pipeline_signature();
         let members: Vec<(&Model, &Loaded)> = match &self.loaded {
-            Loaded::Single(_) => vec![(self.model(), &self.loaded)],
+            Loaded::Single(_) | Loaded::External(_) => vec![(self.model(), &self.loaded)],
             Loaded::Ensemble(ensemble) => {
                 ensemble.members.iter().map(|(member, _)| (member.model(), &member.loaded)).collect()
             }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     calibration::{Intervals, Temperature},
     features::generated::Generated,
+    import::trees::ImportSection,
 };
 
 /// The postcard encoding of each section, by name.
@@ -22,6 +23,9 @@ pub(crate) struct Sections {
     /// The columns that follow those of all features.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) generated: Option<Vec<Generated>>,
+    /// Set if `learner` is the file of another library.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) imported: Option<ImportSection>,
     /// The prediction intervals of a regression model.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) intervals: Option<Intervals>,
@@ -47,6 +51,7 @@ impl Sections {
     pub(super) fn to_entries(&self) -> Entries {
         let mut entries = Entries::new();
         put(&mut entries, "generated", self.generated.as_ref());
+        put(&mut entries, "imported", self.imported.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
         put(&mut entries, "temperature", self.temperature.as_ref());
         put(&mut entries, "decision_weights", self.decision_weights.as_ref());
@@ -56,6 +61,7 @@ impl Sections {
     pub(super) fn from_entries(mut entries: Entries) -> Result<Self, String> {
         let sections = Self {
             generated: take(&mut entries, "generated")?,
+            imported: take(&mut entries, "imported")?,
             intervals: take(&mut entries, "intervals")?,
             temperature: take(&mut entries, "temperature")?,
             decision_weights: take(&mut entries, "decision_weights")?,

@@ -121,6 +121,11 @@ impl InputSignature {
         Self { columns: columns.collect(), origin: Origin::Declared, ..Self::default() }
     }
 
+    /// Returns the signature with the rules of [`Self::declared`].
+    pub(crate) fn into_declared(self) -> Self {
+        Self { origin: Origin::Declared, ..self }
+    }
+
     /// Creates the signature of the raw columns of a feature set.
     pub fn of_columns(
         all: &[InputColumn],

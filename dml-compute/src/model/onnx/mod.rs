@@ -118,6 +118,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     fn min_onnx_bytes(&self) -> usize {
         match &self.loaded {
             Loaded::Single(loaded) => loaded.min_onnx_bytes(),
+            Loaded::External(_) => 0,
             Loaded::Ensemble(ensemble) => {
                 let sizes = ensemble.members.iter().map(|(member, _)| member.min_onnx_bytes());
                 sizes.fold(0, usize::saturating_add)
@@ -134,6 +135,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     ) -> Result<Value, OnnxError> {
         let model = self.model();
         match &self.loaded {
+            Loaded::Single(_) if model.is_imported() => Err(not_exportable(&model.kind, registry)),
+            Loaded::External(_) => Err(not_exportable(&model.kind, registry)),
             Loaded::Single(loaded) => {
                 let x = pipeline::encode(graph, &model.features, inputs, &model.pipeline);
                 loaded.onnx(graph, x).ok_or_else(|| not_exportable(&model.kind, registry))

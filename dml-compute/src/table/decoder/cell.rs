@@ -217,8 +217,10 @@ impl<'a> CellDecoder<'a> {
             return Ok(builder.push_field(field, true)?);
         }
         let is_category = self.column.categories.iter().any(|category| category == text);
+        let is_target = !self.column.required && !self.column.categories.is_empty();
+        let is_verbatim = self.decoder.signature.origin == Origin::Declared && !is_target;
         // Declared markers replace the built-in ones in text columns.
-        if self.decoder.signature.origin == Origin::Declared || !self.decoder.markers().is_empty() {
+        if is_verbatim || !self.decoder.markers().is_empty() {
             return Ok(builder.push_field(text, is_category || !self.quotes_strings)?);
         }
         self.findings.has_unquoted_category_marker |= is_category;

@@ -17,8 +17,6 @@ mod image_input;
 mod options;
 mod pool;
 mod predictions;
-#[doc(hidden)]
-pub mod protobuf;
 mod signature;
 mod table_input;
 #[cfg(test)]
@@ -50,6 +48,8 @@ use self::{
 use super::runtime::{ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput};
 
 pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
+#[doc(hidden)]
+pub use dml_compute::import::protobuf;
 #[doc(hidden)]
 pub use host::LoadError;
 #[doc(hidden)]

@@ -1,0 +1,187 @@
+//! Combines a tree model's file and its declaration into a [`Model`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dml_core::{ColumnType, Note, Params, Value};
+use dml_import::{Input, InputKind, TreeModel};
+use serde::Deserialize;
+
+use super::{Content, ImportError, Imported, Spec, error, trees::ImportSection};
+use crate::{
+    Model,
+    pipeline::{EncodedFeature, FeatureEncoding},
+    table::condense,
+};
+
+/// The maximum length of a column name or a label.
+const MAX_NAME_BYTES: usize = 1 << 10;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TreeDeclaration {
+    target: Option<String>,
+    columns: Option<Vec<String>>,
+    labels: Option<Vec<String>>,
+    #[serde(default)]
+    categories: BTreeMap<String, DeclaredCategories>,
+    missing: Option<f64>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a column's categories must be a list of strings, or \"codes\"")]
+enum DeclaredCategories {
+    Labels(Vec<String>),
+    Keyword(String),
+}
+
+pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> {
+    let trees = TreeModel::parse(&file).map_err(error)?;
+    let declared: TreeDeclaration = serde_json::from_value(spec.clone().into())
+        .map_err(|why| error(format!("the declaration is invalid: {why}")))?;
+    let names = declared.names(&trees)?;
+    if let Some(unknown) = declared.categories.keys().find(|name| !names.contains(name)) {
+        return Err(mismatch(format!("`categories` has {unknown:?}, which is not one of its columns")));
+    }
+    check_names("target", declared.target.as_slice())?;
+    let notes = declared.notes(&trees, &names);
+    let features = names.into_iter().zip(trees.inputs()).map(|(name, input)| declared.feature(name, input));
+    let features = features.collect::<Result<Vec<_>, _>>()?;
+    let classes = declared.classes(&trees)?;
+    let kind = trees.library().to_string().to_lowercase();
+    let mut model =
+        Model::imported(&kind, features, declared.target.unwrap_or_default(), classes).map_err(mismatch)?;
+    let params = [
+        ("objective".into(), Value::Text(trees.objective().into())),
+        ("trees".into(), Value::Int(trees.trees() as i64)),
+    ];
+    model.params = Params(params.into());
+    model.pipeline.sections.imported = Some(ImportSection { missing: declared.missing });
+    model.learner = file;
+    Ok(Imported { content: Content::Model(Box::new(model)), notes })
+}
+
+impl TreeDeclaration {
+    fn names(&self, trees: &TreeModel) -> Result<Vec<String>, ImportError> {
+        let stored: Vec<String> = trees.inputs().iter().map(|input| input.name.clone()).collect();
+        let Some(names) = &self.columns else { return Ok(stored) };
+        check_names("columns", names)?;
+        if names.len() != stored.len() {
+            return Err(mismatch(format!(
+                "`columns` has {} names, but the model takes {}",
+                names.len(),
+                stored.len()
+            )));
+        }
+        let positions: BTreeMap<String, usize> = stored.into_iter().zip(1..).collect();
+        for (name, declared) in names.iter().zip(1_usize..).filter(|_| trees.has_input_names()) {
+            if let Some(actual) =
+                positions.get(&trees.stored_name(name)).filter(|actual| **actual != declared)
+            {
+                return Err(mismatch(format!(
+                    "{name:?} is column {actual} of the model, not {declared}: list `columns` in the order of training"
+                )));
+            }
+        }
+        Ok(names.clone())
+    }
+
+    fn classes(&self, trees: &TreeModel) -> Result<Vec<String>, ImportError> {
+        let stored = trees.classes().unwrap_or_default();
+        let Some(labels) = &self.labels else { return Ok(stored.to_vec()) };
+        check_names("labels", labels)?;
+        if labels.len() != stored.len() {
+            return Err(mismatch(format!(
+                "there are {} labels, but the model has {} classes",
+                labels.len(),
+                stored.len()
+            )));
+        }
+        let is_moved = |(label, own): (&String, &String)| label != own && stored.contains(label);
+        if !is_numbered(stored) && labels.iter().zip(stored).any(is_moved) {
+            return Err(mismatch("the file has the same labels in another order: omit `labels`"));
+        }
+        Ok(labels.clone())
+    }
+
+    fn feature(&self, name: String, input: &Input) -> Result<EncodedFeature, ImportError> {
+        let labels: &[String] = match (&input.kind, self.categories.get(&name)) {
+            (_, Some(DeclaredCategories::Keyword(word))) if word != "codes" => {
+                return Err(mismatch(format!(
+                    "the categories of {name:?} must be a list of strings, or \"codes\""
+                )));
+            }
+            (InputKind::Hashed(_), Some(DeclaredCategories::Keyword(_)) | None) => &[],
+            (InputKind::Numeric | InputKind::Codes, None) | (_, Some(DeclaredCategories::Keyword(_))) => {
+                return Ok(EncodedFeature { name, r#type: ColumnType::Float, code: FeatureEncoding::Number });
+            }
+            (InputKind::Categories(stored), None) => stored.values(),
+            (InputKind::Categories(stored), Some(DeclaredCategories::Labels(labels))) => {
+                let mut coded = labels.iter().zip(0_u32..);
+                if !coded.all(|(label, code)| input.encode(Some(label.as_str())) == Ok(f64::from(code))) {
+                    return Err(mismatch(format!("the file lists other categories for {name:?}: omit them")));
+                }
+                stored.values()
+            }
+            (_, Some(DeclaredCategories::Labels(labels))) => labels,
+        };
+        let codes: BTreeMap<String, u32> = labels.iter().cloned().zip(0..).collect();
+        if codes.len() != labels.len() {
+            return Err(mismatch(format!("{name:?} has a category twice")));
+        }
+        let (categories, places) = codes.into_iter().unzip();
+        let code = FeatureEncoding::Places { categories, places, other: None };
+        Ok(EncodedFeature { name, r#type: ColumnType::Text, code })
+    }
+
+    fn notes(&self, trees: &TreeModel, names: &[String]) -> Vec<Note> {
+        let mut notes = Vec::new();
+        // The declaration can settle the warning about codes, so it is issued per column below.
+        for warning in trees.warnings().into_iter().filter(|warning| !warning.contains("only integer codes"))
+        {
+            notes.push(Note::warning("imported-model", warning));
+        }
+        if self.columns.is_none() && !trees.has_input_names() {
+            let message = format!(
+                "the file has no column names, so they are {:?} and so on; declare `columns`",
+                names[0]
+            );
+            notes.push(Note::warning("unnamed-columns", message));
+        }
+        if self.labels.is_none() && trees.classes().is_some_and(is_numbered) {
+            let message = "the file numbers its classes from 0; if the target has other values, declare them as `labels`";
+            notes.push(Note::warning("numbered-classes", message));
+        }
+        let message = "the file has no labels for these categories, so values are read as the codes used in training \
+                       (for a pandas category, `.cat.codes`); declare `categories`";
+        let coded = names.iter().zip(trees.inputs()).filter(|(name, input)| {
+            matches!(input.kind, InputKind::Codes) && !self.categories.contains_key(*name)
+        });
+        notes.extend(condense(
+            coded.map(|(name, _)| Note::warning("category-codes", message).in_column(name)),
+        ));
+        notes
+    }
+}
+
+fn is_numbered(classes: &[String]) -> bool {
+    classes.iter().enumerate().all(|(index, class)| class.parse() == Ok(index))
+}
+
+fn check_names(field: &str, names: &[String]) -> Result<(), ImportError> {
+    let mut seen = BTreeSet::new();
+    for name in names {
+        if name.is_empty() || name.len() > MAX_NAME_BYTES || name.chars().any(char::is_control) {
+            return Err(error(format!(
+                "a name in `{field}` must have 1 to {MAX_NAME_BYTES} bytes and no control characters"
+            )));
+        }
+        if !seen.insert(name) {
+            return Err(error(format!("`{field}` has {name:?} twice")));
+        }
+    }
+    Ok(())
+}
+
+fn mismatch(why: impl std::fmt::Display) -> ImportError {
+    error(format!("the declaration or signature does not fit the model: {why}"))
+}

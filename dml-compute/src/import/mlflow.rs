@@ -1,0 +1,118 @@
+//! MLflow model directories: the flavor and the signature in their `MLmodel` file.
+
+use dml_core::Note;
+use dml_import::MAX_FILE_BYTES;
+use serde::Deserialize;
+use yaml_rust2::{Event, Yaml, YamlLoader, parser::Parser};
+
+use super::{
+    ImportError, Imported, Spec, error, from_file, onnx,
+    package::{MAX_METADATA_BYTES, Package},
+};
+
+pub(super) const MANIFEST: &str = "MLmodel";
+
+const FLAVORS: [&str; 4] = ["lightgbm", "xgboost", "catboost", "onnx"];
+
+/// The limits on the nesting of a manifest, and on its nodes with all aliases expanded.
+const MAX_DEPTH: usize = 32;
+const MAX_EXPANDED_BYTES: usize = 4 * MAX_METADATA_BYTES;
+
+const PICKLE_REMEDY: &str = "DML never loads pickles or other Python objects: register the model from Python with \
+                             `cluster.registry.register`, which converts it, or log it in its library's own format \
+                             (for LightGBM, `model.booster_`) or as ONNX";
+
+/// A column or a tensor of a signature.
+#[derive(Deserialize)]
+struct SignatureEntry {
+    r#type: String,
+    /// A string, or the position of a column that has no name.
+    #[serde(default)]
+    name: serde_json::Value,
+}
+
+/// Imports the model whose manifest is at `path`. Its signature supplies the fields that `spec` lacks.
+pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Result<Imported, ImportError> {
+    let folder = path.strip_suffix(MANIFEST).unwrap_or_default();
+    let manifest = parse(&package.read(path, MAX_METADATA_BYTES)?)?;
+    let flavors = &manifest["flavors"];
+    let Some(flavor) = FLAVORS.into_iter().find(|name| !flavors[*name].is_badvalue()) else {
+        let all = flavors.as_hash().ok_or_else(|| invalid("it has no flavors"))?;
+        let names: Vec<&str> = all.keys().filter_map(Yaml::as_str).collect();
+        return Err(error(format!(
+            "the MLflow model has the flavors {}, but none of {}. {PICKLE_REMEDY}",
+            names.join(", "),
+            FLAVORS.join(", ")
+        )));
+    };
+    let data = flavors[flavor]["data"].as_str().ok_or_else(|| invalid("its flavor names no file"))?;
+    if data.ends_with(".pkl") || data.ends_with(".skops") {
+        return Err(error(format!("the MLflow model is stored in {data}. {PICKLE_REMEDY}")));
+    }
+    let mut read = |name: &str| package.read(&format!("{folder}{name}"), MAX_FILE_BYTES);
+    let mut file = read(data)?;
+    let mut columns = column_names(&manifest["signature"]["inputs"])?;
+    if let Some([target]) = column_names(&manifest["signature"]["outputs"])?.as_deref()
+        && columns.as_ref().is_none_or(|columns| !columns.contains(target))
+    {
+        spec.entry("target").or_insert_with(|| target.as_str().into());
+    }
+    if flavor == "onnx" {
+        file = onnx::embed_weights(&file, &mut read)?;
+        // Several inputs take their columns by name, whatever the order of the signature.
+        if onnx::input_count(&file)? > 1 {
+            columns = None;
+        }
+    }
+    if let Some(columns) = columns {
+        spec.entry("columns").or_insert_with(|| columns.into());
+    }
+    let mut imported = from_file(file, &spec)?;
+    if manifest["signature"]["params"].as_str().is_some_and(|params| params != "[]") {
+        imported.notes.push(Note::warning(
+            "imported-model",
+            "the MLflow signature has `params`, which are not applied: predictions are those of the library's defaults",
+        ));
+    }
+    Ok(imported)
+}
+
+fn invalid(why: impl std::fmt::Display) -> ImportError {
+    error(format!("{MANIFEST} is invalid: {why}"))
+}
+
+fn parse(bytes: &[u8]) -> Result<Yaml, ImportError> {
+    let text = str::from_utf8(bytes).map_err(invalid)?;
+    // The loader recurses and copies aliased nodes, so the limits are checked first.
+    let mut parser = Parser::new_from_str(text);
+    let mut depth = 0_usize;
+    let mut expanded = 0;
+    loop {
+        expanded += size_of::<Yaml>();
+        match parser.next_token().map_err(invalid)?.0 {
+            Event::StreamEnd => break,
+            Event::MappingStart(..) | Event::SequenceStart(..) => depth += 1,
+            Event::MappingEnd | Event::SequenceEnd => depth = depth.saturating_sub(1),
+            Event::Scalar(value, ..) => expanded += value.len(),
+            // An alias at most repeats everything before it.
+            Event::Alias(_) => expanded *= 2,
+            Event::Nothing | Event::StreamStart | Event::DocumentStart | Event::DocumentEnd => {}
+        }
+        if depth > MAX_DEPTH || expanded > MAX_EXPANDED_BYTES {
+            return Err(invalid(format!(
+                "it has more than {MAX_DEPTH} levels, or too many nodes or aliases"
+            )));
+        }
+    }
+    YamlLoader::load_from_str(text).map_err(invalid)?.pop().ok_or_else(|| invalid("it is empty"))
+}
+
+/// Returns the names in one side of a signature, if it consists of named columns.
+fn column_names(side: &Yaml) -> Result<Option<Vec<String>>, ImportError> {
+    let Some(json) = side.as_str() else { return Ok(None) };
+    let entries: Vec<SignatureEntry> =
+        serde_json::from_str(json).map_err(|why| invalid(format!("in its signature, {why}")))?;
+    let name =
+        |entry: &SignatureEntry| entry.name.as_str().filter(|_| entry.r#type != "tensor").map(String::from);
+    Ok(entries.iter().map(name).collect())
+}
