@@ -6,7 +6,6 @@
 
 pub(crate) mod background;
 pub(crate) mod linear;
-pub(crate) mod quadrature;
 pub(crate) mod rescale;
 
 use std::sync::Arc;

@@ -4,8 +4,7 @@
 //! are distributed. A value `x` falls into the bin of the first cut with `x <= cut`. Missing values have
 //! their own bin, after all others.
 
-use std::hint::select_unpredictable;
-
+use dml_import::kernels::quickscorer::{RANK_LANES, ranks};
 use ndarray::{Array2, ArrayView1};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -180,24 +179,6 @@ impl FeatureBinner {
         bins.truncate(values.len());
         bins
     }
-}
-
-/// The best batch size for [`ranks`]. Each step of a binary search depends on the previous one, so
-/// interleaving several searches hides the latency.
-pub(super) const RANK_LANES: usize = 8;
-
-/// Returns for each value how many of the first 255 sorted `cuts` are less than it. NaN has rank 0. The
-/// binary searches take eight steps and are interleaved.
-#[inline(always)]
-pub(super) fn ranks<const N: usize>(cuts: &[f64; 256], values: [f64; N]) -> [usize; N] {
-    let mut at = [0; N];
-    for step in [128, 64, 32, 16, 8, 4, 2, 1] {
-        for (at, value) in at.iter_mut().zip(values) {
-            // An ordinary `if` may compile to a branch, which would be mispredicted half of the time.
-            *at = select_unpredictable(cuts[(*at + step - 1) % 256] < value, *at + step, *at);
-        }
-    }
-    at
 }
 
 #[cfg(test)]

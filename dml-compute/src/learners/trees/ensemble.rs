@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use dml_core::Task;
+pub(crate) use dml_import::kernels::{logistic, softmax};
 use ndarray::Array2;
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -439,19 +440,6 @@ impl Predict for TreeEnsemble {
     fn min_onnx_bytes(&self) -> usize {
         super::onnx::leaf_table_bytes(self)
     }
-}
-
-/// Converts log-odds to a probability.
-pub(crate) fn logistic(score: f64) -> f64 {
-    1.0 / (1.0 + libm::exp(-score))
-}
-
-/// Converts unnormalized log-probabilities to probabilities, in place.
-pub(crate) fn softmax(scores: &mut [f64]) {
-    let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    scores.iter_mut().for_each(|score| *score = libm::exp(*score - max));
-    let total = scores.iter().sum::<f64>();
-    scores.iter_mut().for_each(|score| *score /= total);
 }
 
 #[cfg(test)]

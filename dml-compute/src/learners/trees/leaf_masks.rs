@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use dml_import::kernels::quickscorer::{SplitNode, unsigned_rank};
 use multiversion::multiversion;
 
-use super::quickscorer::{MISSING_RANK, SplitNode, unsigned_rank};
+use super::quickscorer::MISSING_RANK;
 
 /// The number of trees that are evaluated at once.
 pub(super) const TREES_PER_GROUP: usize = 16;

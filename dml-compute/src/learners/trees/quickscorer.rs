@@ -1,22 +1,13 @@
 //! Vectorized prediction of many rows with small trees.
 //!
-//! Every split of a tree is evaluated for every row, whether or not it is on the row's path, as in Lucchese
-//! et al. 2015, "QuickScorer: a fast algorithm to rank documents with additive ensembles of regression
-//! trees". In this variant, a row tracks only the leftmost leaf that it can still reach. Nodes are in
-//! pre-order, so a node is on the row's path exactly if that leaf is also the node's leftmost leaf. A row
-//! that goes right then skips the leaves of the left subtree. There are no branches to predict and no
-//! dependent loads.
-//!
-//! Values are first replaced by their rank among their feature's thresholds, which preserves every
-//! comparison. All work is then on bytes, and one AVX2 register holds 32 rows. For single rows, see
+//! This lays out a model for [`dml_import::kernels::quickscorer`]. For single rows, see
 //! [`leaf_masks`](super::leaf_masks).
 
 use std::{collections::BTreeMap, ops::Range, sync::OnceLock};
 
-use multiversion::multiversion;
+use dml_import::kernels::quickscorer::{self as kernel, LANES, SplitNode, THRESHOLDS, exit_leaves, signed};
 
 use super::{
-    bins::{self, RANK_LANES},
     leaf_masks::{LeafMasks, TREES_PER_GROUP},
     tree::{Tree, TreeNode},
 };
@@ -24,9 +15,6 @@ use super::{
 /// The maximum number of leaves per tree. Larger trees have too many splits off a row's path, and use
 /// [`FlatTrees`](super::traversal::FlatTrees).
 pub(super) const MAX_LEAVES: usize = 128;
-
-/// One more than the maximum number of thresholds per feature. Training uses at most 255 bins.
-const THRESHOLDS: usize = 256;
 
 /// The rank that represents a missing value in single-row prediction.
 pub(super) const MISSING_RANK: usize = THRESHOLDS;
@@ -37,9 +25,6 @@ const SINGLE_ROW_LIMITS: (usize, usize) = (128, 1 << 14);
 
 /// The number of trees whose leaf values are added to a score before it is stored.
 const FUSED_TREES: usize = 4;
-
-/// The number of rows that are evaluated at once.
-const LANES: usize = 128;
 
 /// The trees of a model, laid out for QuickScorer.
 #[derive(Debug)]
@@ -61,17 +46,6 @@ struct FeatureThresholds {
     feature: usize,
     /// The distinct thresholds in ascending order, padded with infinity.
     thresholds: [f64; THRESHOLDS],
-}
-
-/// A split. Rows whose rank is at most `rank` go left.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct SplitNode {
-    /// The column index times two, plus one if missing values go left.
-    ranks: u32,
-    pub(super) rank: i8,
-    /// The node's leftmost leaf. `left_leaves` is the number of leaves in its left subtree.
-    pub(super) first_leaf: u8,
-    pub(super) left_leaves: u8,
 }
 
 /// The location of a tree's splits and leaf values.
@@ -132,6 +106,7 @@ impl QuickScorer {
                     splits.push(SplitNode {
                         ranks: column_of[&feature] * 2 + u32::from(missing_left),
                         rank: rank(feature, threshold),
+                        mask: !0,
                         first_leaf: *before_node as u8,
                         left_leaves: (before[right as usize] - before_node) as u8,
                     });
@@ -165,9 +140,13 @@ impl QuickScorer {
         let mut ranks = vec![[[0; LANES]; 2]; self.columns.len()];
         for (block, scores) in scores.chunks_mut(LANES * self.outputs).enumerate() {
             let values = &values[block * LANES * width..][..scores.len() / self.outputs * width];
-            self.columns.iter().zip(&mut ranks).for_each(|(column, ranks)| column.rank(values, width, ranks));
-            let leaves_of =
-                |tree: &TreeLayout| exit_leaves(&self.splits[tree.splits.clone()], ranks.as_flattened());
+            for (column, ranks) in self.columns.iter().zip(&mut ranks) {
+                let values = values.chunks_exact(width).map(|row| row[column.feature]);
+                kernel::rank_column(&column.thresholds, values, ranks);
+            }
+            let leaves_of = |tree: &TreeLayout| {
+                exit_leaves::<false>(&self.splits[tree.splits.clone()], ranks.as_flattened())
+            };
             let (groups, rest) =
                 if self.outputs == 1 { self.trees.as_chunks() } else { (&[][..], &self.trees[..]) };
             groups.iter().for_each(|trees| {
@@ -189,7 +168,7 @@ impl QuickScorer {
             for (rank, column) in ranks.iter_mut().zip(&self.columns) {
                 let value = values[row * width + column.feature];
                 *rank =
-                    if value.is_nan() { MISSING_RANK } else { bins::ranks(&column.thresholds, [value])[0] }
+                    if value.is_nan() { MISSING_RANK } else { kernel::ranks(&column.thresholds, [value])[0] }
                         as u16;
             }
             for (trees, masks) in self.trees.chunks(TREES_PER_GROUP).zip(self.masks()) {
@@ -246,58 +225,6 @@ impl QuickScorer {
             scores[tree.output..].iter_mut().zip(values).for_each(|(score, value)| *score += value);
         }
     }
-}
-
-/// Returns the leaf of one tree that each row reaches, given the rows' ranks by column.
-#[multiversion(targets("x86_64+avx2"))]
-fn exit_leaves(splits: &[SplitNode], ranks: &[[i8; LANES]]) -> [u8; LANES] {
-    let mut leaves = [0_u8; LANES];
-    for &SplitNode { ranks: at, rank: last, first_leaf: first, left_leaves: left } in splits {
-        for (leaf, rank) in leaves.iter_mut().zip(&ranks[at as usize]) {
-            let goes_right = (*leaf == first) & (*rank > last);
-            *leaf = leaf.wrapping_add(left & u8::from(goes_right).wrapping_neg());
-        }
-    }
-    leaves
-}
-
-impl SplitNode {
-    pub(super) fn column(self) -> usize {
-        self.ranks as usize / 2
-    }
-
-    pub(super) fn missing_goes_left(self) -> bool {
-        self.ranks % 2 == 1
-    }
-}
-
-impl FeatureThresholds {
-    /// Writes each row's rank twice: for splits that send missing values right, and for those that send them
-    /// left.
-    fn rank(&self, rows: &[f64], width: usize, [right, left]: &mut [[i8; LANES]; 2]) {
-        let mut values = [f64::NAN; LANES];
-        let rows = rows.chunks_exact(width);
-        let count = rows.len().next_multiple_of(RANK_LANES);
-        values.iter_mut().zip(rows).for_each(|(value, row)| *value = row[self.feature]);
-        for (values, ranks) in values[..count].as_chunks::<RANK_LANES>().0.iter().zip(left.as_chunks_mut().0)
-        {
-            *ranks = bins::ranks(&self.thresholds, *values).map(signed);
-        }
-        for ((right, left), value) in right.iter_mut().zip(left).zip(values) {
-            // A missing value has the lowest rank so far. Inverting its bits gives it the highest.
-            *right = *left ^ -i8::from(value.is_nan());
-        }
-    }
-}
-
-/// Converts a rank to a signed byte, preserving order. AVX2 compares only signed bytes.
-fn signed(rank: usize) -> i8 {
-    i8::MIN.wrapping_add_unsigned(rank as u8)
-}
-
-/// Returns the inverse of `signed`.
-pub(super) fn unsigned_rank(rank: i8) -> usize {
-    usize::from(rank.abs_diff(i8::MIN))
 }
 
 #[cfg(test)]
