@@ -123,6 +123,14 @@ impl HeldOut {
         Ok(model::concat_scores(self.problem.task, self.classes.len(), parts))
     }
 
+    /// Returns the weighted mean of members' [scores](Self::scores), with a probability for each of `classes`.
+    #[doc(hidden)]
+    pub fn mean(&self, members: &[(Scores, f64)], classes: &[String]) -> Option<Scores> {
+        let (scores, weights): (Vec<&Scores>, Vec<f64>) =
+            members.iter().map(|(scores, weight)| (scores, *weight)).unzip();
+        Some(align_classes(combine(Method::Stacking, &weights, &scores)?, &self.classes, classes))
+    }
+
     /// Computes the members' weights and evaluates their combined predictions, given each member's scores.
     /// Stacking fits the weights on about half of the rows and is evaluated on the rest; other methods are
     /// evaluated on all rows. Returns `None` if there are no members, or their scores differ in shape from each other or

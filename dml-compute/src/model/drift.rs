@@ -1,34 +1,28 @@
 //! Drift: the difference between the distributions of a model's training data and of the rows that it predicts.
 //!
-//! Each feature, and the prediction, is divided into bins: deciles for numbers, and the most frequent categories for
+//! Each feature and each output is divided into bins: quantiles for numbers, and the most frequent categories for
 //! strings. Two distributions over those bins are compared by the population stability index (Siddiqi 2006, "Credit
 //! Risk Scorecards"), which is their symmetric Kullback-Leibler divergence.
 
-use std::{collections::BTreeMap, ops::Deref};
+mod bins;
+mod comparison;
+#[cfg(test)]
+mod tests;
+
+use std::{borrow::Cow, collections::BTreeMap, ops::Deref};
 
 use arrow_array::{RecordBatch, UInt32Array};
-use dml_core::{ColumnType, Recipe};
+use dml_core::{ColumnType, rng};
 use serde::{Deserialize, Serialize};
 
-use super::{Model, PredictError, Predictor};
-use crate::{
-    error::WorkError,
-    learner::Scores,
-    metrics::decide,
-    prepare::{ColumnValues, is_number},
-    table::{Cell, is_missing},
-};
+use self::bins::{Bins, Values};
+#[doc(hidden)]
+pub use self::comparison::{ColumnTest, Comparison, Sample, WINDOW_QUERIES};
+use super::{Model, PredictError, Predictor, concat_scores};
+use crate::{error::WorkError, learner::Scores, metrics::decide, prepare::ColumnValues};
 
-/// The number of bins of a numeric column, not counting the one for missing values.
-const QUANTILES: usize = 10;
-
-/// The maximum number of categories that have bins of their own, and their maximum length.
-const MAX_CATEGORIES: usize = 12;
-const MAX_CATEGORY_BYTES: usize = 64;
-
-/// The least number of sampled rows of a category with its own bin, in free text or among many categories. A value that
-/// occurs by chance would otherwise count as drift when it does not recur.
-const MIN_SPARSE_ROWS: usize = 5;
+/// The most classes whose probabilities are compared one by one. Beyond it, each row's highest probability is.
+const MAX_CLASSES: usize = 5;
 
 /// The share that an empty bin is taken to have, so that the index stays finite.
 const MIN_SHARE: f64 = 1e-4;
@@ -39,6 +33,11 @@ pub struct Baseline {
     prediction: Distribution,
     /// The features, most important first.
     features: Vec<Distribution>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    probabilities: Vec<Distribution>,
+    /// Set if features were left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_truncated: bool,
 }
 
 /// The distribution of one column.
@@ -49,107 +48,80 @@ pub struct Distribution {
     bins: Bins,
     /// The number of rows in each bin. The last one is for missing values.
     counts: Vec<u64>,
+    /// The counts of rows that were not trained on, where those differ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    held_out: Option<Vec<u64>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    importance: Option<f64>,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Bins {
-    /// The inclusive upper bounds of all bins but the last, in ascending order.
-    Ranges(Vec<f64>),
-    /// The categories, which a bin for all others follows.
-    Categories(Vec<String>),
+/// What a training's validation adds to a [`Baseline`].
+#[derive(Default)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Validation {
+    /// The scores of each split's models for its test rows, with the final model's classes and before its calibration.
+    pub scores: Vec<Scores>,
+    /// The permutation importance of the features.
+    pub importance: Option<BTreeMap<String, f64>>,
 }
 
-/// The values of one column in a sample of rows.
-enum Values {
-    Numbers(Vec<Option<f64>>),
-    Strings(Vec<Option<String>>),
+/// Returns the names and values of the outputs for some rows: the prediction, followed by the probabilities.
+fn outputs<'a>(model: &'a Model, scores: &Scores, rows: &[usize]) -> Vec<(String, Values<'a>)> {
+    let numbers = |value: &dyn Fn(usize) -> Option<f64>| -> Values<'a> {
+        Values::Numbers(rows.iter().map(|row| value(*row)).collect())
+    };
+    let p = match scores {
+        Scores::Values(values) => {
+            return vec![("prediction".into(), numbers(&|row| values.get(row).copied()))];
+        }
+        Scores::Probabilities(p) => p,
+    };
+    let threshold = model.threshold();
+    let labels = rows.iter().map(|row| model.classes.get(decide(p.row(*row), threshold)).map(Cow::from));
+    let mut outputs = vec![("prediction".to_owned(), Values::Strings(labels.collect()))];
+    if model.classes.len() > MAX_CLASSES {
+        outputs.push((
+            "highest_probability".into(),
+            numbers(&|row| p.row(row).iter().copied().reduce(f64::max)),
+        ));
+        return outputs;
+    }
+    for (at, class) in model.classes.iter().enumerate().skip(usize::from(model.classes.len() == 2)) {
+        outputs.push((format!("probability_{class}"), numbers(&|row| p.get((row, at)).copied())));
+    }
+    outputs
 }
 
-impl Values {
-    fn of_column(column: &ColumnValues, r#type: ColumnType, rows: usize) -> Self {
-        match is_number(r#type) {
-            true => Self::Numbers((0..rows).map(|row| column.number(row)).collect()),
-            false => Self::Strings((0..rows).map(|row| column.text(row).map(Into::into)).collect()),
-        }
-    }
-
-    fn of_scores(model: &Model, scores: &Scores, rows: impl Iterator<Item = usize>) -> Self {
-        match scores {
-            Scores::Values(values) => Self::Numbers(rows.map(|row| values.get(row).copied()).collect()),
-            Scores::Probabilities(p) => {
-                let threshold = model.threshold();
-                Self::Strings(
-                    rows.map(|row| {
-                        model.classes.get(decide(p.row(row), threshold, model.decision_weights())).cloned()
-                    })
-                    .collect(),
-                )
-            }
-        }
-    }
-}
-
-impl Bins {
-    /// Chooses the bins. A category needs `min_rows` rows to have its own.
-    fn fit(values: &Values, min_rows: usize) -> Self {
-        match values {
-            Values::Numbers(numbers) => {
-                let mut sorted: Vec<f64> =
-                    numbers.iter().flatten().copied().filter(|n| n.is_finite()).collect();
-                sorted.sort_by(f64::total_cmp);
-                let mut bounds: Vec<f64> = (1..QUANTILES)
-                    .filter_map(|n| sorted.get(n * sorted.len() / QUANTILES).copied())
-                    .collect();
-                bounds.dedup();
-                Self::Ranges(bounds)
-            }
-            Values::Strings(strings) => {
-                let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
-                for text in strings.iter().flatten().filter(|text| text.len() <= MAX_CATEGORY_BYTES) {
-                    *counts.entry(text).or_default() += 1;
-                }
-                counts.retain(|_, rows| *rows >= min_rows);
-                let mut categories: Vec<(&String, usize)> = counts.into_iter().collect();
-                categories.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-                Self::Categories(
-                    categories.into_iter().take(MAX_CATEGORIES).map(|(text, _)| text.clone()).collect(),
-                )
-            }
-        }
-    }
-
-    fn count(&self, values: &Values) -> Vec<u64> {
-        let missing = 1 + match self {
-            Self::Ranges(bounds) => bounds.len(),
-            Self::Categories(categories) => categories.len(),
-        };
-        let mut counts = vec![0; missing + 1];
-        match (self, values) {
-            (Self::Ranges(bounds), Values::Numbers(numbers)) => {
-                for number in numbers {
-                    counts
-                        [number.map_or(missing, |number| bounds.partition_point(|bound| *bound < number))] +=
-                        1;
-                }
-            }
-            (Self::Categories(categories), Values::Strings(strings)) => {
-                let unlisted = |text: &str| if is_missing(text) { missing } else { categories.len() };
-                let bin = |text: &String| {
-                    categories.iter().position(|known| known == text).unwrap_or_else(|| unlisted(text))
-                };
-                strings.iter().for_each(|text| counts[text.as_ref().map_or(missing, bin)] += 1);
-            }
-            (Self::Ranges(_), Values::Strings(_)) | (Self::Categories(_), Values::Numbers(_)) => {}
-        }
-        counts
-    }
+fn all_outputs<'a>(model: &'a Model, scores: &Scores) -> Vec<(String, Values<'a>)> {
+    let rows = match scores {
+        Scores::Values(values) => values.len(),
+        Scores::Probabilities(p) => p.nrows(),
+    };
+    if rows == 0 { Vec::new() } else { outputs(model, scores, &Vec::from_iter(0..rows)) }
 }
 
 impl Distribution {
-    fn fit(name: &str, r#type: ColumnType, values: &Values, min_rows: usize) -> Self {
-        let bins = Bins::fit(values, min_rows);
-        Self { name: name.into(), r#type, counts: bins.count(values), bins }
+    fn of_feature(name: &str, r#type: ColumnType, values: &Values, is_time_column: bool) -> Self {
+        let bins =
+            Bins::fit(&[values], is_time_column || matches!(r#type, ColumnType::Date | ColumnType::DateTime));
+        let held_out = bins.count_left_out(values);
+        Self { name: name.into(), r#type, counts: bins.count(values), held_out, bins, importance: None }
+    }
+
+    fn of_output(name: &str, trained: &Values, held_out: Option<&Values>) -> Self {
+        let bins = match held_out {
+            Some(held_out) => Bins::fit(&[trained, held_out], false),
+            None => Bins::fit(&[trained], false),
+        };
+        let r#type = if matches!(trained, Values::Numbers(_)) { ColumnType::Float } else { ColumnType::Text };
+        let held_out = held_out.map(|values| bins.count(values));
+        Self { name: name.into(), r#type, counts: bins.count(trained), held_out, bins, importance: None }
+    }
+
+    /// Returns the feature's share of the total feature importance, if it is known.
+    pub fn importance(&self) -> Option<f64> {
+        self.importance
     }
 
     /// Returns the feature's name, or `prediction`.
@@ -164,31 +136,7 @@ impl Distribution {
 
     /// Returns a description of each bin.
     pub fn labels(&self) -> Vec<String> {
-        let mut labels = match &self.bins {
-            Bins::Categories(categories) => categories.iter().cloned().chain(["(other)".into()]).collect(),
-            Bins::Ranges(bounds) => {
-                let bounds: Vec<String> = bounds.iter().map(|bound| self.format(*bound)).collect();
-                let first = bounds.first().map(|upper| format!("≤ {upper}"));
-                let middle = bounds.windows(2).map(|pair| format!("{} to {}", pair[0], pair[1]));
-                let last = bounds.last().map_or("(any)".into(), |lower| format!("> {lower}"));
-                first.into_iter().chain(middle).chain([last]).collect::<Vec<_>>()
-            }
-        };
-        labels.push("(missing)".into());
-        labels
-    }
-
-    fn format(&self, bound: f64) -> String {
-        let cell = match self.r#type {
-            ColumnType::Date => Cell::Date(bound as i32),
-            ColumnType::DateTime => Cell::DateTime(bound as i64),
-            ColumnType::Integer | ColumnType::Boolean | ColumnType::Text => return bound.to_string(),
-            // Six significant digits are enough to tell deciles apart.
-            ColumnType::Float => return format!("{bound:.5e}").parse().unwrap_or(bound).to_string(),
-        };
-        let mut text = String::new();
-        cell.write(&mut text);
-        text
+        self.bins.labels(self.r#type)
     }
 
     /// Returns the population stability index between the training rows and rows with these counts.
@@ -208,18 +156,27 @@ pub fn shares(counts: &[u64]) -> Vec<f64> {
     counts.iter().map(|count| *count as f64 / total).collect()
 }
 
-/// Returns the indices of at most `limit` evenly spaced rows.
-fn spaced(rows: usize, limit: usize) -> impl Iterator<Item = usize> + Clone {
-    let count = rows.min(limit);
-    (0..count).map(move |n| n * rows / count)
+/// Returns the ascending indices of at most `limit` random rows. A stride would miss rows that repeat in a cycle.
+fn draw(rows: usize, limit: usize, seed: u64) -> Vec<usize> {
+    if rows <= limit {
+        return (0..rows).collect();
+    }
+    let mut drawn: Vec<usize> =
+        (0..limit as u64).map(|n| rng::permute(seed, n, rows as u64) as usize).collect();
+    drawn.sort_unstable();
+    drawn
 }
 
-/// Returns at most `limit` evenly spaced rows.
+/// Returns a reproducible random sample of at most `limit` rows, in their order.
 pub fn sample_rows(batch: &RecordBatch, limit: usize) -> Result<RecordBatch, WorkError> {
-    if batch.num_rows() <= limit {
+    take(batch, &draw(batch.num_rows(), limit, batch.num_rows() as u64))
+}
+
+fn take(batch: &RecordBatch, drawn: &[usize]) -> Result<RecordBatch, WorkError> {
+    if drawn.len() == batch.num_rows() {
         return Ok(batch.clone());
     }
-    let rows = UInt32Array::from_iter_values(spaced(batch.num_rows(), limit).map(|row| row as u32));
+    let rows = UInt32Array::from_iter_values(drawn.iter().map(|row| *row as u32));
     arrow_select::take::take_record_batch(batch, &rows).map_err(|error| WorkError::Input(error.to_string()))
 }
 
@@ -231,34 +188,68 @@ impl Baseline {
         sample: &[RecordBatch],
         max_bytes: usize,
     ) -> Result<Self, PredictError> {
-        let schema = sample.first().ok_or_else(|| WorkError::Input("the table has no rows".into()))?.schema();
+        Self::fit_validated(predictor, sample, Validation::default(), max_bytes)
+    }
+
+    /// Like [`Self::fit`], for a model whose training is known.
+    #[doc(hidden)]
+    pub fn fit_validated<M: Deref<Target = Model> + Sync>(
+        predictor: &Predictor<M>,
+        sample: &[RecordBatch],
+        validation: Validation,
+        max_bytes: usize,
+    ) -> Result<Self, PredictError> {
+        let no_rows = || WorkError::Input("the table has no rows".into());
+        let schema = sample.first().ok_or_else(no_rows)?.schema();
         let rows = arrow_select::concat::concat_batches(&schema, sample);
         let rows = rows.map_err(|error| WorkError::Input(error.to_string()))?;
         let model = predictor.model();
-        let predicted = Values::of_scores(model, &predictor.scores(&rows)?, 0..rows.num_rows());
-        let r#type = if model.classes.is_empty() { ColumnType::Float } else { ColumnType::Text };
-        let prediction = Distribution::fit("prediction", r#type, &predicted, 1);
+        let mut held_out = concat_scores(model.task, model.classes.len(), validation.scores);
+        if let Some(temperature) = model.pipeline.sections.temperature {
+            temperature.apply(&mut held_out);
+        }
+        let held_out = all_outputs(model, &held_out);
+        let trained = all_outputs(model, &predictor.scores(&rows)?);
+        let mut outputs = trained.iter().enumerate().map(|(at, (name, values))| {
+            Distribution::of_output(name, values, held_out.get(at).map(|(_, values)| values))
+        });
+        let prediction = outputs.next().ok_or_else(no_rows)?;
+        let probabilities: Vec<Distribution> = outputs.collect();
+
         let mut features: Vec<Distribution> = predictor.with_columns(&rows, None, |columns| {
-            let has_recipe = Recipe::from_params(&model.params).is_some();
             let fit = |(at, (name, r#type)): (usize, &(String, ColumnType))| {
                 let values = Values::of_column(columns[at].as_ref()?, *r#type, rows.num_rows());
-                let is_sparse =
-                    model.pipeline.is_pooled(at) || model.pipeline.categories(at).len() > MAX_CATEGORIES;
-                let min_rows = if has_recipe && is_sparse { MIN_SPARSE_ROWS } else { 1 };
-                Some(Distribution::fit(name, *r#type, &values, min_rows))
+                Some(Distribution::of_feature(
+                    name,
+                    *r#type,
+                    &values,
+                    model.params.time_column() == Some(name.as_str()),
+                ))
             };
             Ok(model.features.iter().enumerate().filter_map(fit).collect())
         })?;
-        let importance = predictor.importance().unwrap_or_default();
-        let importance = |feature: &Distribution| importance.get(&feature.name).copied().unwrap_or(0.0);
-        features.sort_by(|a, b| importance(b).total_cmp(&importance(a)));
+        let importance = validation.importance.or_else(|| predictor.importance()).unwrap_or_default();
+        let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
+        for feature in &mut features {
+            let share = importance.get(&feature.name).map(|value| value.max(0.0) / total);
+            feature.importance =
+                share.filter(|share| share.is_finite()).map(|share| (share * 1e4).round() / 1e4);
+        }
+        features.sort_by(|a, b| b.importance.unwrap_or(0.0).total_cmp(&a.importance.unwrap_or(0.0)));
+
         let json_bytes = |column: &Distribution| serde_json::to_vec(column).map_or(0, |json| json.len() + 1);
-        let mut bytes = json_bytes(&prediction);
+        let mut bytes = json_bytes(&prediction) + probabilities.iter().map(json_bytes).sum::<usize>();
         features.retain(|feature| {
             bytes += json_bytes(feature);
             bytes <= max_bytes
         });
-        Ok(Self { prediction, features })
+        Ok(Self { prediction, features, probabilities, is_truncated: bytes > max_bytes })
+    }
+
+    /// Returns a hash that tells this baseline's samples from those of a purged version with the same number.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> u64 {
+        self.columns().flat_map(|column| &column.counts).copied().fold(0, rng::draw)
     }
 
     /// Returns the distribution of the predictions, followed by that of each feature.
@@ -274,9 +265,28 @@ impl Baseline {
         scores: &Scores,
         limit: usize,
     ) -> Result<Vec<Vec<u64>>, PredictError> {
+        let mut counts = self.tally(predictor, rows, scores, limit, 0)?;
+        counts.truncate(1 + self.features.len());
+        Ok(counts)
+    }
+
+    /// Like [`Self::count`], for rows that are drawn with `seed`. The counts of the probabilities follow.
+    #[doc(hidden)]
+    pub fn tally<M: Deref<Target = Model> + Sync>(
+        &self,
+        predictor: &Predictor<M>,
+        rows: &RecordBatch,
+        scores: &Scores,
+        limit: usize,
+        seed: u64,
+    ) -> Result<Vec<Vec<u64>>, PredictError> {
         let model = predictor.model();
-        let predicted = Values::of_scores(model, scores, spaced(rows.num_rows(), limit));
-        let sample = sample_rows(rows, limit)?;
+        let drawn = draw(rows.num_rows(), limit, seed);
+        let sample = take(rows, &drawn)?;
+        let predicted =
+            std::iter::once(&self.prediction).chain(&self.probabilities).zip(outputs(model, scores, &drawn));
+        let mut predicted = predicted.map(|(column, (_, values))| column.bins.count(&values));
+        let prediction = predicted.next();
         predictor.with_columns(&sample, None, |columns| {
             let by_name: BTreeMap<&str, &ColumnValues> = (model.features.iter().zip(columns))
                 .filter_map(|((name, _), column)| Some((name.as_str(), column.as_ref()?)))
@@ -287,36 +297,7 @@ impl Baseline {
                 }
                 None => Vec::new(),
             });
-            Ok(std::iter::once(self.prediction.bins.count(&predicted)).chain(features).collect())
+            Ok(prediction.into_iter().chain(features).chain(predicted).collect())
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn numbers(values: impl Iterator<Item = i32>) -> Values {
-        Values::Numbers(values.map(|value| Some(value.into())).collect())
-    }
-
-    #[test]
-    fn the_index_is_zero_without_drift_and_matches_its_formula_with() {
-        let training = Distribution::fit("x", ColumnType::Integer, &numbers((0..1000).map(|n| n % 2)), 1);
-        assert_eq!(training.labels(), ["≤ 0", "0 to 1", "> 1", "(missing)"]);
-        assert_eq!(training.stability_index(&training.bins.count(&numbers(0..2))), 0.0);
-        let shifted = training.bins.count(&numbers([0, 1, 1, 1].into_iter()));
-        let expected = -0.25 * libm::log(0.5) + 0.25 * libm::log(1.5);
-        assert!((training.stability_index(&shifted) - expected).abs() < 1e-12);
-    }
-
-    #[test]
-    fn unseen_categories_and_missing_values_have_bins_of_their_own() {
-        let strings =
-            |texts: &[Option<&str>]| Values::Strings(texts.iter().map(|text| text.map(Into::into)).collect());
-        let training =
-            Distribution::fit("x", ColumnType::Text, &strings(&[Some("a"), Some("b"), Some("b")]), 1);
-        assert_eq!(training.labels(), ["b", "a", "(other)", "(missing)"]);
-        assert_eq!(training.bins.count(&strings(&[Some("a"), Some("c"), Some("NA"), None])), [0, 1, 1, 2]);
     }
 }

@@ -1,0 +1,192 @@
+//! Tests samples of queries against a baseline.
+
+use dml_core::{ColumnType, serving::BinCounts};
+use serde::{Deserialize, Serialize};
+
+use super::{Baseline, Distribution, bins::Bins, shares};
+
+/// The least number of queries in a window, if there are that many.
+pub const WINDOW_QUERIES: u64 = 1000;
+
+/// The conventional indices from which drift is moderate and significant.
+const MODERATE: f64 = 0.1;
+const SIGNIFICANT: f64 = 0.25;
+
+/// A bound on the probability that any column exceeds its noise by chance. The true probability is several times lower.
+const FALSE_ALARM_BOUND: f64 = 0.05;
+
+/// The number of steps between the training rows and new rows, among which the best fitting mixture is chosen.
+const MIXTURE_STEPS: u32 = 10;
+
+/// The histograms of a weighted random sample of queries.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Sample {
+    /// The number of queries, whether or not they were drawn.
+    pub queries: u64,
+    /// The sum of the weights in each bin.
+    pub counts: BinCounts,
+    squared_weights: f64,
+}
+
+impl Sample {
+    /// Creates a sample in which each of `queries` had a chance of one in `weight` to be counted.
+    pub fn new(queries: u64, drawn: &BinCounts, weight: u64) -> Self {
+        let scale = |counts: &Vec<u64>| -> Vec<u64> { counts.iter().map(|count| count * weight).collect() };
+        Self {
+            queries,
+            counts: BinCounts::new(drawn.columns().iter().map(scale).collect()),
+            squared_weights: (drawn.rows() * weight) as f64 * weight as f64,
+        }
+    }
+
+    /// Adds a sample with the same bins.
+    pub fn merge(&mut self, other: Self) {
+        self.queries += other.queries;
+        self.squared_weights += other.squared_weights;
+        self.counts.merge(other.counts);
+    }
+
+    /// Returns the size of an unweighted sample that is as precise (Kish 1965, "Survey Sampling").
+    fn effective_rows(&self) -> f64 {
+        let weights = self.counts.rows() as f64;
+        (weights * weights / self.squared_weights.max(1.0)).max(1.0)
+    }
+}
+
+/// The drift of one column.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ColumnTest<'a> {
+    /// The column.
+    pub column: &'a Distribution,
+    /// The population stability index.
+    pub psi: f64,
+    /// The largest index that chance explains.
+    pub noise: f64,
+    /// The reason why the column raises no alarm, whatever its index.
+    pub exemption: Option<&'static str>,
+    /// The expected share of each bin.
+    pub expected: Vec<f64>,
+    /// The observed share of each bin.
+    pub observed: Vec<f64>,
+}
+
+impl ColumnTest<'_> {
+    fn differs(&self) -> bool {
+        self.psi > self.noise && self.exemption.is_none()
+    }
+
+    /// Returns `true` if the drift is both large and beyond chance.
+    pub fn is_alarm(&self) -> bool {
+        self.differs() && self.psi >= SIGNIFICANT
+    }
+}
+
+/// The drift of all columns.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Comparison<'a> {
+    /// The number of queries.
+    pub queries: u64,
+    /// The prediction, followed by the probabilities.
+    pub outputs: Vec<ColumnTest<'a>>,
+    /// The features, most important first.
+    pub features: Vec<ColumnTest<'a>>,
+}
+
+impl Distribution {
+    /// Tests the counts of `rows` effective rows, as one of `columns` simultaneous tests.
+    fn test(&self, counts: &[u64], rows: f64, columns: usize) -> ColumnTest<'_> {
+        let held_out = self.held_out.as_ref().unwrap_or(&self.counts);
+        let baseline_rows = held_out.iter().sum::<u64>().min(self.counts.iter().sum()).max(1) as f64;
+        // Half a row of the smaller sample keeps the term of an empty bin within what chance could give.
+        let smoothing = 0.5 / rows.min(baseline_rows);
+        let term = |(a, b): (&f64, &f64)| (a - b) * libm::log((a + smoothing) / (b + smoothing));
+        let observed = shares(counts);
+        let index = |expected: &[f64]| expected.iter().zip(&observed).map(term).sum::<f64>();
+
+        // Queries may be new rows, training rows or both, and none of that is drift.
+        let trained = shares(&self.counts);
+        let new = shares(held_out);
+        let mut expected = new.clone();
+        let mut psi = index(&expected);
+        for step in (1..=MIXTURE_STEPS).filter(|_| self.held_out.is_some()) {
+            let part = f64::from(step) / f64::from(MIXTURE_STEPS);
+            let mixture: Vec<f64> =
+                trained.iter().zip(&new).map(|(a, b)| part * a + (1.0 - part) * b).collect();
+            let candidate = index(&mixture);
+            if candidate < psi {
+                psi = candidate;
+                expected = mixture;
+            }
+        }
+        // Release 0.2.0 divided dates into deciles, of which only the share of missing values is comparable.
+        if matches!((&self.bins, self.r#type), (Bins::Ranges(_), ColumnType::Date | ColumnType::DateTime))
+            && let Some((a, b)) = expected.last().zip(observed.last())
+        {
+            psi = term((a, b)) + term((&(1.0 - a), &(1.0 - b)));
+        }
+
+        // Without drift, the index is a chi-squared variable times 1/n + 1/m (Yurdakul and Naranjo 2020). Its quantile
+        // is bounded as in Laurent and Massart 2000, with a Bonferroni correction.
+        let used_bins = expected.iter().zip(&observed).filter(|(a, b)| **a + **b > 0.0).count();
+        let degrees = (used_bins.max(2) - 1) as f64;
+        let exponent = libm::log(columns as f64 / FALSE_ALARM_BOUND);
+        let quantile = degrees + 2.0 * (degrees * exponent).sqrt() + 2.0 * exponent;
+        let noise = quantile * (1.0 / rows + 1.0 / baseline_rows);
+        ColumnTest { column: self, psi, noise, exemption: None, expected, observed }
+    }
+}
+
+impl Baseline {
+    /// Tests a sample whose counts come from [`Self::tally`].
+    #[doc(hidden)]
+    pub fn compare(&self, sample: &Sample) -> Comparison<'_> {
+        let counts = sample.counts.columns();
+        let columns = self.columns().chain(&self.probabilities).zip(counts);
+        let mut tests = columns.map(|(column, own)| column.test(own, sample.effective_rows(), counts.len()));
+        let mut outputs = Vec::from_iter(tests.next());
+        let features: Vec<_> = tests.by_ref().take(self.features.len()).collect();
+        outputs.extend(tests);
+        // Outputs also move with a trend in time, and a refitted model's differ from those of its validation models.
+        if !self.is_truncated && !features.iter().any(ColumnTest::differs) {
+            for output in outputs.iter_mut().filter(|output| output.differs() && output.psi >= MODERATE) {
+                output.exemption = Some("no feature has changed");
+            }
+        }
+        Comparison { queries: sample.queries, outputs, features }
+    }
+
+    /// Tests the latest window of `samples`, which are ordered newest first.
+    ///
+    /// Every part of a sorted table drifts, but the whole does not. The window therefore extends over the drifted
+    /// windows before it, if they cancel its drift.
+    #[doc(hidden)]
+    pub fn compare_latest(&self, samples: Vec<Sample>) -> Comparison<'_> {
+        let mut samples = samples.into_iter();
+        let mut windows = std::iter::from_fn(|| {
+            let mut window = samples.next()?;
+            while window.queries < WINDOW_QUERIES {
+                let Some(earlier) = samples.next() else { break };
+                window.merge(earlier);
+            }
+            Some(window)
+        });
+        let mut pool = windows.next().unwrap_or_default();
+        let latest = self.compare(&pool);
+        let drifted: Vec<bool> =
+            latest.features.iter().map(|test| test.differs() && test.psi >= MODERATE).collect();
+        let shares_drift = |other: &Comparison| {
+            other.features.iter().zip(&drifted).any(|(test, has_drifted)| *has_drifted && test.differs())
+        };
+        for window in windows.take_while(|window| shares_drift(&self.compare(window))) {
+            pool.merge(window);
+            let pooled = self.compare(&pool);
+            if !shares_drift(&pooled) && !pooled.features.iter().any(ColumnTest::is_alarm) {
+                return pooled;
+            }
+        }
+        latest
+    }
+}

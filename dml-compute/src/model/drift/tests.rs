@@ -1,0 +1,143 @@
+//! False alarms and detection on known distributions.
+
+use std::ops::Range;
+
+use dml_core::serving::BinCounts;
+
+use super::*;
+
+fn numbers(rows: Range<u64>, value: impl Fn(u64) -> f64) -> Values<'static> {
+    Values::Numbers(rows.map(|row| Some(value(row))).collect())
+}
+
+fn strings(rows: Range<u64>, value: impl Fn(u64) -> String) -> Values<'static> {
+    Values::Strings(rows.map(|row| Some(Cow::Owned(value(row)))).collect())
+}
+
+fn normal(row: u64) -> f64 {
+    (0..12).map(|term| rng::uniform(7, 12 * row + term)).sum::<f64>() - 6.0
+}
+
+/// Returns the baseline of a model that predicts its only feature.
+fn baseline(r#type: ColumnType, values: &Values) -> Baseline {
+    Baseline {
+        prediction: Distribution::of_output("prediction", values, None),
+        features: vec![Distribution::of_feature("x", r#type, values, false)],
+        probabilities: Vec::new(),
+        is_truncated: false,
+    }
+}
+
+fn sample(baseline: &Baseline, values: &Values) -> Sample {
+    let counts = BinCounts::new(baseline.columns().map(|column| column.bins.count(values)).collect());
+    Sample::new(counts.rows(), &counts, 1)
+}
+
+fn alarms(baseline: &Baseline, values: &Values) -> bool {
+    let comparison = baseline.compare(&sample(baseline, values));
+    comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_alarm)
+}
+
+#[test]
+fn the_index_is_zero_without_drift_and_matches_its_formula_with() {
+    let parity = |row: u64| (row % 2) as f64;
+    let training = Distribution::of_feature("x", ColumnType::Integer, &numbers(0..1000, parity), false);
+    assert_eq!(training.labels(), ["< 0", "≤ 0", "0 to 1", "> 1", "(fraction)", "(missing)"]);
+    assert_eq!(training.stability_index(&training.bins.count(&numbers(0..2, parity))), 0.0);
+    let shifted = training.bins.count(&numbers(0..4, |row| row.min(1) as f64));
+    let expected = -0.25 * libm::log(0.5) + 0.25 * libm::log(1.5);
+    assert!((training.stability_index(&shifted) - expected).abs() < 1e-12);
+}
+
+#[test]
+fn unseen_categories_and_missing_values_have_bins_of_their_own() {
+    let values = |texts: &[Option<&'static str>]| {
+        Values::Strings(texts.iter().map(|text| text.map(Cow::Borrowed)).collect())
+    };
+    let training =
+        Distribution::of_feature("x", ColumnType::Text, &values(&[Some("a"), Some("b"), Some("b")]), false);
+    assert_eq!(training.labels(), ["b", "a", "(other)", "(missing)"]);
+    assert_eq!(training.bins.count(&values(&[Some("a"), Some("c"), Some("NA"), None])), [0, 1, 1, 2]);
+}
+
+#[test]
+fn small_samples_raise_no_false_alarms_and_a_shift_is_found() {
+    let mut false_alarms = 0;
+    for start in (0..200).map(|trial| trial * 2000) {
+        let small = baseline(ColumnType::Float, &numbers(start..start + 50, normal));
+        false_alarms += u32::from(alarms(&small, &numbers(start + 50..start + 250, normal)));
+        let larger = baseline(ColumnType::Float, &numbers(start..start + 500, normal));
+        assert!(alarms(&larger, &numbers(start + 500..start + 1500, |row| normal(row) + 1.0)));
+    }
+    assert!(false_alarms < 4, "{false_alarms}");
+}
+
+#[test]
+fn a_changed_unit_is_found_in_sparse_amounts_and_in_counts() {
+    let amount =
+        |row: u64| if rng::uniform(1, row) < 0.08 { 10.0 + 90.0 * rng::uniform(2, row) } else { 0.0 };
+    let amounts = baseline(ColumnType::Float, &numbers(0..3000, amount));
+    let found =
+        [1.0, 100.0, 0.01].map(|unit| alarms(&amounts, &numbers(3000..4000, |row| unit * amount(row))));
+    assert_eq!(found, [false, true, true]);
+    let counts = baseline(ColumnType::Float, &numbers(0..1000, |row| (row % 2) as f64));
+    assert!(alarms(&counts, &numbers(0..1000, |row| (row % 2) as f64 / 2.2)));
+}
+
+#[test]
+fn single_precision_is_not_drift() {
+    let rate = |row: u64| [0.7, 1.1, 2.2][row as usize % 3];
+    let rates = baseline(ColumnType::Float, &numbers(0..900, rate));
+    assert!(!alarms(&rates, &numbers(0..900, |row| f64::from(rate(row) as f32))));
+}
+
+#[test]
+fn only_an_excess_of_unseen_categories_is_drift() {
+    for count in [100, 1500, 10_000] {
+        let shop = |row: u64| format!("S{}", rng::below(1, row, count));
+        let shops = baseline(ColumnType::Text, &strings(0..5000, shop));
+        assert!(!alarms(&shops, &strings(0..1000, shop)) && !alarms(&shops, &strings(5000..6000, shop)));
+        assert!(count > 1500 || alarms(&shops, &strings(0..600, |row| shop(row) + "-new")));
+    }
+}
+
+#[test]
+fn later_dates_are_not_drift_but_earlier_ones_are() {
+    let year = |start: u64| numbers(0..1000, |row| (start + row % 365) as f64);
+    let dates = baseline(ColumnType::Date, &year(20_000));
+    assert!(!alarms(&dates, &year(21_000)) && alarms(&dates, &year(0)));
+}
+
+#[test]
+fn a_sorted_table_is_not_drift_and_earlier_traffic_hides_none() {
+    let training = baseline(ColumnType::Float, &numbers(0..2000, normal));
+    let mut sorted: Vec<f64> = (2000..7000).map(normal).collect();
+    sorted.sort_by(f64::total_cmp);
+    let batch = |n: u64| sample(&training, &numbers(100 * n..100 * (n + 1), |row| sorted[row as usize]));
+    let whole = training.compare_latest((0..50).map(batch).collect());
+    assert_eq!((whole.queries, whole.features[0].is_alarm()), (5000, false));
+
+    let traffic = [numbers(0..1000, |row| normal(row) + 1.0), numbers(2000..90_000, normal)];
+    let latest = training.compare_latest(traffic.iter().map(|values| sample(&training, values)).collect());
+    assert_eq!((latest.queries, latest.features[0].is_alarm()), (1000, true));
+}
+
+#[test]
+fn a_sample_has_no_stride() {
+    let drawn = draw(4096, 1024, 0);
+    assert!((200..312).contains(&drawn.iter().filter(|row| **row % 4 == 1).count()));
+}
+
+#[test]
+fn stored_baselines_open() {
+    // Never change a line of this file. The first has the format of release 0.2.0.
+    let lines: Vec<&str> = include_str!("../../../tests/fixtures/drift-baselines.ndjson").lines().collect();
+    for line in &lines {
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Baseline>(line).unwrap()).unwrap(), *line);
+    }
+    let released: Baseline = serde_json::from_str(lines[0]).unwrap();
+    for (days, is_alarm) in [(vec![0, 500, 0], false), (vec![0, 250, 250], true)] {
+        let sample = Sample::new(500, &BinCounts::new(vec![vec![500, 0, 0], days]), 1);
+        assert_eq!(released.compare(&sample).features[0].is_alarm(), is_alarm);
+    }
+}
