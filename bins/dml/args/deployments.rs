@@ -109,14 +109,19 @@ pub(crate) enum DeploymentCommand {
     #[command(after_help = "Examples:
   dml deployment drift penguins
   dml deployment drift penguins --feature body_mass_g      Show both distributions
+  dml deployment drift penguins --history 30               Show 30 days, by hour
 
-Drift is the population stability index (PSI): moderate from 0.1, and significant from 0.25.")]
+Drift is the population stability index (PSI): moderate from 0.1, and significant from 0.25.
+An index within the noise of sampling counts as low.")]
     Drift {
         /// The deployment
         name: String,
         /// Show the distributions of this feature, or of `prediction`
         #[arg(long, value_name = "NAME")]
         feature: Option<String>,
+        /// Show the drift of each hour during this many days, or 7
+        #[arg(long, value_name = "DAYS", num_args = 0..=1, default_missing_value = "7", conflicts_with = "feature")]
+        history: Option<u32>,
     },
     /// Stop a rollout, or else remove the canary, or else return to the previous version
     #[command(after_help = "Example:\n  dml deployment rollback penguins")]

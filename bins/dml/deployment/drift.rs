@@ -2,7 +2,7 @@
 
 use comfy_table::Cell;
 use dml_net::{
-    protocol::format::drift_level,
+    protocol::format::{abbreviate, ago, count, utc_time},
     view::{ColumnDrift, DriftView, Page},
 };
 
@@ -24,9 +24,10 @@ pub(super) async fn run(session: &Session<'_>, name: &str, feature: Option<&str>
         let is_measured = versions.iter().any(|version| !version.features.is_empty());
         for version in &mut versions {
             version.features.retain(|column| column.name == feature);
+            version.probabilities.retain(|column| column.name == feature);
             version.prediction.take_if(|column| column.name != feature);
         }
-        if is_measured && versions.iter().flat_map(columns).next().is_none() {
+        if is_measured && versions.iter().flat_map(DriftView::columns).next().is_none() {
             return Err(CliError::not_found(format!("{name} has no feature '{feature}'"))
                 .hint(format!("`{list}` lists its features")));
         }
@@ -47,23 +48,51 @@ pub(super) async fn run(session: &Session<'_>, name: &str, feature: Option<&str>
     Ok(())
 }
 
-fn columns(version: &DriftView) -> impl Iterator<Item = &ColumnDrift> {
-    version.prediction.iter().chain(&version.features)
+pub(super) async fn history(session: &Session<'_>, name: &str, days: u32) -> Result<(), CliError> {
+    let console = session.console;
+    let page = Page { items: session.client.drift_history(name, days).await?, next_cursor: None };
+    console.show(&page, || {
+        if page.items.is_empty() {
+            return format!("no drift of {name} was measured within {}", counted(u64::from(days), "day"));
+        }
+        let mut table =
+            console.table(&["from", "version", "queries", "output psi", "largest feature psi", "drifted"]);
+        for point in &page.items {
+            table.add_row([
+                Cell::new(utc_time(point.since_ms)),
+                Cell::new(&point.model),
+                right_aligned(count(point.queries)),
+                right_aligned(format!("{:.3}", point.prediction_psi)),
+                right_aligned(format!("{:.3}", point.features.values().copied().fold(0.0, f64::max))),
+                Cell::new(abbreviate(&point.drifted.join(", "), 60)),
+            ]);
+        }
+        table.trim_fmt()
+    })
 }
 
 fn describe(console: &Console, version: &DriftView, with_distributions: bool) -> String {
     if let Some(note) = &version.note {
         return format!("{}: {note}", version.model);
     }
+    let latest = version.until_ms.map(|time| format!(", the last {}", ago(time))).unwrap_or_default();
     let mut parts =
-        vec![format!("{}: a sample of {}", version.model, counted(version.queries, "recent query"))];
+        vec![format!("{}: a sample of {}{latest}", version.model, counted(version.queries, "recent query"))];
     if with_distributions {
-        parts.extend(columns(version).map(|column| distributions(console, column)));
+        parts.extend(version.columns().map(|column| distributions(console, column)));
     } else {
-        let mut table = console.table(&["column", "psi", "drift"]);
-        for column in columns(version) {
-            let psi = right_aligned(format!("{:.3}", column.psi));
-            table.add_row([Cell::new(&column.name), psi, Cell::new(drift_level(column.psi))]);
+        let mut table = console.table(&["column", "psi", "drift", "noise", "importance"]);
+        for column in version.columns() {
+            let note = column.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
+            table.add_row([
+                Cell::new(&column.name),
+                right_aligned(format!("{:.3}", column.psi)),
+                Cell::new(format!("{}{note}", column.level())),
+                right_aligned(format!("{:.3}", column.noise)),
+                right_aligned(
+                    column.importance.map(|share| format!("{:.0}%", 100.0 * share)).unwrap_or_default(),
+                ),
+            ]);
         }
         parts.push(table.trim_fmt());
     }
@@ -80,5 +109,5 @@ fn distributions(console: &Console, column: &ColumnDrift) -> String {
         table
             .add_row([Cell::new(&bin.label)].into_iter().chain(cells(bin.training)).chain(cells(bin.recent)));
     }
-    format!("{}\n\nPSI {:.3}: {} drift", table.trim_fmt(), column.psi, drift_level(column.psi))
+    format!("{}\n\nPSI {:.3}: {} drift", table.trim_fmt(), column.psi, column.level())
 }

@@ -59,7 +59,12 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         DeploymentCommand::Query { name, files, max_failed, interval, read } => {
             query::run(session, &name, &files, max_failed, interval, &read.options(&[])?).await
         }
-        DeploymentCommand::Drift { name, feature } => drift::run(session, &name, feature.as_deref()).await,
+        DeploymentCommand::Drift { name, history: Some(days), .. } => {
+            drift::history(session, &name, days).await
+        }
+        DeploymentCommand::Drift { name, feature, history: None } => {
+            drift::run(session, &name, feature.as_deref()).await
+        }
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {
             client.remove_deployment(&name).await?;

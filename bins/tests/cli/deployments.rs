@@ -209,6 +209,8 @@ fn top_and_drift_show_online_traffic() {
     let island = remote("deployment drift birds --feature island").done();
     assert!(island.lines().any(|line| line.contains("Biscoe") && line.contains("100.0%")), "{island}");
     remote("deployment drift birds --feature wingspan").failed(3);
+    assert_contains(&remote("deployment drift birds").done(), &["probability_Gentoo", "importance"]);
+    assert_contains(&remote("deployment drift birds --history").done(), &["birds@1", "UTC"]);
 }
 
 /// Returns everything about the deployments that a restore must reproduce.

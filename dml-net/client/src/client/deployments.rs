@@ -7,7 +7,7 @@ use dml_net_protocol::{
     compile_once,
     routes::escape,
     view::{
-        DeploymentView, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page,
+        DeploymentView, DriftPoint, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page,
         PredictOptions, ReadOptions, RowsToPredict, TaskQuery, TaskView,
     },
 };
@@ -50,6 +50,12 @@ impl Client {
     /// Removes a deployment that has no unfinished tasks. Its models and its tasks' outputs stay.
     pub async fn remove_deployment(&self, name: &str) -> Result<(), ClientError> {
         self.send_empty(Method::DELETE, &deployment_path(name)).await.map(drop)
+    }
+
+    /// Returns the hourly drift of a deployment's versions during the last 1 to 30 `days`, oldest first.
+    pub async fn drift_history(&self, name: &str, days: u32) -> Result<Vec<DriftPoint>, ClientError> {
+        let path = format!("{}/drift/history?days={days}", deployment_path(name));
+        Ok(self.get::<Page<DriftPoint>>(&path).await?.items)
     }
 
     /// Returns the drift of a deployment's serving version, followed by that of its canary.

@@ -7,6 +7,7 @@ mod audit;
 mod backlog;
 mod cluster_changes;
 mod deployment;
+mod drift;
 #[cfg(feature = "compute")]
 mod ensemble;
 #[cfg(feature = "compute")]
@@ -70,8 +71,8 @@ pub use backlog::{BacklogQuery, BacklogView, ClassBacklog, SchedulingClass, Work
 pub use cluster_changes::NodeList;
 pub use cluster_changes::{ChangeState, ChangeView, NewRebalance, NewRemoval, ReplicationView};
 pub use deployment::{
-    AssignmentView, CanaryView, ColumnDrift, DeploymentState, DeploymentView, DriftBin, DriftView,
-    NewDeployment, Percentiles, RolloutFailure, VersionStats,
+    AssignmentView, CanaryView, DeploymentState, DeploymentView, NewDeployment, Percentiles, RolloutFailure,
+    VersionStats,
 };
 #[cfg(feature = "compute")]
 pub use dml_compute::plan::{
@@ -79,6 +80,7 @@ pub use dml_compute::plan::{
     ParamSetting, Range, SearchDomain, StudyRequest, TrainingRequest,
 };
 pub use dml_core::ledger::Quota;
+pub use drift::{ColumnDrift, DriftBin, DriftPoint, DriftView};
 #[cfg(feature = "compute")]
 pub use ensemble::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewFit};
 #[cfg(feature = "compute")]

@@ -11,8 +11,8 @@ use dml_net_protocol::{
     problem::Problem,
     routes::escape,
     view::{
-        DeploymentView, DriftView, LineageQuery, LineageView, NameQuery, NewDeployment, NewTask, Page,
-        TaskQuery, TaskView,
+        DeploymentView, DriftPoint, DriftView, LineageQuery, LineageView, NameQuery, NewDeployment, NewTask,
+        Page, TaskQuery, TaskView,
     },
 };
 
@@ -62,6 +62,13 @@ fn declare_deployments(api: &mut Operations) {
         .json::<DeploymentView>("200", "The deployment.");
     api.get("/v1/deployments/{name}/drift", Read, drift, "Compares recent queries with the training data")
         .json::<Page<DriftView>>("200", "The drift of the serving version, and of the canary.");
+    api.get("/v1/deployments/{name}/drift/history", Read, drift_history, "Shows drift over time")
+        .query(
+            "days",
+            serde_json::json!({ "type": "integer", "minimum": 1, "maximum": 30 }),
+            "The number of days. Defaults to 7.",
+        )
+        .json::<Page<DriftPoint>>("200", "The drift of each version by hour, oldest first.");
     let summary = "Traces a model back to the workflow steps and queries that produced it";
     api.get("/v1/lineage", Read, lineage, summary)
         .description("Give either `model` or `deployment`.")
@@ -135,6 +142,20 @@ async fn drift(
     _: QueryParams<NoParameters>,
 ) -> JsonResult<Page<DriftView>> {
     services.deployments().drift(&user, &name).await.map(Json)
+}
+
+#[derive(serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DriftHistoryQuery {
+    days: Option<u32>,
+}
+
+async fn drift_history(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<DriftHistoryQuery>,
+) -> JsonResult<Page<DriftPoint>> {
+    services.deployments().drift_history(&user, &name, query.days.unwrap_or(7)).await.map(Json)
 }
 
 async fn lineage(
