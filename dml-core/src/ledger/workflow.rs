@@ -52,8 +52,11 @@ pub struct Workflow {
     pub is_paused: bool,
     /// The time up to which the schedule needs no further runs.
     pub handled_ms: u64,
-    /// The model version whose drift last started a run, as `NAME@NUMBER`.
+    /// The model version whose drift last started a run, as `NAME@NUMBER`, until the trigger is rearmed.
     drifted: Option<String>,
+    /// The same for the trigger on a metric.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    degraded: Option<String>,
     /// The description and tags.
     #[serde(default, skip_serializing_if = "Annotations::is_empty")]
     pub annotations: Annotations,
@@ -177,9 +180,26 @@ pub enum WorkflowChange {
         /// The intervals that end at those times.
         intervals: Vec<Interval>,
     },
+    /// Create a run for a metric that has crossed its limit, unless this model already has one.
+    #[non_exhaustive]
+    Quality {
+        /// The serving version, as `NAME@NUMBER`.
+        model: String,
+        /// The details.
+        event: Value,
+    },
+    /// Let the trigger on drift fire again for the same model.
+    RearmDrift,
+    /// Let the trigger on a metric fire again for the same model.
+    RearmQuality,
 }
 
 impl WorkflowChange {
+    /// Creates a [`Self::Quality`].
+    pub fn quality(model: String, event: Value) -> Self {
+        Self::Quality { model, event }
+    }
+
     /// Creates a [`Self::Rerun`].
     pub fn rerun(version: u64, params: BTreeMap<String, Value>, intervals: Vec<Interval>) -> Self {
         Self::Rerun { version, params, intervals }
@@ -189,7 +209,11 @@ impl WorkflowChange {
     pub(super) fn level(&self) -> FeatureLevel {
         if let Self::Define { definition, .. } = self {
             let levels = definition.steps.iter().filter_map(|step| step.requires.level);
-            return levels.fold(FeatureLevel::UNSTATED, Ord::max);
+            let trigger = definition.triggers.quality.as_ref().map(|_| Feature::Monitoring.level());
+            return levels.chain(trigger).fold(FeatureLevel::UNSTATED, Ord::max);
+        }
+        if let Self::Quality { .. } | Self::RearmDrift | Self::RearmQuality = self {
+            return Feature::Monitoring.level();
         }
         if let Self::Rerun { .. } = self { Feature::Reruns.level() } else { FeatureLevel::UNSTATED }
     }
@@ -201,7 +225,13 @@ impl WorkflowChange {
             Self::Backfill { intervals, .. } | Self::Rerun { intervals, .. } => {
                 intervals.len() <= MAX_QUEUED_RUNS
             }
-            Self::SetPaused(_) | Self::Remove | Self::Fire { .. } | Self::Drift { .. } => true,
+            Self::SetPaused(_)
+            | Self::Remove
+            | Self::Fire { .. }
+            | Self::Drift { .. }
+            | Self::RearmDrift
+            | Self::RearmQuality => true,
+            Self::Quality { event, .. } => nesting(event) <= MAX_NESTING,
         };
         is_valid.then_some(()).ok_or(InvalidInput::Metadata)
     }
@@ -215,7 +245,13 @@ impl WorkflowChange {
             Self::Backfill { params, intervals, .. } | Self::Rerun { params, intervals, .. } => {
                 Some(intervals.len() as u64 * (1024 + params.values().map(value_bytes).sum::<u64>()))
             }
-            Self::SetPaused(_) | Self::Remove | Self::Fire { .. } | Self::Drift { .. } => None,
+            Self::SetPaused(_)
+            | Self::Remove
+            | Self::Fire { .. }
+            | Self::Drift { .. }
+            | Self::Quality { .. }
+            | Self::RearmDrift
+            | Self::RearmQuality => None,
         }
     }
 }
@@ -281,6 +317,17 @@ impl Ledger {
                     if workflow.coverage.state(*interval).is_none() {
                         self.trigger(key, Cause::Schedule, Value::Null, *interval, author, batch);
                     }
+                }
+            }
+            WorkflowChange::RearmDrift => self.workflow_mut(key)?.drifted = None,
+            WorkflowChange::RearmQuality => self.workflow_mut(key)?.degraded = None,
+            WorkflowChange::Quality { model, event } => {
+                let workflow = self.workflow_mut(key)?;
+                let is_on =
+                    workflow.triggered().is_some_and(|(_, definition)| definition.triggers.quality.is_some());
+                if is_on && workflow.degraded.replace(model.clone()).as_ref() != Some(model) {
+                    let interval = Interval::at(batch.time_ms);
+                    self.trigger(key, Cause::Quality, event.clone(), interval, author, batch);
                 }
             }
             WorkflowChange::Drift { model, event } => {

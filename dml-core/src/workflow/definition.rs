@@ -89,6 +89,9 @@ pub struct Triggers {
     pub run: Option<RunTrigger>,
     /// A deployment whose drift starts runs.
     pub drift: Option<DriftTrigger>,
+    /// A deployment whose metric on real outcomes starts runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quality: Option<QualityTrigger>,
     /// Set if calls of the webhook start runs.
     pub webhook: bool,
 }
@@ -121,7 +124,7 @@ pub struct RunTrigger {
     pub state: Option<RunState>,
 }
 
-/// A trigger on drift. It fires at most once for each version that the deployment serves.
+/// A trigger on drift. It fires again only after the drift has receded, or for another serving version.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -136,6 +139,37 @@ pub struct DriftTrigger {
 
 fn significant_drift() -> f64 {
     0.25
+}
+
+/// A trigger on the serving version's metric on real outcomes. It fires again only after the metric has recovered, or for
+/// another serving version.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct QualityTrigger {
+    /// The deployment, which must log its predictions.
+    pub deployment: String,
+    /// The metric, such as `rmse` or `roc_auc`.
+    pub metric: String,
+    /// Fire if the metric is above this value.
+    pub above: Option<f64>,
+    /// Fire if the metric is below this value.
+    pub below: Option<f64>,
+    /// The age in days up to which predictions are evaluated.
+    #[serde(default = "default_days")]
+    pub days: u16,
+    /// The least number of those predictions that must have an outcome.
+    #[serde(default = "default_min_outcomes")]
+    pub min_outcomes: u64,
+}
+
+fn default_days() -> u16 {
+    7
+}
+
+fn default_min_outcomes() -> u64 {
+    100
 }
 
 /// The list whose items a step runs for.

@@ -9,7 +9,7 @@ use alloc::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::definition::{DriftTrigger, StepDefinition};
+use super::definition::{DriftTrigger, QualityTrigger, StepDefinition};
 use crate::{ledger::Key, resources::WorkerResources, retention::RunStamp};
 
 /// One attempt at one item of a step.
@@ -58,6 +58,9 @@ pub struct Claim {
     pub attempts: Vec<(AttemptId, AttemptReport)>,
     /// The deployments that it checks for drift.
     pub watches: Vec<DriftWatch>,
+    /// The triggers on metrics that it evaluates, with their workflows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub quality_watches: Vec<(Key, QualityTrigger)>,
 }
 
 /// The response to a [`Claim`].
@@ -70,12 +73,18 @@ pub struct Assignment {
     pub stops: Vec<(AttemptId, StopReason)>,
     /// The deployments to check for drift from now on, if they have changed.
     pub watches: Option<Vec<DriftWatch>>,
+    /// The triggers on metrics to evaluate from now on, if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quality_watches: Option<Vec<(Key, QualityTrigger)>>,
 }
 
 impl Assignment {
     /// Returns `true` if the worker has nothing to do.
     pub fn is_empty(&self) -> bool {
-        self.grants.is_empty() && self.stops.is_empty() && self.watches.is_none()
+        self.grants.is_empty()
+            && self.stops.is_empty()
+            && self.watches.is_none()
+            && self.quality_watches.is_none()
     }
 }
 

@@ -20,8 +20,8 @@ pub mod template;
 pub use advance::{AttemptEnd, MAX_ERROR_BYTES, MAX_ITEMS, MAX_OUTPUT_BYTES};
 pub use coverage::Coverage;
 pub use definition::{
-    Definition, DriftTrigger, FanOut, MAX_SOURCE_BYTES, MAX_STEPS, Overlap, RunTrigger, StepDefinition,
-    Triggers,
+    Definition, DriftTrigger, FanOut, MAX_SOURCE_BYTES, MAX_STEPS, Overlap, QualityTrigger, RunTrigger,
+    StepDefinition, Triggers,
 };
 pub use expression::{Expression, ExpressionError, Type};
 pub use message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason};

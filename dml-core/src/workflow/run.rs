@@ -134,6 +134,8 @@ pub enum Cause {
     Run,
     /// A deployment's queries drifted.
     Drift,
+    /// A deployment's metric on real outcomes crossed a limit.
+    Quality,
 }
 
 impl Cause {
@@ -148,6 +150,7 @@ impl Cause {
             Self::Alias => "alias",
             Self::Run => "run",
             Self::Drift => "drift",
+            Self::Quality => "quality",
         }
     }
 }

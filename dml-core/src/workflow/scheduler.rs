@@ -12,6 +12,7 @@ use alloc::{
 use core::{cmp::Reverse, time::Duration};
 
 use super::{
+    QualityTrigger,
     advance::AttemptEnd,
     definition::{Definition, StepDefinition},
     message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason},
@@ -193,10 +194,12 @@ impl Scheduler {
         });
         let is_watcher = self.workers.keys().next() == Some(&claim.worker);
         let watches = if is_watcher { drift_watches(ledger) } else { Vec::new() };
+        let quality = if is_watcher { quality_watches(ledger) } else { Vec::new() };
         Some(Assignment {
             grants,
             stops: stops.collect(),
             watches: Some(watches).filter(|new| *new != claim.watches),
+            quality_watches: Some(quality).filter(|new| *new != claim.quality_watches),
         })
     }
 
@@ -492,6 +495,13 @@ fn grant(run: &Run, definition: &Definition, index: usize, item: usize) -> Grant
             is_temporary: definition.cleanup,
         }),
     }
+}
+
+fn quality_watches(ledger: &Ledger) -> Vec<(Key, QualityTrigger)> {
+    let watches = ledger
+        .workflows()
+        .filter_map(|(key, workflow)| Some((key.clone(), workflow.triggered()?.1.triggers.quality.clone()?)));
+    watches.collect()
 }
 
 fn drift_watches(ledger: &Ledger) -> Vec<DriftWatch> {

@@ -133,6 +133,10 @@ pub fn describe_triggers(triggers: &Triggers) -> Vec<String> {
             .as_ref()
             .map(|on| format!("run of {} {}", on.workflow, on.state.map_or("ended", RunState::name))),
         triggers.drift.as_ref().map(|on| format!("drift of {} from {}", on.deployment, on.threshold)),
+        triggers.quality.as_ref().and_then(|on| {
+            let side = if on.above.is_some() { "above" } else { "below" };
+            Some(format!("{} of {} {side} {}", on.metric, on.deployment, on.above.or(on.below)?))
+        }),
         triggers.webhook.then(|| "webhook".into()),
     ];
     descriptions.into_iter().flatten().collect()

@@ -8,8 +8,8 @@ use std::{
 
 use dml_core::{
     ErrorCode, WorkerResources,
-    ledger::{Actor, Workflow},
-    workflow::{Assignment, AttemptId, Claim, DriftWatch, StopReason},
+    ledger::{Actor, Key, Workflow},
+    workflow::{Assignment, AttemptId, Claim, DriftWatch, QualityTrigger, StopReason},
 };
 use dml_net_client::{Client, link::Link};
 use dml_net_protocol::compile_once;
@@ -23,7 +23,7 @@ use tokio::{
 use crate::{
     attempt::{self, Interruption},
     context::StepContext,
-    drift,
+    monitoring,
     options::WorkflowOptions,
     sql::DuckDb,
 };
@@ -75,6 +75,7 @@ impl StepRunner {
             return;
         }
         let (watches, watched) = watch::channel(Vec::new());
+        let (quality_watches, quality_watched) = watch::channel(Vec::new());
         let mut agent = Agent {
             runner: self,
             connect: connect.clone(),
@@ -82,10 +83,12 @@ impl StepRunner {
             tasks: JoinSet::new(),
             news: Arc::default(),
             watches,
+            quality_watches,
         };
         tokio::select! {
             () = agent.follow(stop, self.abandoned.subscribe()) => {}
-            () = drift::watch(&self.link, &*connect, watched) => {}
+            () = monitoring::watch(&self.link, &*connect, watched) => {}
+            () = monitoring::watch(&self.link, &*connect, quality_watched) => {}
         }
     }
 
@@ -134,6 +137,7 @@ struct Agent<'a> {
     tasks: JoinSet<()>,
     news: Arc<Notify>,
     watches: watch::Sender<Vec<DriftWatch>>,
+    quality_watches: watch::Sender<Vec<(Key, QualityTrigger)>>,
 }
 
 impl Agent<'_> {
@@ -195,6 +199,7 @@ impl Agent<'_> {
         claim.capabilities = self.runner.capabilities();
         claim.program_owners = self.runner.options.programs.owners().cloned();
         claim.watches = self.watches.borrow().clone();
+        claim.quality_watches = self.quality_watches.borrow().clone();
         for (id, attempt) in self.attempts.iter().filter(|(_, attempt)| !attempt.is_revoked) {
             let report = attempt.context.report();
             if !report.is_waiting {
@@ -241,6 +246,9 @@ impl Agent<'_> {
             );
             let task = self.tasks.spawn(perform).id();
             self.attempts.insert(id, RunningAttempt { context, task, interrupt, is_revoked: false });
+        }
+        if let Some(watches) = assignment.quality_watches {
+            self.quality_watches.send_replace(watches);
         }
         if let Some(watches) = assignment.watches {
             self.watches.send_replace(watches);

@@ -4,6 +4,7 @@
 mod format;
 mod health;
 mod model;
+mod monitoring;
 mod owners;
 mod reruns;
 mod retention;

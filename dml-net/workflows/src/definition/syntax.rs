@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::workflow::{CatchUp, DriftTrigger, Overlap, Parameter, RunTrigger};
+use dml_core::workflow::{CatchUp, DriftTrigger, Overlap, Parameter, QualityTrigger, RunTrigger};
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -67,6 +67,7 @@ pub(super) struct TriggerSyntax {
     pub(super) alias: Option<String>,
     pub(super) run: Option<RunTrigger>,
     pub(super) drift: Option<DriftTrigger>,
+    pub(super) quality: Option<QualityTrigger>,
     /// Set to let `POST /v1/workflows/NAME/webhook` start runs.
     pub(super) webhook: bool,
 }

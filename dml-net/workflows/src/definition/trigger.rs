@@ -1,8 +1,10 @@
 //! The `[trigger]` table.
 
+use dml_compute::metrics::ranking_metrics;
 use dml_core::{
+    Task,
     ledger::{Namespace, check_alias},
-    workflow::{RunState, Schedule, Triggers},
+    workflow::{QualityTrigger, RunState, Schedule, Triggers},
 };
 use dml_net_protocol::{
     calendar::{CronCalendar, is_zone, parse_cron},
@@ -53,10 +55,30 @@ pub(super) fn compile(document: &mut Document, workflow: &str, syntax: TriggerSy
             document.error(&at(&["drift", "threshold"]), "the threshold must be positive, such as 0.25");
         }
     }
+    if let Some(quality) = &syntax.quality {
+        check_quality(document, quality);
+    }
+    triggers.quality = syntax.quality;
     triggers.file = syntax.file;
     triggers.run = syntax.run;
     triggers.drift = syntax.drift;
     triggers
+}
+
+fn check_quality(document: &mut Document, trigger: &QualityTrigger) {
+    check_name(document, &at(&["quality", "deployment"]), Namespace::Deployment, &trigger.deployment);
+    let metrics =
+        [Task::Regression, Task::Classification].map(|task| ranking_metrics(task, 2, None)).concat();
+    if !metrics.contains(&trigger.metric.as_str()) {
+        document
+            .error(&at(&["quality", "metric"]), format!("the metric must be one of {}", metrics.join(", ")));
+    }
+    if !trigger.above.xor(trigger.below).is_some_and(f64::is_finite) {
+        document.error(&at(&["quality"]), "give either above or below, such as above = 12.5");
+    }
+    if trigger.days == 0 {
+        document.error(&at(&["quality", "days"]), "the number of days must be positive");
+    }
 }
 
 fn schedule(document: &mut Document, syntax: &TriggerSyntax) -> Option<Schedule> {
@@ -91,4 +113,5 @@ pub(super) fn uses_defaults(triggers: &Triggers) -> bool {
         || triggers.alias.is_some()
         || triggers.run.is_some()
         || triggers.drift.is_some()
+        || triggers.quality.is_some()
 }
