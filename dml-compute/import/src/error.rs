@@ -43,6 +43,11 @@ impl ImportError {
         Self::Corrupt(why.to_string())
     }
 
+    /// Names the tree in which corruption was found.
+    pub(crate) fn in_tree(self, index: usize) -> Self {
+        if let Self::Corrupt(why) = self { Self::Corrupt(format!("in tree {index}, {why}")) } else { self }
+    }
+
     pub(crate) fn unsupported(what: impl Into<String>, advice: &'static str) -> Self {
         Self::Unsupported { what: what.into(), advice }
     }

@@ -4,6 +4,9 @@ use std::collections::HashMap;
 
 use crate::ImportError;
 
+/// The maximum number of categories that a model lists.
+pub(crate) const MAX_CATEGORIES: usize = 1 << 22;
+
 const ONLY_CODES: &str =
     "the model file has only integer codes for its categories; pass the codes used in training";
 

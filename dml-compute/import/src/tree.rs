@@ -2,6 +2,9 @@
 
 use crate::{ImportError, error::check_limit};
 
+/// The maximum number of nodes in a model.
+pub(crate) const MAX_NODES: usize = 1 << 24;
+
 /// The maximum depth of a tree.
 pub(crate) const MAX_DEPTH: usize = 512;
 
@@ -32,6 +35,8 @@ pub(crate) struct Tree {
     /// The nodes in pre-order.
     pub(crate) nodes: Vec<Node>,
     pub(crate) output: usize,
+    /// The number of splits on the longest path.
+    pub(crate) depth: usize,
 }
 
 impl Tree {
@@ -44,7 +49,9 @@ impl Tree {
         let mut positions = vec![None; count];
         let mut nodes = Vec::with_capacity(count);
         let mut pending = vec![(0, 0)];
+        let mut deepest = 0;
         while let Some((index, depth)) = pending.pop() {
+            deepest = deepest.max(depth);
             check_limit(depth, MAX_DEPTH, "levels in a tree")?;
             let position = positions
                 .get_mut(index)
@@ -76,7 +83,26 @@ impl Tree {
                 *children = children.map(|child| positions[child].expect("every child was visited"));
             }
         }
-        Ok(Self { nodes, output })
+        Ok(Self { nodes, output, depth: deepest })
+    }
+
+    /// Returns the share of a split's training weight that went to its child. A split without any is even.
+    pub(crate) fn proportion(&self, parent: usize, child: usize) -> f64 {
+        let Node::Split { children: [left, right], .. } = self.nodes[parent] else { return 0.0 };
+        // The parent's own cover is rounded, and the shares must sum to one.
+        let total = self.nodes[left].cover() + self.nodes[right].cover();
+        if total == 0.0 { 0.5 } else { self.nodes[child].cover() / total }
+    }
+
+    /// Returns the mean value of a subtree over the training rows.
+    pub(crate) fn mean(&self, index: usize) -> f64 {
+        match self.nodes[index] {
+            Node::Leaf { value, .. } => value,
+            Node::Split { children: [left, right], .. } => {
+                self.proportion(index, left) * self.mean(left)
+                    + self.proportion(index, right) * self.mean(right)
+            }
+        }
     }
 }
 

@@ -1,0 +1,125 @@
+//! Finds the categories of a LightGBM model's inputs.
+//!
+//! The file lists the categories of each pandas `category` column in order, but does not name the columns. Usually
+//! they are the categorical features. But an ordered category is a numeric feature, and an integer column can be
+//! declared categorical. The lists are then aligned with the ranges of values that the features had in training.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::{Categories, ImportError, Input, InputKind, error::check_limit, input::MAX_CATEGORIES};
+
+/// The start of the line with the categories.
+pub(super) const PREFIX: &str = "pandas_categorical:";
+
+/// The maximum size of the table that aligns lists with features.
+const MAX_ALIGNMENT_CELLS: usize = 1 << 24;
+
+/// The score of giving a list to a categorical feature. It outweighs any number of exact ranges.
+const CATEGORICAL_SCORE: u32 = 1 << 13;
+
+/// What a file says about a feature's values in training.
+struct FeatureInfo {
+    is_categorical: bool,
+    /// The number of codes up to the largest value: 0 if unknown, and `None` if the values cannot be codes.
+    codes: Option<usize>,
+}
+
+impl FeatureInfo {
+    /// Parses `none` (an unused feature), `[min:max]` or `code:code:…`.
+    fn new(info: &str, is_declared: bool) -> Self {
+        if info == "none" {
+            return Self { is_categorical: is_declared, codes: Some(0) };
+        }
+        let is_categorical = !info.starts_with('[');
+        let mut values =
+            info.trim_matches(['[', ']']).split(':').filter(|value| !is_categorical || *value != "-1");
+        let codes = values
+            .try_fold(0, |codes, value| Some(value.parse::<usize>().ok()?.saturating_add(1).max(codes)));
+        Self { is_categorical, codes }
+    }
+
+    /// Scores the evidence that the feature has these categories. Returns `None` if it cannot have them.
+    fn score(&self, list: &[Value]) -> Option<u32> {
+        let codes = self.codes.filter(|codes| *codes <= list.len())?;
+        Some(u32::from(self.is_categorical) * CATEGORICAL_SCORE + u32::from(codes == list.len()))
+    }
+}
+
+/// Describes the inputs, given `feature_names`, `feature_infos` and the text after the trees.
+pub(super) fn inputs(
+    names: Vec<String>,
+    infos: &[String],
+    trailer: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<Input>, ImportError> {
+    let line = |prefix: &str| trailer.lines().rev().find_map(|line| line.strip_prefix(prefix));
+    let declared = line("[categorical_feature: ").unwrap_or_default().split([',', ']']);
+    let declared: BTreeSet<usize> =
+        declared.take(infos.len()).filter_map(|index| index.parse().ok()).collect();
+    let features: Vec<_> = infos
+        .iter()
+        .zip(0..)
+        .map(|(info, index)| FeatureInfo::new(info, declared.contains(&index)))
+        .collect();
+    let json = line(PREFIX).unwrap_or("null");
+    check_limit(json.matches([',', '[', '{']).count(), MAX_CATEGORIES, "categories")?;
+    let lists: Option<Vec<Vec<Value>>> =
+        serde_json::from_str(json).map_err(|error| ImportError::corrupt(format!("{PREFIX} {error}")))?;
+    let lists = lists.unwrap_or_default();
+
+    let mut owners: Vec<_> = (0..features.len()).filter(|index| features[*index].is_categorical).collect();
+    let all_fit = owners.iter().zip(&lists).all(|(owner, list)| features[*owner].score(list).is_some());
+    if !lists.is_empty() && (owners.len() != lists.len() || !all_fit) {
+        owners = align(&features, &lists).ok_or_else(|| {
+            ImportError::unsupported(
+                "a LightGBM file that does not determine which columns its pandas_categorical describes",
+                "train with unordered category columns as the only categorical features, or with integer codes",
+            )
+        })?;
+        let names: Vec<_> = owners.iter().map(|owner| &names[*owner]).collect();
+        warnings.push(format!(
+            "the model file does not name its pandas category columns; check that they were {names:?}, as the \
+             ranges of their values indicate"
+        ));
+    }
+    let kinds =
+        features.iter().map(|info| if info.is_categorical { InputKind::Codes } else { InputKind::Numeric });
+    let mut inputs: Vec<_> = names.into_iter().zip(kinds).map(|(name, kind)| Input { name, kind }).collect();
+    for (owner, list) in owners.into_iter().zip(lists) {
+        let values = list.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        // pandas turns an unseen category into a missing value.
+        let categories = Categories::new(values.collect(), list.iter().any(Value::is_string), f64::NAN);
+        inputs[owner].kind = InputKind::Categories(categories);
+    }
+    Ok(inputs)
+}
+
+/// Returns the feature of each list in the order-preserving assignment with the best score, if that is unique.
+fn align(features: &[FeatureInfo], lists: &[Vec<Value>]) -> Option<Vec<usize>> {
+    if features.len().checked_mul(lists.len())? > MAX_ALIGNMENT_CELLS {
+        return None;
+    }
+    // `best[list][feature]` is the best score of the lists and features from these on.
+    let mut best = vec![vec![None; features.len() + 1]; lists.len() + 1];
+    best[lists.len()].fill(Some(0));
+    let if_paired = |best: &[Vec<Option<u32>>], list: usize, feature: usize| {
+        Some(features[feature].score(&lists[list])? + best[list + 1][feature + 1]?)
+    };
+    for list in (0..lists.len()).rev() {
+        for feature in (0..features.len()).rev() {
+            best[list][feature] = if_paired(&best, list, feature).max(best[list][feature + 1]);
+        }
+    }
+    let mut owners = Vec::new();
+    for list in 0..lists.len() {
+        let first = owners.last().map_or(0, |owner| owner + 1);
+        let score = best[list][first]?;
+        let mut optimal =
+            (first..features.len()).filter(|feature| if_paired(&best, list, *feature) == Some(score));
+        let (Some(owner), None) = (optimal.next(), optimal.next()) else { return None };
+        owners.push(owner);
+    }
+    Some(owners)
+}
