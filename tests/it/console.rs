@@ -267,7 +267,8 @@ async fn the_training_page_states_the_selection_and_its_notes() {
     let created = browser.post("/train", &format!("{fields}&threshold=0.25")).await;
     let page = browser.wait_for(&created.location, "selected: ").await.text;
     for expected in [
-        "a weighted average",
+        "ensemble, ",
+        " trained on all rows",
         ">Weight<",
         "by 'day'",
         "weighted by 'size'",

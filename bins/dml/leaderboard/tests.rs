@@ -110,3 +110,21 @@ fn a_weighted_evaluation_says_so() {
     assert!(summary(json!({"rows": 9, "rmse": 1.0, "effective_rows": 4.5})).contains("sample weights"));
     assert!(!summary(json!({"rows": 9, "rmse": 1.0})).contains("weights"));
 }
+
+#[test]
+fn an_ensemble_of_one_model_names_it() {
+    let score = json!({"rows": 40, "accuracy": 0.9});
+    let models = ["ensemble", "forest", "bayes"].map(|name| model(name, "succeeded", score.clone()));
+    for (weights, expected) in [
+        (json!({"forest": 1.0}), "selected: ensemble, only forest, trained on all rows"),
+        (
+            json!({"forest": 0.5, "bayes": 0.5}),
+            "selected: ensemble, a weighted average of 2 models trained on all rows",
+        ),
+    ] {
+        let selection =
+            json!({"model": "ensemble", "validation": score, "weights": weights, "refitted": true});
+        let lines = lines(json!({"recipe": 3, "models": models, "selection": selection}));
+        assert!(lines.iter().any(|line| line == expected), "{lines:?}");
+    }
+}

@@ -88,11 +88,12 @@ fn the_best_effort_shows_the_weights_within_100_columns() {
     let leaderboard =
         run(here, &format!("train loans.csv -t status --features debt --effort best {models}")).done();
     assert_contains(line(&leaderboard, "#"), &["log loss", "precision", "recall", "F1", "weight"]);
-    assert_contains(line(&leaderboard, "selected"), &["ensemble, a weighted average of "]);
     assert!(leaderboard.lines().all(|line| line.chars().count() <= 100), "{leaderboard}");
     let training = run(here, "training show loans-status --json").json();
     let weights = training["selection"]["weights"].as_object().unwrap();
     assert!(!weights.is_empty());
+    let selected = if weights.len() == 1 { "ensemble, only " } else { "ensemble, a weighted average of " };
+    assert_contains(line(&leaderboard, "selected"), &[selected]);
     for (name, weight) in weights {
         let row = leaderboard.lines().find(|line| line.contains(&format!("  {name}  "))).unwrap();
         assert!(row.trim_end().ends_with(&format!(" {:.0} %", weight.as_f64().unwrap() * 100.0)), "{row}");

@@ -65,6 +65,15 @@ impl Intervals {
         Some(Self { rows: count as u32, quantiles, spread }).filter(Self::is_valid)
     }
 
+    /// Adapts the intervals to a model whose errors are `ratio` times as large.
+    pub(crate) fn scale(&mut self, ratio: f64) {
+        // A bias, as of a quantile objective, stays.
+        let median = self.quantile(0.5);
+        if ratio != 1.0 {
+            self.quantiles.iter_mut().for_each(|(_, score)| *score = median + (*score - median) * ratio);
+        }
+    }
+
     pub(crate) fn is_valid(&self) -> bool {
         !self.quantiles.is_empty()
             && self.quantiles.iter().all(|(probability, score)| probability.is_finite() && score.is_finite())

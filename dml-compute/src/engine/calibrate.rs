@@ -5,8 +5,8 @@ use dml_core::{
 };
 
 use super::{
-    Assessment, Engine, Inputs, RoundOutcome, evaluate::Evaluator, finish::load_models, kind_of,
-    out_of_fold::OutOfFold,
+    Assessment, Engine, Inputs, RoundOutcome, Selection, evaluate::Evaluator, finish::load_models, kind_of,
+    out_of_fold::OutOfFold, refit_gain::TrainingSample,
 };
 use crate::{
     calibration::{Intervals, SpreadInput, Temperature, TemperatureLosses, ValidationRow},
@@ -25,6 +25,10 @@ const MIN_SAMPLE_ROWS: u64 = 500;
 const MAX_CHUNKS: usize = 64;
 /// Maximum number of features on which the width of an interval depends.
 const MAX_FEATURES: usize = 64;
+/// The sample of training rows is smaller by this factor, or by the number of folds if that is larger.
+const TRAINING_SAMPLE_DIVISOR: usize = 4;
+/// The weight in an ensemble from which a single decision tree leaves the intervals as validated.
+const MAX_TREE_WEIGHT: f64 = 0.25;
 const SAMPLE_SEED: u64 = u64::from_be_bytes(*b"interval");
 
 impl Engine {
@@ -66,6 +70,15 @@ impl Engine {
         if problem.task != Task::Regression {
             return Ok(result);
         }
+        if let JobKind::Stage { stage: Stage::Assemble { selection, .. }, .. } = &kind {
+            let Some(sample) = Selection::training_sample(&inputs.blob(*selection)?)? else {
+                return Ok(result);
+            };
+            let mut model = Model::from_bytes(&result)?;
+            drop(result);
+            sample.adapt_intervals(&mut model, &self.registry, &*inputs.dataset(problem.dataset)?, inputs)?;
+            return Ok(model.to_bytes());
+        }
         let (models, splits) = if let JobKind::Stage { stage: Stage::Finish { candidate, .. }, .. } = &kind {
             (load_models(&candidate.models, inputs)?, candidate.splits.clone())
         } else if kind == JobKind::Fit && matches!(split, Split::Holdout { .. }) && !recipe.has_final_stage()
@@ -76,10 +89,17 @@ impl Engine {
         };
         let dataset = inputs.dataset(problem.dataset)?;
         let mut sample = ValidationSample::new(&self.registry, &dataset, problem, &splits, inputs);
+        if kind == JobKind::Fit {
+            // The validated model is the final one.
+            sample.training = None;
+        }
         sample.add(models, 1.0)?;
         let mut model = Model::from_bytes(&result)?;
         drop(result);
         model.pipeline.sections.intervals = sample.intervals(&recipe);
+        if let Some(training) = sample.into_holdout_sample() {
+            training.adapt_intervals(&mut model, &self.registry, &dataset, inputs)?;
+        }
         Ok(model.to_bytes())
     }
 }
@@ -95,6 +115,8 @@ pub(super) struct ValidationSample<'a> {
     fraction: Option<f64>,
     rows: Vec<ValidationRow>,
     features: Vec<SpreadInput>,
+    /// `None` if the intervals are to stay as validated.
+    training: Option<TrainingSample>,
 }
 
 impl<'a> ValidationSample<'a> {
@@ -114,6 +136,8 @@ impl<'a> ValidationSample<'a> {
             fraction: None,
             rows: Vec::new(),
             features: Vec::new(),
+            // With two folds, no two models share a row.
+            training: (splits.len() != 2).then(TrainingSample::default),
         }
     }
 
@@ -129,13 +153,24 @@ impl<'a> ValidationSample<'a> {
         if is_first {
             self.features = spread_inputs(last, self.registry)?;
         }
+        // Training rows say little about new groups or later periods, and a refitted tree varies as much as a fold's.
+        let is_unstable = last.kind == "decision_tree" && weight >= MAX_TREE_WEIGHT;
+        if is_unstable || self.problem.group.is_some() || last.params.time_column().is_some() {
+            self.training = None;
+        }
+        let training_fraction =
+            fraction * self.test_share() / self.splits.len().max(TRAINING_SAMPLE_DIVISOR) as f64;
         let models = models.into_iter().zip(self.splits.iter().copied()).collect();
         let evaluator =
             Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs);
         let mut predictions: Vec<f64> = Vec::new();
-        for model in &evaluator.models {
+        for (split, model) in evaluator.models.iter().enumerate() {
             evaluator.scan(model, chunks.iter().copied(), |scorer| {
                 let chunk = scorer.chunk;
+                if let Some(training) = &mut self.training {
+                    let rows = scorer.sample(0..chunk.truth.len(), false, SAMPLE_SEED, training_fraction);
+                    training.add(scorer, &rows, split, weight)?;
+                }
                 let sampled = scorer.sample(0..chunk.truth.len(), true, SAMPLE_SEED, fraction);
                 let (_, columns) = scorer.features();
                 for &row in sampled.iter().filter(|_| is_first) {
@@ -163,6 +198,9 @@ impl<'a> ValidationSample<'a> {
             return Err(WorkError::Corrupt { what: "a selection", why });
         }
         self.rows.iter_mut().zip(predictions).for_each(|(row, value)| row.prediction += weight * value);
+        if let Some(training) = &mut self.training {
+            training.set_validation_error(&self.rows);
+        }
         Ok(())
     }
 
@@ -172,20 +210,35 @@ impl<'a> ValidationSample<'a> {
         let rows: u64 = chunks.iter().map(|chunk| self.dataset.chunks[*chunk].rows).sum();
         let unlabeled = self.dataset.column(&self.problem.target).map_or(0, |column| column.nulls);
         let labeled_share = 1.0 - unlabeled as f64 / self.dataset.rows as f64;
-        let test_share = if let [Split::Holdout { fraction, .. }] = self.splits { *fraction } else { 1.0 };
-        wanted as f64 / (rows as f64 * labeled_share * test_share)
+        wanted as f64 / (rows as f64 * labeled_share * self.test_share())
     }
 
+    fn test_share(&self) -> f64 {
+        if let [Split::Holdout { fraction, .. }] = self.splits { *fraction } else { 1.0 }
+    }
+
+    /// Returns the sample that adapts the intervals of a holdout, once the refit exists.
+    pub(super) fn into_holdout_sample(self) -> Option<TrainingSample> {
+        let is_holdout = self.splits.len() == 1;
+        self.training.filter(|training| is_holdout && training.is_finite())
+    }
+
+    /// Returns the intervals of the final model or, with a holdout, of the validated one.
     pub(super) fn intervals(&self, recipe: &Recipe) -> Option<Intervals> {
         // The bias of one period need not have the same sign in the next.
         let is_symmetric = recipe.time.is_some();
-        Intervals::fit(&self.rows, &self.features, is_symmetric)
+        let mut intervals = Intervals::fit(&self.rows, &self.features, is_symmetric)?;
+        if let Some(training) = &self.training {
+            intervals.scale(training.ratio_after_folds(self.splits.len()));
+        }
+        Some(intervals)
     }
 }
 
 /// Returns the bytes of a [`ValidationSample`] and of fitting intervals to it.
 pub(super) fn sample_bytes(rows: u64, features: usize) -> u64 {
-    rows.min(SAMPLE_ROWS) * (256 + 20 * features.min(MAX_FEATURES) as u64)
+    let training_rows = rows.min(SAMPLE_ROWS / TRAINING_SAMPLE_DIVISOR as u64);
+    rows.min(SAMPLE_ROWS) * (256 + 20 * features.min(MAX_FEATURES) as u64) + 512 * training_rows
 }
 
 /// Returns empty inputs for the features that a model uses, or for the most important if there are too many.

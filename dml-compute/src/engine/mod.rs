@@ -39,6 +39,7 @@ mod portfolio;
 mod prepare;
 mod problem;
 pub(crate) mod race;
+mod refit_gain;
 mod rounds;
 mod row_split;
 mod row_survey;

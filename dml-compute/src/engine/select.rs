@@ -19,6 +19,7 @@ use super::{
     finish::load_models,
     out_of_fold::OutOfFold,
     race::contenders,
+    refit_gain::TrainingSample,
     shape,
     stage::unknown_stage,
     trailer, winner,
@@ -47,23 +48,33 @@ pub struct Selection {
     pub is_bagged: bool,
 }
 
+/// The fields of a selection's result that calibrate the ensemble.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct EnsembleCalibration {
+    #[serde(skip_serializing_if = "Sections::is_empty")]
+    sections: Sections,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    training_sample: Option<TrainingSample>,
+}
+
 impl Selection {
     /// The JSON keys that an [`Assessment`] does not have.
     pub const KEYS: [&str; 2] = ["weights", "bagged"];
 
     /// Returns `true` for a JSON key that does not belong to the [`Assessment`].
     pub(crate) fn is_own_key(key: &str) -> bool {
-        Self::KEYS.contains(&key) || key == "sections"
+        Self::KEYS.contains(&key) || key == "sections" || key == "training_sample"
     }
 
     /// Returns the calibration of the ensemble from the result of its selection job.
     pub(super) fn sections(bytes: &[u8]) -> Result<Sections, WorkError> {
-        #[derive(Deserialize)]
-        struct Fields {
-            #[serde(default)]
-            sections: Sections,
-        }
-        Ok(serde_json::from_slice::<Fields>(bytes).map_err(corrupt)?.sections)
+        Ok(serde_json::from_slice::<EnsembleCalibration>(bytes).map_err(corrupt)?.sections)
+    }
+
+    /// Returns the sample that adapts the intervals of a holdout to the refitted ensemble.
+    pub(super) fn training_sample(bytes: &[u8]) -> Result<Option<TrainingSample>, WorkError> {
+        Ok(serde_json::from_slice::<EnsembleCalibration>(bytes).map_err(corrupt)?.training_sample)
     }
 
     /// Parses the result of a selection job.
@@ -84,17 +95,17 @@ impl Selection {
         self.weights.iter().find(|(index, _)| *index == model).map(|(_, weight)| *weight)
     }
 
-    fn to_json(&self, assessment: Option<&Assessment>, sections: Sections) -> Vec<u8> {
+    fn to_json(&self, assessment: Option<&Assessment>, calibration: EnsembleCalibration) -> Vec<u8> {
         #[derive(Serialize)]
         struct Both<'a> {
             #[serde(flatten)]
             selection: &'a Selection,
             #[serde(flatten)]
             assessment: Option<&'a Assessment>,
-            #[serde(skip_serializing_if = "Sections::is_empty")]
-            sections: Sections,
+            #[serde(flatten)]
+            calibration: EnsembleCalibration,
         }
-        serde_json::to_vec(&Both { selection: self, assessment, sections })
+        serde_json::to_vec(&Both { selection: self, assessment, calibration })
             .expect("a selection is plain data")
     }
 }
@@ -176,7 +187,7 @@ impl<'a> Selector<'a> {
             winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
         if !self.recipe.has_ensemble() {
             return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
-                .to_json(None, Sections::default()));
+                .to_json(None, EnsembleCalibration::default()));
         }
 
         let partials =
@@ -192,7 +203,7 @@ impl<'a> Selector<'a> {
         let params =
             load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
         let (weights, mut predictions) = self.fit_weights(&partials, is_bagged, &params)?;
-        let sections = self.calibrate(&weights, &mut predictions)?;
+        let calibration = self.calibrate(&weights, &mut predictions)?;
 
         let mut assessment = predictions.assess(self.problem.task, &params);
         assessment.baseline = reports[best].baseline.clone();
@@ -207,26 +218,31 @@ impl<'a> Selector<'a> {
         );
         let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
         let weights = weights.filter(|(_, weight)| *weight > 0.0).collect();
-        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment), sections))
+        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment), calibration))
     }
 
     /// Calibrates the ensemble that has these weights, and updates its validation predictions to match.
-    fn calibrate(&self, weights: &[f64], predictions: &mut OutOfFold) -> Result<Sections, WorkError> {
+    fn calibrate(
+        &self,
+        weights: &[f64],
+        predictions: &mut OutOfFold,
+    ) -> Result<EnsembleCalibration, WorkError> {
+        let mut calibration = EnsembleCalibration::default();
         if !self.recipe.is_v3() {
-            return Ok(Sections::default());
+            return Ok(calibration);
         }
         if self.problem.task == Task::Classification {
-            return Ok(Sections {
-                temperature: predictions.calibrate_probabilities(),
-                ..Sections::default()
-            });
+            calibration.sections.temperature = predictions.calibrate_probabilities();
+            return Ok(calibration);
         }
         let mut sample =
             ValidationSample::new(self.registry, self.dataset, self.problem, self.splits, self.inputs);
         for (candidate, weight) in self.candidates.iter().zip(weights).filter(|(_, weight)| **weight > 0.0) {
             sample.add(load_models(&candidate.models, self.inputs)?, *weight)?;
         }
-        Ok(Sections { intervals: sample.intervals(&self.recipe), ..Sections::default() })
+        calibration.sections.intervals = sample.intervals(&self.recipe);
+        calibration.training_sample = sample.into_holdout_sample();
+        Ok(calibration)
     }
 
     /// Returns the weights that are best on all rows, and the predictions of each part with the weights that are best

@@ -65,7 +65,12 @@ impl MemoryEstimator<'_> {
         if training.ensemble_index() == Some(index) {
             let sizes = || training.models[..index].iter().map(bytes);
             let members = sizes().sum::<f64>().min(sizes().fold(MAX_BYTES as f64, f64::max));
-            return (BASE_BYTES + MEMBER_COPIES * members) as u64;
+            let combining = (BASE_BYTES + MEMBER_COPIES * members) as u64;
+            // After a holdout, each member predicts a sample beside the ensemble and its decoded members.
+            let is_holdout = training.validation_splits().len() == 1;
+            let predicting = training.models[..index].iter().map(|model| self.calibrate(training, model));
+            let predicting = predicting.max().filter(|_| is_holdout).unwrap_or(0);
+            return combining.max(predicting.saturating_add((2.0 * members) as u64));
         }
         let model = &training.models[index];
         self.fit(training, model)

@@ -1,6 +1,6 @@
 //! Tests of the evaluation of models with a recipe, and of the choice among them.
 
-use dml_core::{Method, Recipe, Threshold};
+use dml_core::{Effort, Method, Params, Recipe, Threshold};
 use ndarray::Array1;
 
 use super::{
@@ -305,7 +305,7 @@ fn decision_weights_are_not_scored_on_the_rows_that_tuned_them() {
         parts: vec![part([0.0, 0.0, 1.0]), part([0.65, 0.0, 0.35])],
     };
     for metric in ["balanced_accuracy", "macro_f1", "mcc"] {
-        let mut tuned = dml_core::Recipe::current(dml_core::Effort::Fast);
+        let mut tuned = Recipe::current(Effort::Fast);
         tuned.metric = Some(metric.into());
         let assessment = predictions.assess(Task::Classification, &tuned.apply(&Params::default()));
         assert_eq!(Vec::from_iter(assessment.decision_weights.values().copied()), [1.0, 2.0, 2.0]);

@@ -76,9 +76,16 @@ pub fn outcome(training: &TrainingDetails, best: Option<&ModelDetails>) -> Vec<(
 
 /// Describes the rows on which the delivered model was trained.
 fn final_fit(training: &TrainingDetails) -> String {
-    let members = training.models.iter().filter_map(|model| ensemble_weight(training, model)).count();
-    if members > 0 {
-        return format!("a weighted average of {} trained on all rows", counted(members as u64, "model"));
+    let members =
+        Vec::from_iter(training.models.iter().filter(|model| ensemble_weight(training, model).is_some()));
+    if let [only] = members[..] {
+        return format!("only {}, trained on all rows", only.name);
+    }
+    if !members.is_empty() {
+        return format!(
+            "a weighted average of {} trained on all rows",
+            counted(members.len() as u64, "model")
+        );
     }
     let is_refitted = training.selection.as_ref().is_some_and(|selection| selection.refitted);
     match training.validation {
