@@ -147,6 +147,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         worker.stop(SHUTDOWN_GRACE_PERIOD).await;
     };
     server.behind(proxy).on_refusal(worker.refusal_observer()).serve(listener, router, shutdown).await;
+    worker.flush().await;
     computing.abort();
     Ok(())
 }

@@ -74,6 +74,11 @@ impl Worker {
         self.shared.stop(timeout).await;
     }
 
+    /// Stores what requests have logged since [`Worker::stop`]. Call it when the server has answered the last of them.
+    pub async fn flush(&self) {
+        self.shared.flush_streams().await;
+    }
+
     /// Returns an observer that adds the HTTP server's own refusals to the audit trail.
     #[doc(hidden)]
     pub fn refusal_observer(&self) -> RefusalObserver {

@@ -37,6 +37,9 @@ pub const VERSION_HEADER: &str = "dml-version";
 /// percent-encoded.
 pub const MODEL_HEADER: &str = "dml-model";
 
+/// The response header with the prefix of generated IDs. The ID of the Nth prediction is `PREFIX-N`.
+pub const PREDICTION_ID_HEADER: &str = "dml-prediction-id";
+
 /// The response header with the notes of a body that is not JSON, as a JSON array.
 pub const NOTES_HEADER: &str = "dml-notes";
 

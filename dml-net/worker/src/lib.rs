@@ -133,7 +133,12 @@ impl WorkerState {
         memory.lend_free_memory(Box::new(move |free| {
             borrower.limit_cache(usize::try_from(free).unwrap_or(usize::MAX))
         }));
-        let for_serving = ServingResources { slots: idle.slots as usize, memory: memory.clone(), onnx };
+        let for_serving = ServingResources {
+            slots: idle.slots as usize,
+            memory: memory.clone(),
+            onnx,
+            streams: streams.clone(),
+        };
         let serving = Arc::new(Serving::new(
             options.name.clone(),
             link.clone(),
@@ -180,6 +185,13 @@ impl WorkerState {
             };
             tokio::join!(executor::run(self.clone()), serving, steps, streams, retention::run(&self));
         })
+    }
+
+    /// Stores the rows of the requests that ended after [`Self::stop`].
+    pub async fn flush_streams(&self) {
+        if tokio::time::timeout(FLUSH_TIMEOUT, self.streams.flush_if_healthy()).await != Ok(true) {
+            tracing::error!("stopping with logged rows that could not be stored");
+        }
     }
 
     /// Gives running work until `timeout` to finish, releases the rest, and stores buffered rows.

@@ -16,11 +16,12 @@ use dml_net_protocol::{
     serving::StatusQuery,
     view::{NameQuery, NewTask, read_options},
 };
+use dml_net_worker::streams::now_ms;
 use dml_net_worker::{
     ChunkOwner,
     serving::{
         InferencePipeline, Queries, TaskRows,
-        task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
+        task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskLog, TaskPart},
     },
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -95,7 +96,7 @@ pub(crate) async fn prepare(
     }
     let response =
         status::read(cx, StatusQuery::Deployment { key: deployment.clone(), samples: true }, false).await?;
-    response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
+    let current = response.deployments.first().ok_or_else(|| not_found(deployment, ledger.own()))?;
     let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
     let version = cx.worker.serving.routes().version(deployment, file);
     let model = version.slot.load().await?;
@@ -110,6 +111,8 @@ pub(crate) async fn prepare(
     let mut input = TaskInput::new(None, new.keep, extension, Vec::new());
     input.max_failed = new.max_failed;
     input.interval = new.interval;
+    let settings = current.deployment.log.as_deref().filter(|settings| settings.enabled);
+    input.log = settings.cloned().map(|settings| TaskLog { time_ms: now_ms(), settings });
     let mut tables = TaskTables::new(cx, &destination, &model, options);
     let parts = if model.signature().takes_images {
         if new.files.is_empty() || !input.keep.is_empty() || !new.read.is_empty() {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use dml_compute::table::{
     BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, condense, find_columns,
 };
-use dml_core::{Chunk, Dataset, Note, ledger::Item};
+use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
 use dml_net_protocol::{problem::Problem, remedies::Interface};
-use dml_net_worker::serving::{InferencePipeline, task_input::TaskInput};
+use dml_net_worker::serving::{InferencePipeline, request_ids, task_input::TaskInput};
 use tokio::runtime::Handle;
 
 use crate::{
@@ -74,12 +74,22 @@ impl<'a> TaskTables<'a> {
         let mut options = self.options.clone();
         input.keep.iter().try_for_each(|column| options.set("keep", column))?;
         let signature = self.model.signature();
-        let mut reader = signature.decoder(options).reader();
         // A feature set must see its marker and its optional inputs.
-        if signature.feature_set.is_none() && signature.table.is_some() {
-            reader = reader.skipping_unused_columns();
-        }
-        let (table, mut notes) = self.store(item, reader).await?;
+        let skips_unused = signature.feature_set.is_none() && signature.table.is_some();
+        let reader = |options: ReadOptions| {
+            let reader = signature.decoder(options).reader();
+            if skips_unused { reader.skipping_unused_columns() } else { reader }
+        };
+        let id_column = input.id_column().filter(|_| signature.table.is_some());
+        let mut with_ids = options.clone();
+        id_column.into_iter().try_for_each(|column| with_ids.set("keep", column))?;
+        let (table, mut notes) = match self.store(item, reader(with_ids)).await {
+            // A missing ID column must not fail the task.
+            Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
+                self.store(item, reader(options)).await?
+            }
+            stored => stored?,
+        };
         let names = table.columns.iter().map(|column| column.name.as_str());
         notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
         self.add(Source { file, table: Arc::new(table), notes }, input);
@@ -127,11 +137,17 @@ impl<'a> TaskTables<'a> {
         condense(notes)
     }
 
-    fn add(&mut self, source: Source, input: &mut TaskInput) {
+    fn add(&mut self, mut source: Source, input: &mut TaskInput) {
         let table = &source.table;
         // An earlier worker would predict the marked rows, and pass the column to a model that takes all by position.
         if let Some(errors) = table.columns.iter().find(|column| column.name == ERROR_COLUMN) {
             input.has_row_errors |= errors.nulls < table.rows || self.model.signature().table.is_none();
+        }
+        if let Some(column) = input.id_column() {
+            let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+            if !find_columns(&[column.into()], &names).is_ok_and(|found| table.columns[found[0]].nulls == 0) {
+                source.notes.push(request_ids::missing_note(column));
+            }
         }
         self.sources.push(source);
     }

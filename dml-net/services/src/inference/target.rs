@@ -10,7 +10,7 @@ use dml_net_worker::serving::{
     InferencePipeline, Invocation, Mode, ModelSignature, OnlineRoute, Predictions, Queries, ServedVersion,
 };
 
-use super::Offload;
+use super::{Offload, logging::Logging};
 use crate::{
     Context,
     deployments::status::{not_found, own_key, undeployed, version_name},
@@ -26,6 +26,7 @@ pub struct Target {
     pub(super) pipeline: Arc<InferencePipeline>,
     /// Set in a deployment.
     pub(super) served: Option<Arc<ServedVersion>>,
+    pub(super) logging: Logging,
     pub(super) label: Option<Arc<str>>,
     /// Set if a small request is cheaper to handle on the async thread than on a blocking one.
     pub(super) is_fast: bool,
@@ -43,7 +44,9 @@ pub struct PredictOptions {
 impl Target {
     /// Returns what the model takes and returns.
     pub fn signature(&self) -> ModelSignature<'_> {
-        self.pipeline.signature()
+        let signature = self.pipeline.signature();
+        let id_column = self.logging.id_column.as_deref().filter(|_| signature.table.is_some());
+        ModelSignature { id_column, is_logged: self.logging.log.is_some(), ..signature }
     }
 
     /// Returns `NAME@NUMBER` for a registered version.
@@ -71,7 +74,8 @@ impl Target {
         let mut categories = CategoryReport::default();
         if self.pipeline.is_blocking() {
             let answer = move || {
-                let (queries, state) = decode(&target)?;
+                let (mut queries, state) = decode(&target)?;
+                let pending = target.begin_log(&mut queries);
                 if let Queries::Rows(rows) = &queries {
                     require(
                         Purpose::Computation,
@@ -80,16 +84,21 @@ impl Target {
                 }
                 let predictions =
                     target.pipeline.predict_blocking(queries, target.invocation(options, &mut categories))?;
-                encode(&target, state, predictions, categories)
+                let response = encode(&target, state, predictions.clone(), categories)?;
+                target.log(pending, &predictions);
+                Ok(response)
             };
             return offload.and(self.is_fast).run(answer).await;
         }
-        let ((queries, state), target) = offload.run(move || Ok((decode(&target)?, target))).await?;
+        let ((mut queries, state), target) = offload.run(move || Ok((decode(&target)?, target))).await?;
+        let pending = target.begin_log(&mut queries);
         let predictions = self.pipeline.predict(queries, self.invocation(options, &mut categories)).await?;
         let bytes = predictions.bytes();
         let respond = move || {
             require(Purpose::Computation, ENCODED_OUTPUT_FACTOR * bytes as u64)?;
-            encode(&target, state, predictions, categories)
+            let response = encode(&target, state, predictions.clone(), categories)?;
+            target.log(pending, &predictions);
+            Ok(response)
         };
         offload.for_output(bytes).run(respond).await
     }
@@ -146,7 +155,13 @@ impl DeployedTarget {
             .inspect_err(|_| version.meter.record_request(started.elapsed(), true))?;
         let label = Some(version_name(&key, &version.slot.file.version, own).into());
         let number = version.slot.file.version.number;
-        let target = Target { is_fast: pipeline.is_fast(), pipeline, served: Some(version), label };
+        let target = Target {
+            is_fast: pipeline.is_fast(),
+            pipeline,
+            served: Some(version),
+            logging: Logging::of(&route),
+            label,
+        };
         Ok(Self { target, number, route, started })
     }
 

@@ -15,10 +15,12 @@ use dml_compute::{
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
+use dml_net_worker::serving::ModelSignature;
 use serde_json::{Map, Value};
 
 use super::{
     body::too_large,
+    ids,
     json::{Datum, MAX_VALUES, quote},
 };
 
@@ -115,6 +117,16 @@ impl<'a> Frame<'a> {
 
     pub(crate) fn columns(&self) -> &[Vec<Datum<'a>>] {
         &self.columns
+    }
+
+    /// Returns the values of the ID column, and removes it unless it is needed.
+    pub(crate) fn take_ids(&mut self, signature: ModelSignature<'_>, keep: &[String]) -> Option<StringArray> {
+        let at = ids::position(signature, self.names().iter().map(String::as_str))?;
+        if ids::is_needed(signature, keep) || self.columns.len() == 1 {
+            return Some(to_ids(self.columns[at].clone()));
+        }
+        self.names.as_mut()?.remove(at);
+        Some(to_ids(self.columns.remove(at)))
     }
 
     /// Returns each column with its name. A column without one is named after its position.
@@ -242,6 +254,15 @@ impl<'a> Frame<'a> {
         };
         to_batch(self.into_columns().map(array).collect::<Result<_, Problem>>()?)
     }
+}
+
+/// Converts values to IDs. Anything but a scalar is missing.
+pub(crate) fn to_ids(values: Vec<Datum<'_>>) -> StringArray {
+    let to_id = |mut value: Datum<'_>| {
+        normalize(&mut value).ok()?;
+        to_text(&value).map(Cow::into_owned)
+    };
+    values.into_iter().map(to_id).collect()
 }
 
 fn no_columns() -> Problem {

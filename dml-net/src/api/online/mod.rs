@@ -2,6 +2,7 @@
 
 pub(super) mod body;
 mod frame;
+mod ids;
 mod images;
 mod json;
 mod labels;
@@ -13,19 +14,22 @@ pub(super) mod rows;
 mod tables;
 mod tensors;
 
-use axum::response::Response;
+use axum::{http::HeaderValue, response::Response};
 use dml_net_protocol::{
     problem::Problem,
-    routes::{MODEL_HEADER, model_header},
+    routes::{MODEL_HEADER, PREDICTION_ID_HEADER, model_header},
 };
 use dml_net_services::inference::{DeployedTarget, Target};
 
 pub(crate) use oip::errors::{add_error_field, is_protocol_path};
 
-/// Adds the header that names a registered version.
+/// Adds the headers with the registered version and the generated IDs.
 fn label(target: &Target, mut response: Response) -> Response {
     if let Some(label) = target.label() {
         response.headers_mut().insert(MODEL_HEADER, model_header(label));
+    }
+    if let Some(prefix) = target.id_prefix().and_then(|prefix| HeaderValue::from_str(prefix).ok()) {
+        response.headers_mut().insert(PREDICTION_ID_HEADER, prefix);
     }
     response
 }

@@ -16,7 +16,7 @@ use dml_net_worker::serving::{Predictions, Queries};
 use serde::Deserialize;
 
 use super::{
-    body, finish, images,
+    body, finish, ids, images,
     json::{Datum, JsonText},
     label,
     rows::{RequestRows, RowsBody, request_format},
@@ -93,7 +93,11 @@ pub(super) async fn predict_rows(
         move |target: &Target, mut rows: RequestRows, predicted: Predictions, unseen: CategoryReport| {
             rows.notes.extend(unseen.notes());
             target.record_warnings(&rows.notes);
-            rows.respond_as_version(&predicted.into_table()?, format, target.label())
+            rows.respond_as_version(
+                &ids::with_generated(target, predicted.into_table()?)?,
+                format,
+                target.label(),
+            )
         };
     target.predict(offload, PredictOptions { output, checks_categories: true }, decode, encode).await
 }
@@ -168,7 +172,7 @@ async fn predict_images(target: &Target, query: &TableQuery, request: Request) -
         Ok((Queries::Images(images::decode_all(&parsed.images)?), ()))
     };
     let encode = move |target: &Target, (), predicted: Predictions, _| {
-        let predicted = predicted.into_table()?;
+        let predicted = ids::with_generated(target, predicted.into_table()?)?;
         RequestRows::new(predicted.clone(), options).respond_as_version(&predicted, format, target.label())
     };
     target.predict(offload, PredictOptions::default(), decode, encode).await

@@ -18,12 +18,13 @@ use dml_net_protocol::{
 };
 use dml_net_services::{download::apply_options, inference::Offload};
 use dml_net_transport::memory::{Purpose, json_table_bytes, parsed_json_bytes, require};
-use dml_net_worker::serving::ModelSignature;
+use dml_net_worker::serving::{ModelSignature, request_ids};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::{
     body::{SMALL_BODY_BYTES, decompress, read_limited_body},
+    ids,
     json::json_problem,
 };
 use crate::api::{
@@ -97,8 +98,11 @@ impl RowsBody {
         shapes: JsonShapes,
     ) -> Result<RequestRows, Problem> {
         self.read_with(signature, |decoder, body, keep| {
-            let rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
-            Ok(decoder.decode_json(&rows, keep)?)
+            let mut rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
+            let given = ids::take_json(signature, &mut rows, keep);
+            let mut decoded = decoder.decode_json(&rows, keep)?;
+            decoded.rows = ids::attach(signature, decoded.rows, given, &mut decoded.notes)?;
+            Ok(decoded)
         })
     }
 
@@ -110,6 +114,11 @@ impl RowsBody {
     ) -> Result<RequestRows, Problem> {
         let options = self.download_options;
         let bad_rows = if self.max_failed.is_some() { BadRows::Mark } else { BadRows::Fail };
+        let with_ids = signature.id_column.filter(|_| self.format != OutputFormat::Json).and_then(|column| {
+            let mut options = self.read_options.clone();
+            options.set("keep", column).ok()?;
+            Some(signature.decoder(options).with_bad_rows(bad_rows))
+        });
         let decoder = signature.decoder(self.read_options).with_bad_rows(bad_rows);
         let mut rows = if self.format == OutputFormat::Json {
             let body = if table::is_compressed(&self.body) { decompress(&self.body)? } else { self.body };
@@ -118,17 +127,26 @@ impl RowsBody {
             let DecodedRows { rows, kept, notes, .. } = from_json(&decoder, &body, &options.keep)?;
             RequestRows { batch: rows, kept, notes, options, errors: None }
         } else {
-            let (batch, notes) = read_file(signature, &decoder, self.format, &self.body)?;
+            let read = |decoder: &RowDecoder| read_file(signature, decoder, self.format, &self.body);
+            let (batch, mut notes) = match with_ids.as_ref().map(read) {
+                None | Some(Err(TableError::MissingColumns { .. })) => read(&decoder)?,
+                Some(result) => result?,
+            };
+            let batch = ids::attach(signature, batch, None, &mut notes)?;
             RequestRows { notes, ..RequestRows::new(batch, options) }
         };
         if let Some(max_failed) = self.max_failed {
+            let mut raw = None;
             if let Some(feature_set) = signature.feature_set {
+                // The log needs the raw rows and their IDs, so the pipeline then derives the features again.
+                raw = (signature.is_logged || signature.id_column.is_some()).then(|| rows.batch.clone());
+                request_ids::detach(&mut rows.batch);
                 rows.batch = feature_set.apply_marking(&rows.batch, 0)?;
             }
             let (valid, errors) = RowErrors::split(&rows.batch);
             let example = errors.first().unwrap_or_default();
             rows.notes.extend(max_failed.report(errors.failed() as u64, errors.rows() as u64, example)?);
-            rows.batch = valid;
+            rows.batch = raw.map_or(Ok(valid), |raw| request_ids::without_failed(&raw, &errors))?;
             rows.errors = Some(errors);
         }
         Ok(rows)

@@ -8,6 +8,7 @@ use dml_net_worker::serving::{ModelSignature, Queries, onnx::OnnxModel};
 use super::{
     body::too_large,
     frame::{Frame, bad_field},
+    ids,
     json::{Datum, JsonText},
     rows::{JsonShapes, ROWS_SHAPE, RequestRows, RowsBody},
 };
@@ -34,6 +35,17 @@ pub(super) fn read(signature: ModelSignature<'_>, body: RowsBody) -> Result<Requ
 
 /// Decodes the model's columns of a frame, and adds the warnings to `notes`.
 pub(super) fn from_frame(
+    signature: ModelSignature<'_>,
+    mut frame: Frame<'_>,
+    notes: &mut Vec<Note>,
+) -> Result<Queries, Problem> {
+    let given = frame.take_ids(signature, &[]);
+    let queries = decode_frame(signature, frame, notes)?;
+    ids::attach_to(signature, queries, given, notes)
+}
+
+/// Like [`from_frame`], without the IDs.
+pub(super) fn decode_frame(
     signature: ModelSignature<'_>,
     frame: Frame<'_>,
     notes: &mut Vec<Note>,
@@ -96,7 +108,7 @@ impl ImportedColumns {
     /// Parses a table in any format. JSON rows are objects, or arrays with the model's columns in order.
     fn read(&self, signature: ModelSignature<'_>, body: RowsBody) -> Result<RequestRows, Problem> {
         let mut rows =
-            body.read_with(signature, |decoder, json, keep| self.read_json(decoder, json, keep))?;
+            body.read_with(signature, |decoder, json, keep| self.read_json(signature, decoder, json, keep))?;
         // Without names, a column to keep can be told from a feature only by the number of columns.
         if matches!(self, Self::Positional(Some(width)) if rows.batch.num_columns() > *width) {
             for name in rows.kept_columns().to_vec() {
@@ -108,7 +120,13 @@ impl ImportedColumns {
         Ok(rows)
     }
 
-    fn read_json(&self, decoder: &RowDecoder, json: &[u8], keep: &[String]) -> Result<DecodedRows, Problem> {
+    fn read_json(
+        &self,
+        signature: ModelSignature<'_>,
+        decoder: &RowDecoder,
+        json: &[u8],
+        keep: &[String],
+    ) -> Result<DecodedRows, Problem> {
         let text = JsonText::new(json)?;
         let mut rows: Datum<'_> = text.parse(ROWS_SHAPE)?;
         if let Datum::Object(fields) = &mut rows
@@ -118,14 +136,20 @@ impl ImportedColumns {
             rows = std::mem::take(value);
         }
         let Datum::Array(rows) = rows else { return Err(bad_field(format!("expected {ROWS_SHAPE}"))) };
+        let mut given = None;
         let frame = match (rows.first(), self) {
             (Some(Datum::Array(_)), _) => self.select(Frame::from_rows(None, rows)?)?,
-            (_, Self::Named(names)) => Frame::from_records(rows)?.completed(names, keep)?,
+            (_, Self::Named(names)) => {
+                let mut frame = Frame::from_records(rows)?;
+                given = frame.take_ids(signature, keep);
+                frame.completed(names, keep)?
+            }
             (_, Self::Positional(_)) => self.select(Frame::from_records(rows)?)?,
         };
         let note = self.ignored_names(&frame);
         let mut decoded = frame.decode(decoder, keep)?;
         decoded.notes.extend(note);
+        decoded.rows = ids::attach(signature, decoded.rows, given, &mut decoded.notes)?;
         Ok(decoded)
     }
 }

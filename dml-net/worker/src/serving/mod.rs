@@ -12,10 +12,14 @@ mod model_cache;
 mod model_store;
 pub mod onnx;
 mod part;
+mod part_log;
 mod part_notes;
 mod part_output;
 mod pipeline;
+mod prediction_log;
 mod publish;
+#[doc(hidden)]
+pub mod request_ids;
 mod routes;
 mod runtime;
 mod step;
@@ -37,6 +41,8 @@ pub use self::{
     meter::Mode,
     model_cache::{LOADED_SIZE_FACTOR, ModelCache, ModelOrigin},
     pipeline::{InferencePipeline, Invocation, VersionDetails},
+    prediction_log::{LogPart, LoggedRows, PredictionLog, log_columns},
+    request_ids::REQUEST_ID_COLUMN,
     routes::{OnlineRoute, ServedVersion},
     runtime::{LoadedModel, ModelSignature, Predictions, Queries},
     task_rows::TaskRows,
@@ -50,6 +56,7 @@ use self::{
     routes::Routes,
     turns::Turns,
 };
+use crate::streams::Streams;
 
 /// The state that a worker's online requests and steps share.
 #[doc(hidden)]
@@ -70,6 +77,7 @@ pub(crate) struct ServingResources {
     pub(crate) slots: usize,
     pub(crate) memory: MemoryBudget,
     pub(crate) onnx: OnnxOptions,
+    pub(crate) streams: Arc<Streams>,
 }
 
 impl Serving {
@@ -80,13 +88,13 @@ impl Serving {
         cache: Arc<InputCache>,
         resources: ServingResources,
     ) -> Self {
-        let ServingResources { slots, memory, onnx } = resources;
+        let ServingResources { slots, memory, onnx, streams } = resources;
         let news = Arc::<Notify>::default();
         let models = Arc::new(ModelStore::new(link.clone(), engine, onnx, slots, memory, news.clone()));
         Self {
             worker,
             slots,
-            routes: Routes::new(link.clone(), models.clone()),
+            routes: Routes::new(link.clone(), models.clone(), streams),
             link,
             cache,
             models,

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use arrow_array::RecordBatch;
+use arrow_array::{RecordBatch, StringArray};
 use axum::body::Bytes;
 use dml_compute::{
     model::CategoryReport,
@@ -25,9 +25,11 @@ use dml_net_protocol::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{
+    part_log::PartEntries,
     part_notes::PartNotes,
     part_output::{Outcome, tabulate, with_unreadable, without_position},
     pipeline::InferencePipeline,
+    request_ids::{self, GENERATED_ID_COLUMN},
     routes::ServedVersion,
     runtime::Queries,
     step::{RunningStep, StepError, blocking},
@@ -61,6 +63,8 @@ struct PartInput {
     /// All rows, with the columns to keep.
     kept: Vec<RecordBatch>,
     notes: PartNotes,
+    /// The values of the log's ID column in all rows.
+    ids: Option<StringArray>,
 }
 
 /// Predicts a part and commits its result.
@@ -80,7 +84,7 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
     };
     let _memory =
         step.reserve_memory(input_bytes + model.signature().prediction_bytes(part.queries())).await?;
-    let PartInput { queries, unreadable, kept, mut notes } = fetch(step, &model, &input, &part).await?;
+    let PartInput { queries, unreadable, kept, mut notes, ids } = fetch(step, &model, &input, &part).await?;
     record(step, &version, Duration::ZERO, unreadable.failed(), unreadable.failed());
     let count = part.queries() as usize - unreadable.failed();
     let mut outcomes = predict(step, &version, &model, &queries, count, &mut notes.values).await?;
@@ -94,10 +98,26 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
     step.update_report(|report| report.is_computed = true);
     serving.wake();
 
+    let total = part.queries() as usize;
+    let generates_ids = input.log.is_some() && input.id_column().is_none();
+    let generated = generates_ids
+        .then(|| request_ids::generate(&format!("{}-{index}", step.grant.step.task.name()), total));
+    // The log precedes the commit, after which no attempt would follow a crash.
+    if let Some(log) = &input.log {
+        let ids = generated.clone().or(ids).unwrap_or_else(|| StringArray::new_null(total));
+        let inputs = if let PartQueries::Rows(rows, _) = &queries { Some(rows.clone()) } else { None };
+        let entries = PartEntries { ids, unreadable: unreadable.clone(), inputs, outcomes: outcomes.clone() };
+        entries.write(step, model.clone(), log).await;
+    }
+
     let owner = step.grant.step.task.owner().to_owned();
     let encode = move || {
         let outcomes = with_unreadable(outcomes, &unreadable);
-        let results = tabulate(&part, &owner, &outcomes).map_err(StepError::fatal)?;
+        let mut results = tabulate(&part, &owner, &outcomes).map_err(StepError::fatal)?;
+        if let Some(ids) = generated {
+            // The errors remain the last column.
+            results = request_ids::insert(&results, results.num_columns() - 1, GENERATED_ID_COLUMN, ids)?;
+        }
         let results = table::prepend_columns(&kept, &input.keep, &results).map_err(StepError::fatal)?;
         let is_one_table = matches!(part, TaskPart::Rows { file: None, .. });
         Ok(table::encode(&with_text_columns(&results, if is_one_table { 0 } else { input.keep.len() })?))
@@ -147,6 +167,7 @@ async fn fetch(
             if kept.is_empty() {
                 kept.push(stored.clone());
             }
+            let ids = input.id_column().and_then(|column| request_ids::read(&stored, column));
             let model = model.clone();
             let interval = input.interval;
             let input = input.clone();
@@ -157,6 +178,7 @@ async fn fetch(
                 unreadable: rows.errors,
                 kept,
                 notes: PartNotes::new(rows.notes),
+                ids,
             })
         }
         TaskPart::Images(files) => {
@@ -167,6 +189,7 @@ async fn fetch(
                 unreadable: RowErrors::default(),
                 kept: Vec::new(),
                 notes: PartNotes::new(Vec::new()),
+                ids: None,
             })
         }
     }

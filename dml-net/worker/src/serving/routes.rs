@@ -26,6 +26,7 @@ use super::{
     model_store::{ModelSlot, ModelStore},
     prediction_log::PredictionLog,
 };
+use crate::streams::Streams;
 
 /// The time for which the counters of a version remain after its last use, so that Prometheus gets their final values.
 const RETIRED_COUNTERS: Duration = Duration::from_secs(120);
@@ -54,6 +55,8 @@ pub struct OnlineRoute {
     pub shadow: Option<Arc<ServedVersion>>,
     /// The column whose value decides whether the canary answers.
     pub sticky: Option<String>,
+    /// The column with the IDs of queries. Requests may still have it after logging has been turned off.
+    pub id_column: Option<Arc<str>>,
     /// Set while queries are logged.
     pub log: Option<Arc<PredictionLog>>,
     /// The version of the rollout in progress.
@@ -83,6 +86,7 @@ type Versions = BTreeMap<(Key, Digest), (Arc<ServedVersion>, Instant)>;
 pub struct Routes {
     link: Link,
     models: Arc<ModelStore>,
+    pub(super) streams: Arc<Streams>,
     table: RwLock<Table>,
     versions: Mutex<Versions>,
     /// Set while a heartbeat keeps the table current.
@@ -92,10 +96,11 @@ pub struct Routes {
 }
 
 impl Routes {
-    pub(super) fn new(link: Link, models: Arc<ModelStore>) -> Self {
+    pub(super) fn new(link: Link, models: Arc<ModelStore>, streams: Arc<Streams>) -> Self {
         Self {
             link,
             models,
+            streams,
             table: RwLock::default(),
             versions: Mutex::default(),
             is_followed: AtomicBool::new(false),
@@ -200,10 +205,21 @@ impl Routes {
             let canary = route.canary.as_ref().map(|(file, percent)| (version(file), *percent));
             let shadow = route.shadow.as_ref().map(version);
             let settings = route.log.as_deref().filter(|settings| settings.enabled);
-            let log = settings.map(|settings| Arc::new(PredictionLog::new(key, settings)));
+            let log =
+                settings.map(|settings| Arc::new(PredictionLog::new(self.streams.clone(), key, settings)));
+            let id_column =
+                route.log.as_ref().and_then(|settings| settings.id_column.as_deref()).map(Arc::from);
             (
                 key.clone(),
-                Arc::new(OnlineRoute { serving, canary, shadow, sticky: route.sticky.clone(), log, next }),
+                Arc::new(OnlineRoute {
+                    serving,
+                    canary,
+                    shadow,
+                    sticky: route.sticky.clone(),
+                    id_column,
+                    log,
+                    next,
+                }),
             )
         });
         *table = Table { version: Some(new.version), routes: routes.collect() };

@@ -42,6 +42,10 @@ pub struct ModelSignature<'a> {
     pub takes_images: bool,
     /// The type of an imported model's labels, if its graph defines it.
     pub label_type: Option<ElementType>,
+    /// The column that decoders append to the queries as [`REQUEST_ID_COLUMN`](super::REQUEST_ID_COLUMN).
+    pub id_column: Option<&'a str>,
+    /// Set if the queries go to a prediction log.
+    pub is_logged: bool,
 }
 
 impl ModelSignature<'_> {
@@ -62,6 +66,7 @@ impl ModelSignature<'_> {
 }
 
 /// The input of one call of a model.
+#[derive(Clone)]
 #[doc(hidden)]
 pub enum Queries {
     Rows(RecordBatch),
@@ -72,7 +77,7 @@ pub enum Queries {
 
 impl Queries {
     /// Returns the number of queries. For tensors, that is the first dimension of the first one.
-    pub(super) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         match self {
             Self::Rows(rows) => rows.num_rows(),
             Self::Images(files) => files.len(),
@@ -85,6 +90,7 @@ impl Queries {
 }
 
 /// The result of one call of a model: tensors for tensors, and otherwise one row per query.
+#[derive(Clone)]
 #[doc(hidden)]
 pub enum Predictions {
     Table(RecordBatch),
@@ -145,6 +151,16 @@ pub(super) trait ModelRuntime: Send + Sync {
     /// Returns the number of multiplications that explaining one row takes.
     fn cost_of_explanation(&self) -> Result<u64, Problem> {
         Err(Problem::of(ErrorCode::NotExplainable, "this model has no explanations"))
+    }
+
+    /// Returns input tensors as a table for the prediction log, if they can be one.
+    fn input_table(&self, _: &[Tensor], _rows: usize) -> Option<RecordBatch> {
+        None
+    }
+
+    /// Returns output tensors as the predictions for a table.
+    fn output_table(&self, _: &[Tensor], _rows: usize) -> Option<RecordBatch> {
+        None
     }
 
     /// Releases idle resources. It is called about once a second.

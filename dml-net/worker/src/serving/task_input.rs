@@ -5,7 +5,10 @@
 
 use std::ops::Range;
 
-use dml_core::{Chunk, Digest, IntervalCoverage, ledger::Key};
+use dml_core::{
+    Chunk, Digest, IntervalCoverage,
+    ledger::{Key, LogSettings},
+};
 use dml_net_protocol::view::MaxFailed;
 use serde::{Deserialize, Serialize};
 
@@ -37,6 +40,17 @@ pub struct TaskInput {
     /// The chunks that the kept columns of the only table come from, if not from those of the parts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_chunks: Vec<Chunk>,
+    /// Set if the deployment logged its predictions when the task was submitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<TaskLog>,
+}
+
+/// How a task's queries are logged.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct TaskLog {
+    /// The time of the submission, which all its rows get.
+    pub time_ms: i64,
+    pub settings: LogSettings,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -89,6 +103,7 @@ impl TaskInput {
             interval: None,
             has_row_errors: false,
             kept_chunks: Vec::new(),
+            log: None,
         }
     }
 
@@ -103,10 +118,16 @@ impl TaskInput {
         ranges.filter(|(_, within)| !within.is_empty()).collect()
     }
 
+    /// Returns the column that identifies the queries in the log.
+    pub fn id_column(&self) -> Option<&str> {
+        self.log.as_ref()?.settings.id_column.as_deref()
+    }
+
     pub fn encode(mut self) -> Vec<u8> {
         if self.max_failed.is_some()
             || self.interval.is_some()
             || self.has_row_errors
+            || self.log.is_some()
             || !self.kept_chunks.is_empty()
         {
             self.format = FORMAT;

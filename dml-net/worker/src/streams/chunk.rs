@@ -15,7 +15,10 @@ use dml_compute::table::{cast, column_type, data_type};
 use dml_core::{ColumnType, stream::Position};
 use dml_net_protocol::problem::Problem;
 use parquet::{
-    arrow::{ArrowWriter, arrow_reader::ParquetRecordBatchReader, arrow_writer::ArrowWriterOptions},
+    arrow::{
+        ArrowWriter, ProjectionMask, arrow_reader::ParquetRecordBatchReaderBuilder,
+        arrow_writer::ArrowWriterOptions,
+    },
     basic::{Compression, Encoding, GzipLevel},
     file::properties::{EnabledStatistics, WriterProperties},
 };
@@ -143,7 +146,11 @@ pub(super) fn decode(
     count: usize,
     columns: &[(String, ColumnType)],
 ) -> Result<RecordBatch, Problem> {
-    let mut reader = ParquetRecordBatchReader::try_new(bytes, count).map_err(malformed)?;
+    let builder = ParquetRecordBatchReaderBuilder::try_new(bytes).map_err(malformed)?;
+    let wanted =
+        columns.iter().filter_map(|(name, _)| builder.schema().fields().find(name)).map(|(at, _)| at);
+    let projection = ProjectionMask::roots(builder.parquet_schema(), wanted);
+    let mut reader = builder.with_projection(projection).with_batch_size(count).build().map_err(malformed)?;
     let rows = reader.next().transpose().map_err(malformed)?;
     let rows =
         rows.filter(|rows| rows.num_rows() == count).ok_or_else(|| malformed("a chunk is incomplete"))?;

@@ -5,6 +5,7 @@
 mod buffer;
 mod chunk;
 mod compaction;
+mod quota;
 mod reader;
 mod segments;
 #[cfg(test)]
@@ -13,7 +14,10 @@ mod writer;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -36,7 +40,7 @@ use self::{compaction::Compactor, writer::Writer};
 
 /// The memory for buffered rows. The cluster's streams have their own, so that no owner can crowd them out.
 const CLUSTER_BUFFER_BYTES: usize = 8 << 20;
-const OWNER_BUFFER_BYTES: usize = 16 << 20;
+const OWNER_BUFFER_BYTES: usize = 32 << 20;
 
 /// The mean interval at which a worker compacts and expires the streams that no one writes.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -49,13 +53,19 @@ const FINAL_COMPACTION_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Stream {
     key: String,
     retention_ms: i64,
+    obeys_quota: bool,
 }
 
 impl Stream {
     /// Names a stream of an owner, or of the cluster.
     pub fn new(owner: Option<&str>, name: &str, retention: Duration) -> Self {
         let key = format!("{}:{name}", owner.unwrap_or_default());
-        Self { key, retention_ms: retention.as_millis().try_into().unwrap_or(i64::MAX) }
+        Self { key, retention_ms: retention.as_millis().try_into().unwrap_or(i64::MAX), obeys_quota: false }
+    }
+
+    /// Drops the rows that are appended while the owner's storage quota is used up.
+    pub(crate) fn within_quota(self) -> Self {
+        Self { obeys_quota: true, ..self }
     }
 
     fn has_owner(&self) -> bool {
@@ -72,6 +82,7 @@ pub struct Streams {
     writers: Mutex<BTreeMap<Stream, Arc<Writer>>>,
     /// One task for each writer. Dropping the set ends them.
     tasks: Mutex<JoinSet<()>>,
+    has_failed_to_close: AtomicBool,
 }
 
 #[compile_once]
@@ -84,6 +95,7 @@ impl Streams {
             owner_memory: Arc::new(Semaphore::new(OWNER_BUFFER_BYTES)),
             writers: Mutex::default(),
             tasks: Mutex::default(),
+            has_failed_to_close: AtomicBool::new(false),
         }
     }
 
@@ -105,6 +117,44 @@ impl Streams {
         rows: Vec<(Position, RecordBatch)>,
     ) -> Result<(), Problem> {
         self.writer(stream).insert(rows).await
+    }
+
+    /// Stores rows under a writer ID that the caller derives, so that repeating it adds nothing. A failure drops them.
+    pub(crate) async fn write_as(&self, stream: &Stream, time_ms: i64, writer: i64, rows: RecordBatch) {
+        self.writer(stream).write_as(time_ms, writer, rows).await;
+    }
+
+    /// Replaces all rows of a stream by these, or by none.
+    pub async fn replace(&self, stream: &Stream, rows: Option<RecordBatch>) -> Result<(), Problem> {
+        self.flush(Some(stream)).await;
+        let earlier = segments::list_consistently(&self.link, Some(&stream.key)).await?;
+        if let Some(rows) = rows {
+            self.write(stream, now_ms(), rows).await?;
+        }
+        for id in earlier.into_keys() {
+            segments::delete(&self.link, id).await?;
+        }
+        Ok(())
+    }
+
+    /// Counts rows that could not be appended.
+    pub(crate) fn count_dropped(&self, stream: &Stream, rows: u64) {
+        self.writer(stream).count_dropped(rows);
+    }
+
+    /// Returns the number of rows that this worker has dropped, and that no stored row accounts for yet.
+    pub fn unreported_drops(&self, stream: &Stream) -> u64 {
+        let writers = self.writers();
+        writers
+            .iter()
+            .filter(|writer| writer.stream.key == stream.key)
+            .map(|writer| writer.unreported_drops())
+            .sum()
+    }
+
+    /// Stores the rows that followed [`Self::close`], unless that has failed. Returns `false` if some remain.
+    pub(crate) async fn flush_if_healthy(&self) -> bool {
+        !self.has_failed_to_close.load(Relaxed) && self.flush(None).await
     }
 
     /// Opens a range of a stream as a table. It includes what this worker has buffered.
@@ -148,6 +198,7 @@ impl Streams {
     pub(crate) async fn close(&self, limit: Duration) {
         if timeout(limit, self.flush(None)).await != Ok(true) {
             tracing::error!("stopping with audit events or other buffered rows that could not be stored");
+            self.has_failed_to_close.store(true, Relaxed);
             return;
         }
         let compact = async {

@@ -59,13 +59,15 @@ struct UnreadChunk {
     keys: RangeInclusive<Key>,
 }
 
+#[derive(Clone)]
 struct OpenChunk {
     rows: RecordBatch,
     /// The keys and indices of the rows that have not been returned, in order.
     remaining: VecDeque<(Key, usize)>,
 }
 
-/// A range of a stream, as a sequence of batches with the same columns.
+/// A range of a stream, as a sequence of batches with the same columns. A clone reads the same rows.
+#[derive(Clone)]
 pub struct StreamReader {
     link: Link,
     /// The stream in which to look for the rows of a segment that disappears.
@@ -124,6 +126,24 @@ impl StreamReader {
     /// changed has one that holds all its values.
     pub fn columns(&self) -> &[(String, ColumnType)] {
         &self.columns
+    }
+
+    /// Decodes only the system columns and those that are wanted. Call it before the first batch.
+    pub fn retain_columns(&mut self, is_wanted: fn(&str) -> bool) {
+        let system = chunk::system_columns();
+        self.columns.retain(|column| system.contains(column) || is_wanted(&column.0));
+    }
+
+    /// Returns an upper bound on the number of rows. Call it before the first batch.
+    pub fn max_rows(&self) -> u64 {
+        self.unread.iter().map(|chunk| chunk.rows as u64).sum()
+    }
+
+    /// Returns bounds on the first and the last position to be read. Call it before the first batch.
+    pub fn bounds(&self) -> Option<(Position, Position)> {
+        let first = *self.unread.last()?.keys.start();
+        let last = self.unread.iter().map(|chunk| *chunk.keys.end()).max()?;
+        Some((self.selection.key(first), self.selection.key(last)))
     }
 
     /// Returns the next rows, or `None` at the end.

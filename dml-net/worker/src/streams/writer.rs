@@ -31,6 +31,7 @@ use super::{
     chunk,
     compaction::Compactor,
     malformed, now_ms,
+    quota::QuotaCheck,
     segments::SegmentUpload,
 };
 
@@ -46,6 +47,7 @@ pub(super) struct Writer {
     link: Link,
     compactor: Arc<Compactor>,
     memory: Arc<Semaphore>,
+    quota: QuotaCheck,
     id: i64,
     next_sequence: AtomicI64,
     buffer: Mutex<Buffer>,
@@ -71,6 +73,7 @@ impl Writer {
             link,
             compactor,
             memory,
+            quota: QuotaCheck::default(),
             id: (random() >> 1) as i64,
             next_sequence: AtomicI64::new(0),
             buffer: Mutex::default(),
@@ -113,6 +116,25 @@ impl Writer {
         self.store(&blocking(move || part.encode(0)).await?).await
     }
 
+    pub(super) async fn write_as(&self, time_ms: i64, writer: i64, rows: RecordBatch) {
+        let count = rows.num_rows() as u64;
+        if count == 0 || !chunk::is_storable(&rows) || self.is_over_quota().await {
+            return self.count_dropped(count);
+        }
+        let part =
+            Part { rows, positions: (0..count as i64).map(|sequence| [time_ms, writer, sequence]).collect() };
+        let store = async { self.store(&blocking(move || part.encode(0)).await?).await };
+        if let Err(error) = store.await {
+            tracing::warn!(%error, stream = self.stream.key, "dropping rows that cannot be stored");
+            self.count_dropped(count);
+        }
+    }
+
+    async fn is_over_quota(&self) -> bool {
+        let owner = self.stream.key.split(':').next().unwrap_or_default();
+        self.stream.obeys_quota && self.quota.is_exhausted(&self.link, owner).await
+    }
+
     pub(super) async fn insert(&self, rows: Vec<(Position, RecordBatch)>) -> Result<(), Problem> {
         let parts =
             join(rows.into_iter().map(|(position, rows)| Part { rows, positions: vec![position] }).collect());
@@ -151,7 +173,15 @@ impl Writer {
             return true;
         }
         self.flushes.fetch_add(1, SeqCst);
-        if let Some(buffer) = self.take_rows() {
+        let mut taken = self.take_rows();
+        if taken.is_some()
+            && self.is_over_quota().await
+            && let Some(refused) = taken.take()
+        {
+            self.count_dropped(refused.rows());
+            self.buffer().dropped += refused.dropped;
+        }
+        if let Some(buffer) = taken {
             let count = buffer.rows();
             match blocking(move || buffer.encode()).await {
                 Ok(segments) => unstored.extend(segments),
@@ -212,7 +242,11 @@ impl Writer {
         (buffer.rows() > 0).then(|| std::mem::take(&mut *buffer))
     }
 
-    fn count_dropped(&self, rows: u64) {
+    pub(super) fn unreported_drops(&self) -> u64 {
+        self.buffer().dropped
+    }
+
+    pub(super) fn count_dropped(&self, rows: u64) {
         self.dropped_rows.inc_by(rows);
         self.buffer().dropped += rows;
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use super::response::PredictMethod;
 use crate::api::online::{
     frame::{Frame, bad_field},
-    images,
+    ids, images,
     json::{Datum, JsonText},
     predict::unsupported_interval,
     tables,
@@ -95,13 +95,18 @@ fn from_tensor_form(data: Datum<'_>) -> Result<Input<'_>, Problem> {
 impl<'a> Input<'a> {
     /// Decodes the queries, and adds the warnings to `notes`.
     pub(crate) fn into_queries(
-        self,
+        mut self,
         signature: ModelSignature<'_>,
         notes: &mut Vec<Note>,
     ) -> Result<Queries, Problem> {
         match signature.trained {
             Some(_) => tables::from_frame(signature, self.unwrap_tensor().into_frame()?, notes),
-            None => imported_queries(signature, self, notes),
+            None => {
+                let given =
+                    if let Self::Columns(frame) = &mut self { frame.take_ids(signature, &[]) } else { None };
+                let queries = imported_queries(ModelSignature { id_column: None, ..signature }, self, notes)?;
+                ids::attach_to(signature, queries, given, notes)
+            }
         }
     }
 

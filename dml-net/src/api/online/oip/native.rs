@@ -13,7 +13,8 @@ use dml_net_worker::serving::{ModelSignature, Predictions, Queries};
 
 use super::request::Input;
 use crate::api::online::{
-    frame::{Frame, check_size},
+    frame::{Frame, check_size, to_ids},
+    ids,
     json::{Datum, quote},
     labels::LabelType,
     tables,
@@ -73,6 +74,25 @@ pub(crate) fn outputs(signature: ModelSignature<'_>) -> Cow<'_, [TensorSpec]> {
 /// Converts one tensor per feature, or one matrix of all features. Adds the warnings to `notes`.
 pub(crate) fn to_queries(
     signature: ModelSignature<'_>,
+    mut inputs: Vec<Input>,
+    notes: &mut Vec<Note>,
+) -> Result<Queries, Problem> {
+    let mut given = None;
+    if let Some(at) = ids::position(signature, inputs.iter().map(|input| input.tensor.name())) {
+        given = inputs[at].elements().ok().map(to_ids);
+        // Beside a matrix of all features, the IDs are an extra tensor even if they are also a feature.
+        let specs = self::inputs(signature);
+        let is_declared = |input: &Input| specs.iter().any(|spec| spec.name == input.tensor.name());
+        if !inputs.iter().all(is_declared) {
+            inputs.remove(at);
+        }
+    }
+    let queries = decode(signature, inputs, notes)?;
+    ids::attach_to(signature, queries, given, notes)
+}
+
+fn decode(
+    signature: ModelSignature<'_>,
     inputs: Vec<Input>,
     notes: &mut Vec<Note>,
 ) -> Result<Queries, Problem> {
@@ -84,7 +104,7 @@ pub(crate) fn to_queries(
         [only] if is_matrix(&features, &only.tensor) => split_matrix(&features, only)?,
         _ => join_columns(&features, &inputs)?,
     };
-    tables::from_frame(signature, frame, notes)
+    tables::decode_frame(signature, frame, notes)
 }
 
 /// Returns `true` if the only tensor of a request stands for all features, not for one.

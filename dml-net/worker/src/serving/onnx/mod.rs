@@ -265,6 +265,14 @@ impl ModelRuntime for OnnxModel {
         })
     }
 
+    fn input_table(&self, tensors: &[Tensor], rows: usize) -> Option<RecordBatch> {
+        predictions::input_table(ModelRuntime::signature(self), tensors, rows)
+    }
+
+    fn output_table(&self, tensors: &[Tensor], rows: usize) -> Option<RecordBatch> {
+        (rows > 0).then(|| self.signature.predictions.table(tensors, rows).ok()).flatten()
+    }
+
     fn trim(&self) {
         self.pool.trim();
     }

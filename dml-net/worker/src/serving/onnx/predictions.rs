@@ -8,6 +8,7 @@ use dml_core::Task;
 use dml_net_protocol::tensor::{ElementType, Tensor, TensorSpec};
 
 use super::{batch::row_width, declaration::Declaration};
+use crate::serving::ModelSignature;
 
 const PREDICTION: &str = "prediction";
 
@@ -149,6 +150,31 @@ impl PredictionColumns {
         });
         RecordBatch::try_from_iter_with_nullable(columns).map_err(|_| "the model returned no values".into())
     }
+}
+
+/// Returns input tensors as the model's columns. Images and other tensors of a higher rank have none.
+pub(super) fn input_table(
+    signature: ModelSignature<'_>,
+    tensors: &[Tensor],
+    rows: usize,
+) -> Option<RecordBatch> {
+    if rows == 0 || signature.takes_images {
+        return None;
+    }
+    let mut columns = Columns::new();
+    for spec in signature.inputs {
+        let index =
+            tensors.iter().position(|tensor| tensor.name() == spec.name && tensor.shape().len() <= 2)?;
+        let matrix = Matrix::new(tensors, index, rows).ok()?;
+        check_width(columns.len() + matrix.width).ok()?;
+        columns.extend(
+            (0..matrix.width).map(|column| (format!("{}_{column}", spec.name), matrix.column(column))),
+        );
+    }
+    if let Some(declared) = signature.columns.filter(|declared| declared.len() == columns.len()) {
+        columns.iter_mut().zip(declared).for_each(|(column, (name, _))| column.0.clone_from(name));
+    }
+    RecordBatch::try_from_iter(columns).ok()
 }
 
 /// Returns the predictions for a table without rows.
