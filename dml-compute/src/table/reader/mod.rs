@@ -17,6 +17,7 @@ mod delimiter;
 mod doubtful_types;
 mod encoding;
 mod footer;
+mod in_memory;
 mod input_column;
 mod layout;
 mod lookahead;

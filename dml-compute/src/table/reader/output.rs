@@ -46,7 +46,7 @@ fn first_chunk(context: &ReadContext, table: &mut dyn TypedTable) -> Result<Reco
     }
 }
 
-fn decode_typed(
+pub(super) fn decode_typed(
     context: &ReadContext,
     decoder: &RowDecoder,
     table: &mut dyn TypedTable,
