@@ -455,8 +455,9 @@ impl Command {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PredictArgs {
-    /// A model, a training, a registered version (NAME@VERSION or NAME@ALIAS), or a model file (FILE.dml)
+    /// A model, a training, a registered version (NAME@VERSION or NAME@ALIAS), or a model file
     ///
+    /// The file is one of DML, LightGBM, XGBoost, CatBoost or ONNX, or an MLflow model directory.
     /// A training selects its best model, or all of its members if it is an ensemble.
     #[arg(value_name = "MODEL-or-TRAINING")]
     pub(crate) model: String,
@@ -488,6 +489,8 @@ pub(crate) struct PredictArgs {
     /// A failed row gets its reason in the column `error`. At least one row must succeed.
     #[arg(long, value_name = "SHARE")]
     pub(crate) max_failed: Option<dml_net::view::MaxFailed>,
+    #[command(flatten)]
+    pub(crate) declaration: DeclarationArgs,
     /// Name the prediction [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,

@@ -1,7 +1,8 @@
 //! `dml deploy` and `dml deployment rollback`: start a rollout and wait for its outcome.
 
-use std::{fs::File, io::Read, path::Path};
+use std::path::Path;
 
+use dml_compute::import::Spec;
 use dml_core::ledger::Reference;
 use dml_net::{
     client::FILE_PREFIX,
@@ -14,11 +15,12 @@ use crate::{
     connect::{Session, quote},
     console::{counted, sanitize},
     error::CliError,
-    poll, progress, registry, transfer,
+    model_file::{self, ModelUpload},
+    poll, progress,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<(), CliError> {
-    if has_model_extension(&options.model) && !Path::new(&options.model).is_file() {
+    if has_model_extension(&options.model) && !model_file::exists(&options.model) {
         return Err(CliError::not_found(format!("there is no file {}", options.model)));
     }
     let name = match &options.name {
@@ -36,9 +38,9 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     new.log_sample = options.log_sample;
     new.log_retention.clone_from(&options.log_retention);
     new.log_exclude.clone_from(&options.log_exclude);
-    let suffix = registry::declaration_suffix(&options.model, &options.declaration)?;
-    if registry::is_model_file(&options.model) {
-        new.model = register_unless_latest(session, &name, &options, &suffix.unwrap_or_default()).await?;
+    let spec = model_file::declaration(&options.model, &options.declaration)?;
+    if model_file::exists(&options.model) || !spec.is_empty() || options.reference.is_some() {
+        new.model = register_unless_latest(session, &name, &options, spec).await?;
     }
     let spinner = progress::spinner(session.console, sanitize(&format!("deploying {}", new.model)));
     let started = session.client.deploy(&name, &new).await?;
@@ -50,24 +52,38 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     Ok(())
 }
 
-/// Registers a local model file, which its declaration extends by `suffix`, and returns the version as `NAME@NUMBER`.
+/// Registers a model with its declaration and its reference dataset, and returns the version as `NAME@NUMBER`.
 /// An unchanged file gets no new version, so that repeating the command starts no rollout.
 async fn register_unless_latest(
     session: &Session<'_>,
     name: &str,
     options: &DeployArgs,
-    suffix: &[u8],
+    spec: Spec,
 ) -> Result<String, CliError> {
-    let path = Path::new(&options.model);
-    let digest = File::open(path).and_then(|file| transfer::digest_of_reader(file.chain(suffix)));
-    let digest = digest.map_err(|error| CliError::file(path, &error))?;
-    match session.client.model_version(name, "latest").await.map_err(CliError::from) {
-        Ok(latest) if latest.digest == digest => return Ok(format!("{}@{}", latest.name, latest.version)),
-        Err(error) if !error.is_not_found() => return Err(error),
-        Ok(_) | Err(_) => {}
-    }
-    let new = NewModelVersion::new(&options.model);
-    let registered = registry::register_file(session, name, &new, &options.declaration).await?;
+    let mut new = NewModelVersion::new(&options.model);
+    new.reference.clone_from(&options.reference);
+    let registered = if model_file::exists(&options.model) {
+        let upload = ModelUpload::new(session.console, &options.model, spec)?;
+        let digest = upload.digest().map_err(|error| CliError::file(Path::new(&options.model), &error))?;
+        match session.client.model_version(name, "latest").await.map_err(CliError::from) {
+            // The reference dataset may have changed.
+            Ok(latest) if latest.digest == digest && new.reference.is_none() => {
+                session.console.notes(upload.notes());
+                return Ok(format!("{}@{}", latest.name, latest.version));
+            }
+            Err(error) if !error.is_not_found() => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+        upload.register(session, name, &new).await?
+    } else {
+        new.spec = spec;
+        session
+            .client
+            .register(name, &new)
+            .await
+            .map_err(|error| model_file::hint(&new.model, error.into()))?
+    };
+    session.console.notes(&registered.notes);
     session.console.eprint(&format!("registered {} as {registered}", options.model));
     Ok(registered.to_string())
 }
@@ -177,7 +193,7 @@ fn has_model_extension(model: &str) -> bool {
 
 async fn default_name(session: &Session<'_>, model: &str) -> Result<String, CliError> {
     // An ID says nothing to users, so the deployment is named after its training.
-    if model.chars().all(|c| c.is_ascii_hexdigit()) {
+    if model.chars().all(|c| c.is_ascii_hexdigit()) && !model_file::exists(model) {
         return Ok(name_from_model(&session.client.model(model).await?.name));
     }
     Ok(name_from_model(model))
@@ -191,7 +207,7 @@ fn name_from_model(model: &str) -> String {
     let stem = |path| Path::new(path).file_stem().unwrap_or_default().to_string_lossy();
     let name = match model.strip_prefix(FILE_PREFIX) {
         Some(file) => stem(without_owner(file)),
-        None if has_model_extension(model) => stem(model),
+        None if has_model_extension(model) || model_file::exists(model) => stem(model),
         None => match model.split_once('/') {
             Some((training, _)) => training.rsplit(':').next().unwrap_or_default().into(),
             None => without_owner(model).into(),

@@ -13,9 +13,11 @@ use dml_compute::{
 };
 use dml_net::{
     Problem,
+    serving::onnx,
     sql::FeatureSetVersion,
     view::{DownloadOptions, MaxFailed, Note},
 };
+use program::onnx::OnnxArgs;
 
 use crate::{args::PredictArgs, console::Console, error::CliError, prediction_output::RowWriter, progress};
 
@@ -36,17 +38,32 @@ pub(crate) struct LocalPredictor {
 
 impl LocalPredictor {
     /// Fails if the model does not support `--interval`, `--threshold` or `--explain`.
-    pub(crate) fn new(mut model: Model, options: &PredictArgs) -> Result<Self, CliError> {
+    pub(crate) fn new(model: Model, options: &PredictArgs) -> Result<Self, CliError> {
+        let predictor = Predictor::new(Box::new(model), &Registry::default());
+        Self::with_options(predictor.map_err(PredictError::from).map_err(Problem::from)?, options)
+    }
+
+    /// Loads a tabular ONNX model in a child process, and prints its warnings.
+    pub(crate) fn onnx(
+        console: &Console,
+        file: bytes::Bytes,
+        options: &PredictArgs,
+    ) -> Result<Self, CliError> {
+        let host = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
+        let (predictor, notes) = onnx::load_predictor(host, None, file)?;
+        console.notes(&notes);
+        Self::with_options(predictor, options)
+    }
+
+    fn with_options(mut predictor: Predictor<Box<Model>>, options: &PredictArgs) -> Result<Self, CliError> {
         if let Some(coverage) = options.interval {
-            model.check_interval(coverage).map_err(Problem::from)?;
+            predictor.model().check_interval(coverage).map_err(Problem::from)?;
         }
         if let Some(threshold) = options.threshold {
-            model = model
+            predictor = predictor
                 .with_threshold(threshold, options.positive.as_deref())
                 .map_err(|error| Problem::unprocessable("bad-threshold", error.to_string()))?;
         }
-        let predictor = Predictor::new(Box::new(model), &Registry::default());
-        let predictor = predictor.map_err(PredictError::from).map_err(Problem::from)?;
         let mut output = OutputOptions::default();
         output.explain = options.explain;
         output.interval = options.interval;

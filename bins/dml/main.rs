@@ -33,6 +33,7 @@ mod login;
 mod logs;
 mod man_pages;
 mod model;
+mod model_file;
 mod offline;
 mod output;
 mod poll;
@@ -142,7 +143,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             workflow::definition::check(console, &options.file)
         }
         Command::Workflow { command: WorkflowCommand::Schema } => workflow::definition::print_schema(console),
-        Command::Predict(options) if offline::is_file(&options.model) => {
+        Command::Predict(options) if model_file::exists(&options.model) => {
             offline::run(console, &options).await
         }
         Command::Model { command: ModelCommand::Pull { source, output } } => {

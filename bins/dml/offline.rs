@@ -1,9 +1,7 @@
 //! `dml predict` with a model file. Uses no cluster and stores nothing.
 
-use std::{fs, path::Path};
-
 use dml_compute::{
-    Model,
+    import::Content,
     table::{ChunkSink, ChunkSpool, TableError},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
@@ -15,14 +13,10 @@ use crate::{
     error::CliError,
     input, leaderboard,
     local_prediction::LocalPredictor,
+    model_file,
     output::TableFile,
-    prediction_output::{deliver, predicted_rows},
+    prediction_output::{deliver, predicted_rows, target_name},
 };
-
-/// Returns `true` if `model` is the path of an existing `.dml` file.
-pub(crate) fn is_file(model: &str) -> bool {
-    model.ends_with(".dml") && Path::new(model).is_file()
-}
 
 pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), CliError> {
     if options.name.is_some() {
@@ -30,13 +24,18 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
             "--name cannot be used with a model file, because the prediction is not stored",
         ));
     }
-    let path = Path::new(&options.model);
-    let bytes = fs::read(path).map_err(|error| CliError::file(path, &error))?;
-    let model = Model::from_bytes(&bytes).map_err(|error| {
-        CliError::input(format!("{}: {error}", path.display()))
-            .hint("pull or download it again with this version of dml")
-    })?;
-    let predictor = LocalPredictor::new(model, options)?;
+    let spec = model_file::declaration(&options.model, &options.declaration)?;
+    let mut imported = model_file::read(console, &options.model, &spec)?;
+    let model_notes = std::mem::take(&mut imported.notes);
+    console.notes(&model_notes);
+    let predictor = if let Content::Onnx(file) = imported.content {
+        LocalPredictor::onnx(console, file.into(), options)?
+    } else {
+        LocalPredictor::new(
+            imported.into_model().map_err(|error| CliError::input(error.to_string()))?,
+            options,
+        )?
+    };
     let model = predictor.model();
     let file = options.output.file().map(TableFile::create).transpose()?;
 
@@ -81,6 +80,7 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     let failed = predictor.count_failures(&mut chunks)?;
     notes.extend(predictor.check(&mut chunks)?);
     console.notes(&notes);
+    notes.extend(model_notes);
 
     let mut metadata =
         json!({ "model": options.model, "target": model.target, "rows": rows, "rows_failed": failed });
@@ -93,8 +93,11 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     deliver(console, file, &metadata, async |out| predictor.write(console, &mut chunks, out).await).await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let row_count = predicted_rows(rows, failed, options.max_failed);
-    console
-        .eprint(&format!("predicted {} for {row_count} with {}{destination}", model.target, options.model));
+    console.eprint(&format!(
+        "predicted {} for {row_count} with {}{destination}",
+        target_name(&model.target),
+        options.model
+    ));
     // The target column is optional. If present, it is used for evaluation.
     if let Ok(report) = predictor.evaluate(&mut chunks)
         && report.rows > 0

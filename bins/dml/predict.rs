@@ -25,14 +25,24 @@ use crate::{
     error::CliError,
     input, leaderboard, listing,
     local_prediction::LocalPredictor,
+    model_file,
     output::TableFile,
-    prediction_output::{Encoding, RowWriter, deliver, predicted_rows},
+    prediction_output::{Encoding, RowWriter, deliver, predicted_rows, target_name},
     progress,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(), CliError> {
     // Validate the model and the output file before uploading a potentially large table.
-    let model = session.client.model(&options.model).await?;
+    let model = session
+        .client
+        .model(&options.model)
+        .await
+        .map_err(|error| model_file::hint(&options.model, error.into()))?;
+    if !model_file::declaration(&options.model, &options.declaration)?.is_empty() {
+        return Err(CliError::usage("--spec, --labels and --target need a local model file"));
+    }
+    // With --name, the cluster explains that it stores no predictions of an ONNX model.
+    let is_local_onnx = model.kind == Lineage::ONNX && options.name.is_none();
     let is_ensemble = !model.is_registered() && names_an_ensemble(session, &options.model, &model).await?;
     if is_ensemble && options.name.is_some() {
         return Err(CliError::usage(
@@ -45,7 +55,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         ));
     }
     let file = options.output.file().map(TableFile::create).transpose()?;
-    let local = match options.explain || options.threshold.is_some() {
+    let local = match options.explain || options.threshold.is_some() || is_local_onnx {
         true => Some(download_model(session, &options, &model, is_ensemble).await?),
         false => None,
     };
@@ -150,7 +160,10 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let rows = predicted_rows(dataset.rows, failed, options.max_failed);
-    session.console.eprint(&format!("predicted {} for {rows} with {predictor}{destination}", model.target));
+    session.console.eprint(&format!(
+        "predicted {} for {rows} with {predictor}{destination}",
+        target_name(&model.target)
+    ));
     if let Some(evaluation) = evaluation {
         session.console.eprint(&evaluation);
     }
@@ -164,13 +177,12 @@ async fn download_model(
     model: &ModelView,
     is_ensemble: bool,
 ) -> Result<(LocalPredictor, String), CliError> {
+    let spinner = progress::spinner(session.console, "downloading the model".into());
     if model.kind == Lineage::ONNX {
-        return Err(CliError::input(format!(
-            "{} is an imported ONNX model, which supports neither --explain nor --threshold",
-            model.name
-        )));
+        let file = session.client.download(&model.reference(), "onnx").await?;
+        drop(spinner);
+        return Ok((LocalPredictor::onnx(session.console, file, options)?, model.name.clone()));
     }
-    let _spinner = progress::spinner(session.console, "downloading the model".into());
     let download = async |reference: String| -> Result<Model, CliError> {
         let bytes = session.client.download(&reference, "native").await?;
         Model::from_bytes(&bytes).map_err(|error| CliError::failed(error.to_string()).hint("upgrade dml"))

@@ -20,6 +20,11 @@ pub(crate) enum Encoding {
     JsonArray,
 }
 
+/// Names the target in a summary. An imported model may have no name for it.
+pub(crate) fn target_name(target: &str) -> &str {
+    if target.is_empty() { "the target" } else { target }
+}
+
 /// Formats the number of predicted rows, with the number of failed ones if any could fail.
 pub(crate) fn predicted_rows(rows: u64, failed: u64, max_failed: Option<MaxFailed>) -> String {
     let predicted = counted(rows - failed, "row");

@@ -1,16 +1,13 @@
 //! `dml registry`: registered models with their versions, aliases and annotations.
 
-use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
+use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use comfy_table::Cell;
 use dml_core::ledger::{Reference, Selector};
 use dml_net::{
     protocol::tensor::TensorSpec,
-    serving::onnx::Declaration,
-    view::{AliasView, ModelVersionView, NameQuery, NamedVersion, NewModelVersion},
+    view::{AliasView, ModelVersionView, NameQuery, NewModelVersion},
 };
-use futures_util::{StreamExt, stream};
 use serde_json::json;
 
 use crate::{
@@ -19,19 +16,22 @@ use crate::{
     console::{Console, ago, name_or_id, right_aligned},
     error::CliError,
     file::show_sharing,
-    leaderboard, listing, offline, progress, transfer,
+    leaderboard, listing,
+    model_file::{self, ModelUpload},
+    progress,
 };
 
 pub(crate) async fn run(session: &Session<'_>, command: VersionCommand) -> Result<(), CliError> {
     let console = session.console;
     let client = &session.client;
     match command {
-        VersionCommand::Register { model, name, description, tags, expect, declaration } => {
+        VersionCommand::Register { model, name, description, tags, expect, declaration, reference } => {
             let mut new = NewModelVersion::new(model);
             new.description = description.unwrap_or_default();
             new.tags.extend(tags);
             new.expect = expect;
-            register(session, &name, &new, &declaration).await
+            new.reference = reference;
+            register(session, &name, new, &declaration).await
         }
         VersionCommand::Versions { name, page } => {
             let page = client.model_versions(&name, &page.query()).await?;
@@ -127,20 +127,21 @@ pub(crate) async fn list(session: &Session<'_>, query: &NameQuery) -> Result<(),
 async fn register(
     session: &Session<'_>,
     name: &str,
-    new: &NewModelVersion,
+    mut new: NewModelVersion,
     declaration: &DeclarationArgs,
 ) -> Result<(), CliError> {
     let console = session.console;
-    let registered = if is_model_file(&new.model) {
-        register_file(session, name, new, declaration).await?
+    let spec = model_file::declaration(&new.model, declaration)?;
+    let registered = if model_file::exists(&new.model) {
+        ModelUpload::new(console, &new.model, spec)?.register(session, name, &new).await?
     } else {
-        declaration_suffix(&new.model, declaration)?;
+        new.spec = spec;
         let _spinner = progress::spinner(console, format!("registering {}", new.model));
         session
             .client
-            .register(name, new)
+            .register(name, &new)
             .await
-            .map_err(|error| missing_file_hint(&new.model, error.into()))?
+            .map_err(|error| model_file::hint(&new.model, error.into()))?
     };
     console.notes(&registered.notes);
     console.show(&registered, || format!("registered {} as {registered}", new.model))?;
@@ -156,74 +157,6 @@ async fn register(
         console.eprint(&format!("\nNext steps:\n  {dml} registry alias {champion} 1\n  {dml} {usage}"));
     }
     Ok(())
-}
-
-/// Returns `true` if `model` is the path of a native or an ONNX model file.
-pub(crate) fn is_model_file(model: &str) -> bool {
-    offline::is_file(model) || is_onnx_file(model)
-}
-
-fn is_onnx_file(model: &str) -> bool {
-    has_onnx_extension(model) && Path::new(model).is_file()
-}
-
-fn has_onnx_extension(model: &str) -> bool {
-    Path::new(model).extension().is_some_and(|extension| extension.eq_ignore_ascii_case("onnx"))
-}
-
-fn missing_file_hint(model: &str, error: CliError) -> CliError {
-    if has_onnx_extension(model) && !model.contains(':') {
-        return error.hint(format!("there is also no file {model}"));
-    }
-    error
-}
-
-/// Uploads the file `new.model` as the next version of `name`. An ONNX file is extended with its declaration.
-pub(crate) async fn register_file(
-    session: &Session<'_>,
-    name: &str,
-    new: &NewModelVersion,
-    declaration: &DeclarationArgs,
-) -> Result<NamedVersion, CliError> {
-    let suffix = declaration_suffix(&new.model, declaration)?.map(Bytes::from);
-    let send = |chunks: transfer::Chunks| {
-        session.client.register_file(name, new, chunks.chain(stream::iter(suffix.clone().map(Ok))))
-    };
-    transfer::upload_file(session.console, Path::new(&new.model), send).await
-}
-
-/// Returns the bytes that add `--spec` and `--labels` to the file `model`, or `None` if neither is given.
-pub(crate) fn declaration_suffix(model: &str, files: &DeclarationArgs) -> Result<Option<Vec<u8>>, CliError> {
-    if files.spec.is_none() && files.labels.is_none() {
-        return Ok(None);
-    }
-    if !is_onnx_file(model) {
-        return Err(CliError::usage(format!(
-            "--spec and --labels need a local ONNX file, and {model} is not one"
-        )));
-    }
-    let invalid = |path: &Path, error| CliError::input(format!("{}: {error}", path.display()));
-    let mut declaration = Declaration::default();
-    if let Some(path) = &files.spec {
-        declaration = Declaration::from_json(&read_text(path)?).map_err(|error| invalid(path, error))?;
-    }
-    if let Some(path) = &files.labels {
-        declaration = declaration.with_labels(&read_text(path)?).map_err(|error| invalid(path, error))?;
-    }
-    Ok(Some(declaration.to_onnx_suffix()))
-}
-
-/// Reads a part of a declaration, without its byte order mark.
-fn read_text(path: &Path) -> Result<String, CliError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path)
-        .and_then(|file| file.take(Declaration::MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
-    let invalid = |why: &str| CliError::input(format!("{} {why}", path.display()));
-    if read.map_err(|error| CliError::file(path, &error))? > Declaration::MAX_BYTES {
-        return Err(invalid(&format!("is larger than {} MiB", Declaration::MAX_BYTES >> 20)));
-    }
-    let text = str::from_utf8(&bytes).map_err(|_| invalid("is not UTF-8 text"))?;
-    Ok(text.trim_start_matches('\u{feff}').into())
 }
 
 fn parse(reference: &str) -> Result<Reference<'_>, CliError> {

@@ -296,7 +296,7 @@ error_codes! {
             "An image is not a JPEG or PNG file, is corrupt, or exceeds a limit. `row` is its position in the request."
         NoOnnxRuntime "no-onnx-runtime" [422] "The worker has no ONNX Runtime. `detail` says what to install."
         ImportedModel "imported-model" [422]
-            "The route needs one of DML's own models. Deploy an [imported model](../guides/imported-models.md) instead."
+            "The [ONNX model](../guides/imported-models.md) is not tabular, or its predictions would be stored. Deploy it instead."
         InferenceFailed "inference-failed" [422] "An imported model rejected the values, or its outputs are too large."
         ModelCrashed "model-crashed" [500] "An imported model exceeded `--onnx-memory`, or its process ended."
         ModelTimeout "model-timeout" [504] "An imported model exceeded `--onnx-timeout`."

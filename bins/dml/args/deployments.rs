@@ -25,8 +25,8 @@ use super::{
 
 A model that is not registered yet is first registered under the deployment's name.")]
 pub(crate) struct DeployArgs {
-    /// A registered version (NAME@VERSION), an alias to follow (NAME@ALIAS), a model, a training, or a .dml or
-    /// .onnx file
+    /// A registered version (NAME@VERSION), an alias to follow (NAME@ALIAS), a model, a training, a model file
+    /// (DML, LightGBM, XGBoost, CatBoost or ONNX), or an MLflow model directory
     pub(crate) model: String,
     /// Name the deployment [default: the name of the registered model, the training or the file]
     #[arg(long)]
@@ -63,6 +63,9 @@ pub(crate) struct DeployArgs {
     pub(crate) log_exclude: Option<Vec<String>>,
     #[command(flatten)]
     pub(crate) declaration: DeclarationArgs,
+    /// Report drift against this dataset or file:NAME [default: the training dataset]
+    #[arg(long, value_name = "DATASET")]
+    pub(crate) reference: Option<String>,
     /// Return without waiting for the rollout
     #[arg(long)]
     pub(crate) detach: bool,

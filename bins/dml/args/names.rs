@@ -141,15 +141,18 @@ pub(crate) enum FileCommand {
     Share(ShareArgs),
 }
 
-/// The files that complete an ONNX model.
+/// The options that complete an imported model.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct DeclarationArgs {
-    /// For FILE.onnx: a JSON file that declares its column names, labels or image preprocessing
+    /// For an imported model: a JSON file that declares its columns, categories, labels or image preprocessing
     #[arg(long, value_name = "FILE.json")]
     pub(crate) spec: Option<PathBuf>,
-    /// For FILE.onnx: a text file with the name of each class on a line of its own
+    /// For an imported model: a text file with the name of each class on a line of its own
     #[arg(long, value_name = "FILE.txt")]
     pub(crate) labels: Option<PathBuf>,
+    /// For an imported model: the column that it predicts, which evaluation needs
+    #[arg(long, value_name = "COLUMN")]
+    pub(crate) target: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -169,13 +172,13 @@ pub(crate) enum VersionCommand {
   dml registry register penguins-species penguins              The best model, or the whole ensemble
   dml registry register penguins-species/logistic penguins --tag stage=test
   dml registry register penguins.dml penguins --description 'From the laptop'
+  dml registry register booster.txt churn --target churned --reference customers
   dml registry register resnet.onnx photos --spec resnet.json --labels classes.txt
 
-Use the result as penguins@1 or penguins@latest wherever a model is expected. An ONNX model
-runs only in a deployment: see `dml deploy`.")]
+Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
     Register {
-        /// A model, a training, a registered version, a model file (FILE.dml or FILE.onnx), or a versioned one
-        /// (file:NAME)
+        /// A model, a training, a registered version, a model file (DML, LightGBM, XGBoost, CatBoost or ONNX), an
+        /// MLflow model directory, or a versioned file (file:NAME)
         #[arg(value_name = "MODEL-or-TRAINING-or-FILE")]
         model: String,
         /// The name in the registry
@@ -191,6 +194,9 @@ runs only in a deployment: see `dml deploy`.")]
         expect: Option<u64>,
         #[command(flatten)]
         declaration: DeclarationArgs,
+        /// Report drift against this dataset or file:NAME [default: the training dataset]
+        #[arg(long, value_name = "DATASET")]
+        reference: Option<String>,
     },
     /// List the versions of a registered model, newest first
     Versions {

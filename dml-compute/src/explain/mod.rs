@@ -32,6 +32,8 @@ pub enum Scale {
     Log1pValue,
     /// The score of an imported model before a link function that no other scale describes.
     RawScore,
+    /// The same for one of two classes.
+    Margin,
 }
 
 impl Scale {
@@ -45,6 +47,7 @@ impl Scale {
             Self::LogOdds => "log_odds",
             Self::Logit => "logit",
             Self::RawScore => "raw_score",
+            Self::Margin => "margin",
         }
     }
 
@@ -52,8 +55,8 @@ impl Scale {
     pub(crate) fn fits(self, scores: usize, classes: usize) -> bool {
         match self {
             Self::Value | Self::LogValue | Self::Log1pValue => scores == 1 && classes == 0,
-            Self::RawScore => scores == classes.max(1) || (scores, classes) == (1, 2),
-            Self::LogOdds => scores == 1 && classes == 2,
+            Self::RawScore => scores == classes.max(1),
+            Self::LogOdds | Self::Margin => scores == 1 && classes == 2,
             Self::Probability | Self::Logit => scores == classes && classes > 0,
         }
     }

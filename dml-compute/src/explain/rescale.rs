@@ -19,7 +19,7 @@ impl LinearOutput {
     /// Returns the raw score of `class`, which is 0 for regression.
     pub(crate) fn raw(explainer: &dyn Explainer, class: usize) -> Self {
         let base = explainer.base();
-        if explainer.scale() == Scale::LogOdds {
+        if matches!(explainer.scale(), Scale::LogOdds | Scale::Margin) {
             let sign = if class == 0 { -1.0 } else { 1.0 };
             return Self { base: sign * base[0], coefficients: vec![sign] };
         }
@@ -32,7 +32,10 @@ impl LinearOutput {
     pub(crate) fn predicted(explainer: &dyn Explainer, row: &[f64], class: usize) -> Self {
         let base = explainer.base();
         match explainer.scale() {
-            Scale::Value | Scale::Probability => Self::raw(explainer, class),
+            // Only imported models have the last two, and they are not members of ensembles.
+            Scale::Value | Scale::Probability | Scale::RawScore | Scale::Margin => {
+                Self::raw(explainer, class)
+            }
             scale @ (Scale::LogValue | Scale::Log1pValue) => {
                 let score = explainer.raw_scores(row)[0];
                 let slope = logarithmic_mean(libm::exp(score.max(base[0])), score - base[0]);

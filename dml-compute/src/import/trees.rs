@@ -134,6 +134,7 @@ impl Explainer for ImportedExplainer {
             (Link::Exp, None, _) => Scale::LogValue,
             (Link::Logistic(1.0), Some(_), 1) => Scale::LogOdds,
             (Link::Softmax, Some(_), 2..) => Scale::Logit,
+            (_, Some(_), 1) => Scale::Margin,
             _ => Scale::RawScore,
         }
     }

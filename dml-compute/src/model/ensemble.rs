@@ -161,6 +161,9 @@ fn check_member_count(count: usize) -> Result<(), String> {
 /// Checks that the members can be combined, and returns the ensemble's pipeline.
 fn check_members(members: &[(&Model, f64)]) -> Result<Pipeline, String> {
     check_member_count(members.len())?;
+    if members.iter().any(|(member, _)| member.is_imported()) {
+        return Err("an imported model cannot be a member".into());
+    }
     let (first, _) = members[0];
     for (number, (member, weight)) in (1..).zip(members) {
         if member.is_ensemble() {

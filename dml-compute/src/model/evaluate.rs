@@ -142,7 +142,7 @@ impl Model {
         if self.target.is_empty() {
             let why =
                 "the imported model has no target to evaluate: import it again, and declare its `target`";
-            return Err(WorkError::Input(why.into()).into());
+            return Err(PredictError::Imported { reason: why.into() });
         }
         let names = column_names(batch);
         let name = self.find_target(&names).map_or(self.target.as_str(), |at| names[at]);

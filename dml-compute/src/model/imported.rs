@@ -22,7 +22,7 @@ const MAX_EXTERNAL_ROWS: usize = 16 << 10;
 
 /// Scores a non-empty table that has exactly a model's columns.
 #[doc(hidden)]
-pub type ExternalScorer = Box<dyn Fn(RecordBatch) -> Result<Scores, WorkError> + Send + Sync>;
+pub type ExternalScorer = Box<dyn Fn(RecordBatch) -> Result<Scores, String> + Send + Sync>;
 
 impl Model {
     /// Returns `true` for a model that another library trained. Its `target` is empty unless it was declared.
@@ -90,7 +90,8 @@ impl Model {
         let rows = self.select_inputs(batch)?;
         let mut parts = Vec::new();
         for first in (0..rows.num_rows()).step_by(MAX_EXTERNAL_ROWS) {
-            parts.push(scorer(rows.slice(first, MAX_EXTERNAL_ROWS.min(rows.num_rows() - first)))?);
+            let part = scorer(rows.slice(first, MAX_EXTERNAL_ROWS.min(rows.num_rows() - first)));
+            parts.push(part.map_err(|reason| PredictError::Imported { reason })?);
         }
         Ok(concat_scores(self.task, self.classes.len(), parts))
     }

@@ -144,6 +144,13 @@ pub enum PredictError {
         /// The reason.
         reason: ExplainError,
     },
+    /// An imported model cannot score or evaluate these rows.
+    #[error("{reason}")]
+    #[non_exhaustive]
+    Imported {
+        /// The reason, with a remedy.
+        reason: String,
+    },
     /// The model has no prediction intervals with the requested coverage.
     #[error("no prediction intervals: {reason}")]
     #[non_exhaustive]

@@ -2,7 +2,7 @@
 
 use dml_core::{Params, Recipe, recipe::Threshold};
 
-use super::Model;
+use super::{Model, Predictor};
 use crate::{
     error::WorkError,
     metrics::{DecisionThreshold, positive_class},
@@ -72,6 +72,14 @@ impl Model {
         recipe.positive = Some(self.classes[threshold.positive].clone());
         // Extending keeps the entries that belong to neither the recipe nor the algorithm, such as the test period.
         self.params.0.extend(recipe.apply(&Params::default()).0);
+        Ok(self)
+    }
+}
+
+impl Predictor<Box<Model>> {
+    /// Applies [`Model::with_threshold`] to a loaded model.
+    pub fn with_threshold(mut self, probability: f64, positive: Option<&str>) -> Result<Self, WorkError> {
+        *self.model = (*self.model).with_threshold(probability, positive)?;
         Ok(self)
     }
 }

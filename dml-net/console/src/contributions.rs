@@ -76,6 +76,8 @@ fn explanation(row: &Map<String, Json>, base: f64, values: &BTreeMap<String, Str
 fn scale_name(scale: &str) -> &'static str {
     let names = [
         (Scale::LogValue, "logarithm of the prediction"),
+        (Scale::RawScore, "raw score"),
+        (Scale::Margin, "margin"),
         (Scale::Log1pValue, "logarithm of 1 plus the prediction"),
         (Scale::Probability, "probability"),
         (Scale::LogOdds, "log-odds"),

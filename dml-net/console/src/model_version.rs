@@ -70,7 +70,7 @@ pub(super) async fn page(
         h2 { "Lineage" }
         table { tbody {
             tr { th scope="row" { "Algorithm" } td { (lineage.kind) " (" (task_name(lineage.task)) ")" } }
-            @if !lineage.is_onnx() { tr { th scope="row" { "Target" } td { (lineage.target) } } }
+            @if !lineage.target.is_empty() { tr { th scope="row" { "Target" } td { (lineage.target) } } }
             @if let Some(training) = training { tr { th scope="row" { "Training" } td { (training) } } }
             @if let Some(dataset) = dataset { tr { th scope="row" { "Dataset" } td { (dataset) } } }
             @if let Some(run) = run { tr { th scope="row" { "Workflow run" } td { (run) } } }

@@ -48,6 +48,7 @@ async fn list(Extension(client): Extension<Client>, layout: Layout, query: ListQ
     let main = html! {
         h1 { "Registry" }
         (list.render(html! { "Open a " a href="models" { "model" } " to register it." }))
+        (registration::import_form())
     };
     Ok(layout.page("Registry", main))
 }

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
 use bytes::Bytes;
-use dml_compute::Model;
+use dml_compute::{Model, import};
 use dml_core::{
     Chunk, Digest, ErrorCode,
     id::Digester,
@@ -121,8 +121,9 @@ impl<'a> ContentWriter<'a> {
                 if buffer.len() == CONTENT_CHUNK_BYTES {
                     // Refuse a large file of another kind before it is stored and then loaded whole.
                     is_onnx |= must_be_model && onnx::has_magic(&buffer);
-                    if must_be_model && !is_onnx && !Model::has_magic(&buffer) {
-                        return Err(bad_model("it is not a DML model file"));
+                    if must_be_model && !is_onnx && !Model::has_magic(&buffer) && !import::is_foreign(&buffer)
+                    {
+                        return Err(bad_model("its format is unknown"));
                     }
                     must_be_model = false;
                     sender
@@ -179,8 +180,8 @@ fn too_large(what: &str, limit: u64) -> Problem {
 
 pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
-        "this is not a model that the cluster can load: {why}; send an ONNX file, or one that `dml model \
-         download` wrote"
+        "this is not a model that the cluster can load: {why}; send a file of DML, LightGBM, XGBoost, \
+         CatBoost or ONNX, or a ZIP archive of an MLflow model directory"
     );
     Problem::of(ErrorCode::BadModel, detail)
 }

@@ -46,6 +46,10 @@ impl Client {
     ) -> Result<NamedVersion, ClientError> {
         let mut pairs = vec![("description", new.description.clone())];
         pairs.extend(new.tags.iter().map(|(key, value)| ("tag", format!("{key}={value}"))));
+        pairs.extend(new.reference.clone().map(|dataset| ("reference", dataset)));
+        if !new.spec.is_empty() {
+            pairs.push(("spec", serde_json::Value::from(new.spec.clone()).to_string()));
+        }
         pairs.extend(new.expect.map(|version| ("expect", version.to_string())));
         let uri = format!(
             "{}/versions{}",

@@ -40,6 +40,12 @@ pub struct NewModelVersion {
     /// Register only if this is the newest version. 0 requires a new name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect: Option<u64>,
+    /// The declaration of an imported file: its `target`, `columns`, `labels`, `categories` and so on.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    pub spec: serde_json::Map<String, Json>,
+    /// The dataset against which deployments report drift. By default, it is the training dataset, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reference: Option<String>,
 }
 
 impl NewModelVersion {
@@ -53,11 +59,11 @@ impl NewModelVersion {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct Lineage {
-    /// The algorithm, `ensemble`, or `onnx` for an imported ONNX model.
+    /// The algorithm, `ensemble`, or for an imported model `lightgbm`, `xgboost`, `catboost` or `onnx`.
     pub kind: String,
     /// Regression or classification.
     pub task: Task,
-    /// The target column. Empty for an imported model.
+    /// The target column. Empty for an imported model that declares none.
     pub target: String,
     /// All hyperparameters, including defaults.
     pub params: Params,

@@ -232,6 +232,12 @@ impl Models<'_> {
         } else {
             let is_json = format == "json";
             let predictor = load(&cx, resolved.digest).await?;
+            if predictor.model().is_imported() {
+                return Err(Problem::of(
+                    ErrorCode::NotExportable,
+                    "an imported tree model is available only in the native format",
+                ));
+            }
             // The export must not depend on the owner, as the ID of a private model does.
             let id = if cx.worker.link.is_isolated().await? { resolved.digest } else { resolved.id };
             // A compact forest expands most. The model itself cannot be evicted meanwhile, so both must fit.
@@ -277,6 +283,10 @@ impl Models<'_> {
             return Err(Problem::of(ErrorCode::TooFewRows, detail));
         }
         let target = &predictor.model().target;
+        if target.is_empty() {
+            let detail = "the imported model has no target to evaluate: register its file again, and declare its `target`";
+            return Err(Problem::of(ErrorCode::MissingColumn, detail));
+        }
         let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
         if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
             let detail = format!("the table has no values of the target '{target}' to evaluate the model on");

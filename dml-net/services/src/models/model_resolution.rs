@@ -38,14 +38,11 @@ pub(crate) async fn resolve(cx: &Context, text: &str) -> Result<Arc<ResolvedMode
     Ok(resolved)
 }
 
-/// Like [`resolve`], but fails for an imported model.
+/// Like [`resolve`], but fails for an ONNX model that is not tabular.
 pub(crate) async fn resolve_native(cx: &Context, text: &str) -> Result<Arc<ResolvedModel>, Problem> {
     let resolved = resolve(cx, text).await?;
     if resolved.is_onnx() {
-        let detail = format!(
-            "'{text}' is an imported ONNX model, which only a deployment can run: use `dml deploy MODEL --name NAME`, then `dml task submit` or /v1/deployments/NAME/predict"
-        );
-        return Err(Problem::of(ErrorCode::ImportedModel, detail));
+        super::model_loader::load(cx, resolved.digest).await?;
     }
     Ok(resolved)
 }

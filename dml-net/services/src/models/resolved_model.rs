@@ -42,7 +42,7 @@ impl ResolvedModel {
         Some(format!("{}@{}", version.name, version.version))
     }
 
-    /// Returns `true` for an imported ONNX model, which only a deployment can run.
+    /// Returns `true` for an imported ONNX model.
     pub(crate) fn is_onnx(&self) -> bool {
         matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_onnx())
     }

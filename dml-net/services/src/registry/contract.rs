@@ -37,11 +37,14 @@ pub(crate) struct Contract {
     pub(crate) columns: Vec<ContractColumn>,
     pub(crate) missing: Vec<String>,
     pub(crate) is_classifier: bool,
-    /// Empty for an imported model.
+    /// Empty for an imported model that declares none.
     pub(crate) target: String,
     pub(crate) classes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) graph: Option<GraphContract>,
+    /// The warnings from importing the model.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<Note>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -124,6 +127,8 @@ impl Contract {
             is_classifier: model.task() == Task::Classification,
             classes: model.classes().into(),
             graph: Some(graph),
+            target: model.target().into(),
+            warnings: model.notes().into(),
             ..model.columns().map(|columns| Self::of_inputs(columns)).unwrap_or_default()
         }
     }
@@ -163,7 +168,7 @@ impl Contract {
 
     /// Returns what clients should know about this version, whichever it replaces.
     pub(crate) fn notes(&self) -> Vec<Note> {
-        let mut notes = Vec::new();
+        let mut notes = self.warnings.clone();
         let Some(graph) = &self.graph else { return notes };
         if let Some(version) = FeatureSetVersion::find(self.names()) {
             notes.push(crate::models::export_notes::without_feature_set(&version));

@@ -2,6 +2,7 @@
 
 mod baseline;
 pub(crate) mod contract;
+mod import;
 pub(crate) mod registration;
 pub(crate) mod versions;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
-    Digest, ErrorCode, Note, Params, RecordKind, Scope,
+    Digest, ErrorCode, Feature, Note, Params, RecordKind, Scope,
     ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
@@ -19,7 +19,7 @@ use dml_net_protocol::{
 use dml_net_transport::memory::{MemoryUse, Reservation};
 use dml_net_worker::serving::{
     LOADED_SIZE_FACTOR, VersionDetails,
-    onnx::{self, LoadError, OnnxModel},
+    onnx::{self, OnnxModel},
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -27,6 +27,7 @@ use serde_json::Value;
 use super::{
     Registry, baseline,
     contract::{Contract, StoredContract},
+    import,
 };
 use crate::{
     Context, Requester,
@@ -72,10 +73,15 @@ impl Registry<'_> {
                 (writer.upload(body).await?, origin)
             }
         };
+        let (uploaded, warnings) = import::convert(cx, &writer, uploaded, new.spec.clone()).await?;
+        let origin = Origin { warnings, reference: new.reference.clone(), ..origin };
         let (details, notes) = details(cx, &uploaded, origin).await?;
         // The source's name may refer to another model by the time the request is repeated.
         let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
-        let request = Digest::of_value(&(source, &annotations, new.expect));
+        let mut request = Digest::of_value(&(source, &annotations, new.expect));
+        if !new.spec.is_empty() || new.reference.is_some() {
+            request = Digest::of_value(&(request, &new.spec, &new.reference));
+        }
         let (content, _) = writer.replicate(uploaded).await?;
         let append = Operation::Append { content, details, annotations, expect: new.expect };
         let mut added = ledger.write_for(idempotency, request, &key, append).await?;
@@ -94,6 +100,7 @@ pub(crate) async fn register_unless_latest(
     let (body, origin) = open_source(ledger, text).await?;
     let writer = ContentWriter::open(ledger, key, None).await?;
     let uploaded = writer.upload(body).await?;
+    let (uploaded, warnings) = import::convert(&ledger.cx, &writer, uploaded, Default::default()).await?;
     match ledger.describe(key).await {
         Ok(latest) if latest.version.content.is_some_and(|content| content.digest == uploaded.digest) => {
             return Ok(latest.version.number);
@@ -101,7 +108,7 @@ pub(crate) async fn register_unless_latest(
         Err(problem) if problem.status != 404 => return Err(problem),
         Ok(_) | Err(_) => {}
     }
-    let (details, _) = details(&ledger.cx, &uploaded, origin).await?;
+    let (details, _) = details(&ledger.cx, &uploaded, Origin { warnings, ..origin }).await?;
     let (content, _) = writer.replicate(uploaded).await?;
     let append = Operation::Append { content, details, annotations: Annotations::default(), expect: None };
     Ok(ledger.write(&IdempotencyKey::default(), key, append).await?.version)
@@ -117,6 +124,10 @@ struct Origin {
     source: Option<String>,
     /// The baseline of the registered version that is copied.
     baseline: Option<Baseline>,
+    /// The dataset to measure the baseline on instead.
+    reference: Option<String>,
+    /// The warnings from converting the file.
+    warnings: Vec<Note>,
 }
 
 /// Returns the bytes and the origin of the model that `text` names.
@@ -153,7 +164,15 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Ori
             let item =
                 ledger.resolve(Namespace::Model, &format!("{}@{}", version.name, version.version)).await?;
             let VersionDetails { baseline } = serde_json::from_str(&item.version.details).unwrap_or_default();
-            Origin { model, training, dataset, metrics, source: resolved.version(), baseline }
+            Origin {
+                model,
+                training,
+                dataset,
+                metrics,
+                source: resolved.version(),
+                baseline,
+                ..Origin::default()
+            }
         }
         ModelSource::Training { snapshot, is_whole: true, .. }
             if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
@@ -198,14 +217,24 @@ async fn details(
         contract: StoredContract,
     }
     let mut baseline = origin.baseline.take();
-    let (lineage, contract) = lineage(cx, uploaded, origin).await?;
+    let reference = origin.reference.take();
+    let warnings = std::mem::take(&mut origin.warnings);
+    let (lineage, mut contract) = lineage(cx, uploaded, origin).await?;
+    if let Some(contract) = &mut contract {
+        contract.warnings.extend(warnings);
+    }
+    let mut notes = contract.as_ref().map(Contract::notes).unwrap_or_default();
+    if let (Some(reference), Some(blob)) = (reference, uploaded.chunks.first()) {
+        let (measured, warnings) = import::measure_reference(cx, blob.digest, &reference).await?;
+        baseline = Some(measured);
+        notes.extend(warnings);
+    }
     if let (None, Some(dataset), Some(blob)) = (&baseline, lineage.dataset, uploaded.chunks.first()) {
         // The dataset may have been deleted since the training, and the model is useful without drift.
         let measured = baseline::measure(cx, load(cx, blob.digest).await?, dataset).await;
         baseline =
             measured.inspect_err(|error| tracing::info!(%error, "registering without a baseline")).ok();
     }
-    let notes = contract.as_ref().map(Contract::notes).unwrap_or_default();
     let mut details =
         Details { lineage, serving: VersionDetails { baseline }, contract: StoredContract { contract } };
     let to_json = |details: &Details| serde_json::to_string(details).expect("details have string keys");
@@ -232,11 +261,17 @@ async fn lineage(
     };
     if onnx::has_magic(&bytes) {
         let model = load_imported(cx, bytes, memory).await?;
+        if model.declares_target() {
+            cx.worker.link.require(Feature::ImportedModels).await?;
+        }
         return Ok((imported_lineage(&model, origin.source), Some(Contract::of_imported(&model))));
     }
     memory.grow_to(uploaded.bytes * LOADED_SIZE_FACTOR).await?;
     let cache = cx.worker.serving.model_cache();
     let loaded = cache.insert(blob, bytes, memory).await.map_err(|problem| bad_model(problem.detail))?;
+    if loaded.model().is_imported() {
+        cx.worker.link.require(Feature::ImportedModels).await?;
+    }
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();
@@ -265,10 +300,7 @@ pub(super) async fn load_imported(
     memory: Reservation,
 ) -> Result<OnnxModel, Problem> {
     memory.grow_toward(bytes.len() as u64 + onnx::host_bytes(bytes.len() as u64)).await?;
-    OnnxModel::load(cx.worker.serving.onnx(), 1, bytes, memory).await.map_err(|error| match error {
-        LoadError::Unsupported(why) => Problem::of(ErrorCode::NoOnnxRuntime, why),
-        LoadError::Invalid(why) => Problem::of(ErrorCode::BadModel, why),
-    })
+    OnnxModel::load(cx.worker.serving.onnx(), 1, bytes, memory).await.map_err(Problem::from)
 }
 
 fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
@@ -279,7 +311,7 @@ fn imported_lineage(model: &OnnxModel, source: Option<String>) -> Lineage {
     literal!(Lineage {
         kind: Lineage::ONNX.into(),
         task: model.task(),
-        target: String::new(),
+        target: model.target().into(),
         params: Params::default(),
         model: None,
         training: None,

@@ -64,6 +64,11 @@ impl Predictions<'_> {
     ) -> Result<(Created<PredictionDetails>, Option<String>), Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
         let resolved = model_resolution::resolve_native(&cx, &request.model).await?;
+        // The results of a job must be bit-identical on every worker.
+        if resolved.is_onnx() {
+            let detail = "an ONNX model has no stored predictions: use `dml predict`, or `dml deploy` and `dml task submit`";
+            return Err(Problem::of(dml_core::ErrorCode::ImportedModel, detail));
+        }
         // The response has only the digest of the model's file, which users do not know it by.
         dml_net_worker::audit::note("model", resolved.version().unwrap_or_else(|| resolved.id.to_string()));
         let predictor = model_loader::load(&cx, resolved.digest).await?;
@@ -77,6 +82,9 @@ impl Predictions<'_> {
         check_columns(predictor.model(), &input)?;
         let name = match &request.name {
             Some(name) => check_name(name)?,
+            None if predictor.model().target.is_empty() => {
+                default_name(&cx, dataset_id, "prediction").await?
+            }
             None => default_name(&cx, dataset_id, &predictor.model().target).await?,
         };
         let plan = cx.worker.engine.plan_prediction(&input.dataset, predictor.model());
@@ -88,6 +96,10 @@ impl Predictions<'_> {
         if input.has_failed_rows() || !predictor.model().formats().is_empty() {
             cx.worker.link.require(Feature::InputFormats).await?;
             requirements.declared.level = Some(Feature::InputFormats.level());
+        }
+        if predictor.model().is_imported() {
+            cx.worker.link.require(Feature::ImportedModels).await?;
+            requirements.declared.level = Some(Feature::ImportedModels.level());
         }
         if predictor.model().params.is_v3() {
             cx.worker.link.require(Feature::Recipe3).await?;

@@ -61,6 +61,7 @@ pub(crate) async fn with_deployment(
         }
         query.deny_unknown(match signature.trained {
             Some(_) => &["escape", "explain", "threshold", "positive", "interval", "max_failed"],
+            None if signature.described.is_some() => &["escape", "threshold", "positive", "max_failed"],
             None => &["escape", "max_failed"],
         })?;
         predict_table(target, &query, request).await
@@ -82,7 +83,8 @@ pub(super) async fn predict_rows(
     body: RowsBody,
     format: OutputFormat,
 ) -> Result<Response, Problem> {
-    let output = target.signature().trained.map(|model| output_options(query, model));
+    let signature = target.signature();
+    let output = signature.trained.or(signature.described).map(|model| output_options(query, model));
     let output = output.transpose()?.unwrap_or_default();
     let offload = body.offload(output.explain);
     let decode = move |target: &Target| {

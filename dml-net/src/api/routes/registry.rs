@@ -77,12 +77,15 @@ fn declare_versions(api: &mut Operations) {
         .idempotency_key()
         .description(
             "The model is copied, so the version outlives its training. The body either names a model in \
-             JSON, or is a model file in the native format or in ONNX. Only a file takes the query \
+             JSON, or is a model file of DML, LightGBM, XGBoost, CatBoost or ONNX, or is a ZIP archive of \
+             such a file or of an MLflow model directory, with an optional `dml.spec.json`. Only a file takes the query \
              parameters. Without a majority of the db nodes, this and every other change to the registry \
              fails with 503 `no-quorum`.",
         )
         .query("description", text(), "The version's description.")
         .query("tag", strings(), "A tag, as `KEY=VALUE`. Repeatable.")
+.query("spec", text(), "The declaration of an imported file, as a JSON object.")
+.query("reference", text(), "The dataset against which deployments report drift.")
         .query(
             "expect",
             expected_version(),
@@ -251,7 +254,7 @@ async fn register(
 
 /// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
 fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
-    query.allow_only(&["description", "tag", "expect"])?;
+    query.allow_only(&["description", "tag", "expect", "spec", "reference"])?;
     let bad_query = |detail| Problem::of(ErrorCode::BadQuery, detail);
     let mut new = NewModelVersion::default();
     new.description.push_str(query.get("description")?.unwrap_or_default());
@@ -260,6 +263,10 @@ fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
         .map(str::parse)
         .transpose()
         .map_err(|_| bad_query("expect must be a version number"))?;
+    new.reference = query.get("reference")?.map(Into::into);
+    if let Some(json) = query.get("spec")? {
+        new.spec = serde_json::from_str(json).map_err(|_| bad_query("spec must be a JSON object"))?;
+    }
     for tag in query.all("tag") {
         let (key, value) =
             tag.split_once('=').ok_or_else(|| bad_query("a tag must have the form KEY=VALUE"))?;

@@ -12,7 +12,6 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_compute::WorkError;
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::{
@@ -43,7 +42,7 @@ pub enum ModelOrigin {
     HedgedFetch,
 }
 
-type Decoder<M> = Box<dyn Fn(&[u8]) -> Result<M, WorkError> + Send + Sync>;
+type Decoder<M> = Box<dyn Fn(&[u8]) -> Result<M, Problem> + Send + Sync>;
 type Outcome<M> = Result<Arc<M>, Problem>;
 /// A model's digest, with the origin for a fetch or `None` for the decoding.
 type LoadKey = (Digest, Option<ModelOrigin>);
@@ -168,7 +167,7 @@ impl<M: Send + Sync + 'static> ModelCache<M> {
     pub async fn decode_uncached(self: &Arc<Self>, file: Bytes) -> Outcome<M> {
         let cache = self.clone();
         let decoded = tokio::task::spawn_blocking(move || (cache.decode)(&file)).await;
-        decoded.map_err(internal)?.map(Arc::new).map_err(internal)
+        decoded.map_err(internal)?.map(Arc::new)
     }
 
     /// Runs `load` unless the model is in memory or the same load is running. It is a task, so it outlives its callers.
@@ -219,7 +218,7 @@ mod tests {
 
     fn cache() -> Cache {
         let decode = |file: &[u8]| match file.len() {
-            0 => Err(WorkError::Input("empty".into())),
+            0 => Err(Problem::internal("empty")),
             size => Ok(size),
         };
         ModelCache::new(Box::new(decode), MemoryBudget::new(LOADED_SIZE_FACTOR * (45 << 20)))

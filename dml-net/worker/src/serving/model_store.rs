@@ -29,7 +29,7 @@ use tokio::{
 use super::{
     feature_sets::FeatureSets,
     model_cache::{LOADED_SIZE_FACTOR, ModelCache},
-    onnx::{LoadError, OnnxModel, OnnxOptions, host_bytes},
+    onnx::{LoadError, OnnxModel, OnnxOptions, has_magic, host_bytes, load_predictor},
     pipeline::{InferencePipeline, VersionDetails},
     runtime::{LoadedModel, ModelRuntime},
 };
@@ -116,8 +116,17 @@ impl ModelStore {
         settled: Arc<Notify>,
     ) -> Self {
         let feature_sets = FeatureSets::new(link.clone());
-        let decode =
-            move |file: &[u8]| LoadedModel::new(Box::new(Model::from_bytes(file)?), engine.registry());
+        let host_options = onnx.clone();
+        let host_memory = memory.clone();
+        let decode = move |file: &[u8]| -> Result<LoadedModel, Problem> {
+            if has_magic(file) {
+                let file = Bytes::copy_from_slice(file);
+                return Ok(load_predictor(host_options.clone(), Some(host_memory.clone()), file)?.0);
+            }
+            let loaded = Model::from_bytes(file)
+                .and_then(|model| LoadedModel::new(Box::new(model), engine.registry()));
+            loaded.map_err(|error| Problem::internal(error.to_string()))
+        };
         let cache = ModelCache::new(Box::new(decode), memory.clone());
         let budget = memory.capacity() / 2;
         Self { link, cache, onnx, threads, memory, budget, feature_sets, slots: Mutex::default(), settled }

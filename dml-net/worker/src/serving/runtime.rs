@@ -31,6 +31,8 @@ pub struct ModelSignature<'a> {
     pub platform: &'static str,
     /// The features, categories and classes of a model that DML trained. Other models declare tensors.
     pub trained: Option<&'a Model>,
+    /// The target and classes of a tabular ONNX model.
+    pub described: Option<&'a Model>,
     /// The feature set that the model was trained with. Its queries are then raw rows.
     pub feature_set: Option<&'a FeatureTransform>,
     /// The columns and formats of the raw rows, or `None` if the model takes no named columns.

@@ -36,6 +36,11 @@ pub(crate) struct RegisterArguments {
     tags: BTreeMap<String, String>,
     /// Register only if this is the newest version. 0 requires a new name.
     expect: Option<u64>,
+    /// The declaration of an imported file: its `target`, `columns`, `labels`, `categories` and so on.
+    #[serde(default)]
+    spec: serde_json::Map<String, serde_json::Value>,
+    /// The dataset against which deployments report drift, instead of the training dataset.
+    reference: Option<String>,
 }
 
 /// A registered version.
@@ -75,10 +80,14 @@ impl Step for Register {
         arguments: RegisterArguments,
         context: &StepContext,
     ) -> Result<VersionOutputs, StepError> {
-        let RegisterArguments { name, model, description, tags, expect } = arguments;
-        Ok(register_once(context, &name, literal!(NewModelVersion { model, description, tags, expect }))
-            .await?
-            .into())
+        let RegisterArguments { name, model, description, tags, expect, spec, reference } = arguments;
+        Ok(register_once(
+            context,
+            &name,
+            literal!(NewModelVersion { model, description, tags, expect, spec, reference }),
+        )
+        .await?
+        .into())
     }
 }
 

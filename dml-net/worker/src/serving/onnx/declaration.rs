@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use dml_compute::import::onnx::{DECLARATION_KEY, declaration_suffix};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-
-use super::protobuf::field;
 
 /// Maximum length of a column name or a label.
 const MAX_NAME_BYTES: usize = 1 << 10;
@@ -26,6 +25,9 @@ pub struct Declaration {
     /// The names of the table columns that fill the inputs, in order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) columns: Option<Vec<String>>,
+    /// The name of the column that the model predicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) target: Option<String>,
     /// The output that holds the predictions or the scores.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) output: Option<String>,
@@ -126,7 +128,7 @@ pub enum TensorLayout {
 
 impl Declaration {
     /// The key in `metadata_props`.
-    pub const KEY: &str = "dml.spec";
+    pub const KEY: &str = DECLARATION_KEY;
 
     /// Maximum size of a declaration in JSON.
     pub const MAX_BYTES: usize = 4 << 20;
@@ -158,9 +160,7 @@ impl Declaration {
     ///
     /// Protocol Buffers merges concatenated messages, so the file itself need not be parsed.
     pub fn to_onnx_suffix(&self) -> Vec<u8> {
-        // `ModelProto.metadata_props` is field 14. The key and the value of an entry are fields 1 and 2.
-        let entry = [field(1, Self::KEY.as_bytes()), field(2, self.to_json().as_bytes())].concat();
-        field(14, &entry)
+        declaration_suffix(&self.to_json())
     }
 
     /// Combines the declarations in a file. A field of a later one replaces that of an earlier one.
@@ -169,6 +169,7 @@ impl Declaration {
             let later = Self::from_json(text)?;
             Ok(Self {
                 columns: later.columns.or(earlier.columns),
+                target: later.target.or(earlier.target),
                 output: later.output.or(earlier.output),
                 labels: later.labels.or(earlier.labels),
                 softmax: later.softmax.or(earlier.softmax),
@@ -190,6 +191,9 @@ impl Declaration {
             if let Some(repeated) = columns.iter().find(|column| !seen.insert(*column)) {
                 return Err(format!("`columns` has {repeated:?} twice"));
             }
+        }
+        if self.target.is_some() {
+            check_names("target", self.target.as_slice())?;
         }
         // Labels may repeat: ImageNet has two classes named "crane".
         if let Some(labels) = &self.labels {

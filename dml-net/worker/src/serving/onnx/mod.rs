@@ -19,6 +19,7 @@ mod pool;
 mod predictions;
 mod signature;
 mod table_input;
+mod tabular;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]
@@ -28,7 +29,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::{model::CategoryReport, table::InputSignature};
+use dml_compute::{import, model::CategoryReport, table::InputSignature};
 use dml_core::{ErrorCode, Note, Task};
 use dml_net_protocol::{
     compile_once,
@@ -56,6 +57,9 @@ pub use host::LoadError;
 pub use options::MAX_FILE_BYTES;
 pub use options::OnnxOptions;
 pub(super) use table_input::column_types;
+pub(super) use tabular::apply_threshold;
+#[doc(hidden)]
+pub use tabular::load_predictor;
 
 /// The most rows that a task passes in one call.
 const MAX_ROWS: usize = 16 << 10;
@@ -72,9 +76,13 @@ const IMAGES_PER_RUN: usize = 8;
 /// The number of values up to which a conversion costs less than moving to a blocking thread.
 const SMALL_CONVERSION_VALUES: usize = 16 << 10;
 
+const CATEGORY_CODES: &str = "the trees split on category codes, and a conversion to ONNX drops the labels of pandas categories: \
+    if the model was trained on those, predictions are wrong unless you send their codes (`.cat.codes`); import the \
+    library's own model file instead";
+
 /// Returns `true` if `bytes` start like an ONNX file, whose first field is the version of its format.
 pub fn has_magic(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&0x08)
+    import::onnx::has_magic(bytes)
 }
 
 /// Returns the memory to reserve before a host loads a file of this size. After that, the host is measured.
@@ -89,6 +97,7 @@ pub fn host_bytes(file_bytes: u64) -> u64 {
 pub struct OnnxModel {
     signature: Arc<Signature>,
     pool: Arc<Pool>,
+    notes: Vec<Note>,
 }
 
 #[compile_once]
@@ -100,9 +109,28 @@ impl OnnxModel {
         bytes: Bytes,
         memory: Reservation,
     ) -> Result<Self, LoadError> {
-        let (pool, description) = Pool::start(options, slots, bytes, memory).await?;
+        let (pool, description) = Pool::start(options, slots, bytes.clone(), memory).await?;
+        // DML's own exports encode their categories in the graph.
+        let is_exported = description.metadata.contains_key("dml.schema");
+        let has_codes = !is_exported && import::onnx::splits_on_codes(&bytes) == Ok(true);
+        let notes = Vec::from_iter(has_codes.then(|| Note::warning("category-codes", CATEGORY_CODES)));
         let signature = Signature::new(description).map_err(LoadError::Invalid)?;
-        Ok(Self { signature: Arc::new(signature), pool })
+        Ok(Self { signature: Arc::new(signature), pool, notes })
+    }
+
+    /// Returns the warnings about the graph.
+    pub fn notes(&self) -> &[Note] {
+        &self.notes
+    }
+
+    /// Returns the name of the target, which is empty unless the model is tabular and states it.
+    pub fn target(&self) -> &str {
+        self.signature.tabular.as_ref().map_or("", |model| &model.target)
+    }
+
+    /// Returns `true` if the declaration has a `target`, which earlier releases refuse.
+    pub fn declares_target(&self) -> bool {
+        self.signature.declares_target
     }
 
     /// Returns the graph's inputs.
@@ -237,6 +265,7 @@ impl ModelRuntime for OnnxModel {
             outputs: self.outputs(),
             columns: self.signature.table.as_ref().and_then(|table| table.columns()),
             table: self.columns(),
+            described: self.signature.tabular.as_ref().ok(),
             label_type: self.signature.label_type,
             takes_images: self.takes_images(),
             ..Default::default()

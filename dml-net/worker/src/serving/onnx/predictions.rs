@@ -109,6 +109,33 @@ impl PredictionColumns {
         classifier.labels.as_deref().or(classifier.classes.as_deref()).unwrap_or_default()
     }
 
+    /// Returns the classes, which a regression lacks, if the predictions are those of DML's own models. Otherwise says why not.
+    pub(super) fn tabular_classes(&self, outputs: &[TensorSpec]) -> Result<Vec<String>, String> {
+        let classifier = match self {
+            Self::Classifier(classifier) => classifier,
+            Self::Values(selected) => {
+                let first = &outputs[selected[0]];
+                let is_number = is_float(first.datatype) && fixed_width(first).is_none_or(|width| width == 1);
+                if selected.len() > 1 || !is_number {
+                    return Err("its output is not one float per row (declare `output` or `labels`)".into());
+                }
+                return Ok(Vec::new());
+            }
+        };
+        let scores = classifier.score_output.filter(|_| !classifier.is_raw && classifier.top_k.is_none());
+        let scores = scores.ok_or("it does not return the probability of every class")?;
+        let count = match self.classes().len() {
+            0 => fixed_width(&outputs[scores]).ok_or("its classes are unknown (declare `labels`)")?.max(2),
+            count => count,
+        };
+        check_width(count)?;
+        let names = classifier.names(count)?;
+        if names.iter().collect::<HashSet<_>>().len() < count {
+            return Err("its labels are not distinct".into());
+        }
+        Ok(names)
+    }
+
     /// Returns the output whose values are the predictions, unless those are derived from it.
     pub(super) fn source(&self) -> Option<usize> {
         match self {

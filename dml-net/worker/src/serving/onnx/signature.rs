@@ -3,11 +3,15 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use dml_compute::table::{InputColumn, InputFormats, InputSignature};
+use dml_compute::{
+    Model,
+    table::{InputColumn, InputFormats, InputSignature},
+};
 use dml_core::{ColumnType, ErrorCode, Params};
 use dml_net_protocol::{
     problem::Problem,
     tensor::{ElementType, Tensor, TensorSpec},
+    view::Lineage,
 };
 use dml_net_sql::FeatureSetVersion;
 use serde::{Deserialize, de::DeserializeOwned};
@@ -39,6 +43,9 @@ pub(super) struct Signature {
     pub(super) predictions: PredictionColumns,
     /// The type of the graph's labels, if it defines that of the predictions.
     pub(super) label_type: Option<ElementType>,
+    pub(super) declares_target: bool,
+    /// The description of the model as one of DML's own, or the reason why it has none.
+    pub(super) tabular: Result<Model, String>,
 }
 
 /// An entry of `dml.schema`, in a model that DML exported.
@@ -70,6 +77,9 @@ impl Signature {
         let selection = (declaration.output.clone(), declaration.top_k);
         let image = declaration.image.as_ref().map(|image| image_input::pipeline(image, &model.inputs));
         let image = image.transpose().map_err(mismatch)?;
+        let declares_target = declaration.target.is_some();
+        let target = declaration.target.clone().or_else(|| model.metadata.get("dml.target")?.last().cloned());
+        let params: Params = metadata(&model, "dml.params").unwrap_or_default();
         let exported_classes: Option<Vec<String>> = metadata(&model, "dml.classes");
         // DML's own exports have probabilities, and string labels whatever type the target had.
         let is_exported = exported_classes.is_some();
@@ -81,6 +91,16 @@ impl Signature {
             PredictionColumns::new(&model.outputs, classes, &bounded, declaration).map_err(mismatch)?;
         let label_type =
             predictions.source().filter(|_| !is_exported).map(|index| model.outputs[index].datatype);
+        let describe = || -> Result<Model, String> {
+            let named = table
+                .as_ref()
+                .and_then(TableInput::columns)
+                .ok_or("it has no column names (declare `columns`)")?;
+            let classes = predictions.tabular_classes(&model.outputs)?;
+            let described = Model::external(Lineage::ONNX, named, target.unwrap_or_default(), classes);
+            Ok(Model { params, ..described.map_err(|error| error.to_string())? })
+        };
+        let tabular = describe();
         let first_dimensions = model.inputs.iter().filter_map(|input| input.shape.first());
         let batch_size = first_dimensions.filter(|size| **size > 0).map(|size| *size as usize).next();
         Ok(Self {
@@ -93,6 +113,8 @@ impl Signature {
             image,
             predictions,
             label_type,
+            declares_target,
+            tabular,
         })
     }
 

@@ -1,0 +1,84 @@
+//! Converts an uploaded model of another library, and measures a reference dataset in place of its training data.
+
+use dml_compute::{
+    import::{self, ImportError, Spec},
+    model::{CategoryReport, drift::Baseline},
+    table::cast,
+};
+use dml_core::{Digest, ErrorCode, Note};
+use dml_net_protocol::problem::Problem;
+use dml_net_transport::memory::MemoryUse;
+
+use super::baseline::{self, MAX_BASELINE_BYTES};
+use crate::{
+    Context, byte_stream,
+    content::{ContentWriter, UploadedChunks},
+    datasets::{model_input::ModelInput, model_reader::ModelReader},
+    lookup::internal_error,
+    models::{model_loader::load, scan::check_columns},
+};
+
+/// Returns the file to register for an upload and its declaration, with the warnings. A replaced upload is
+/// garbage-collected.
+pub(super) async fn convert(
+    cx: &Context,
+    writer: &ContentWriter<'_>,
+    uploaded: UploadedChunks,
+    spec: Spec,
+) -> Result<(UploadedChunks, Vec<Note>), Problem> {
+    let has_manifest = uploaded.chunks.len() > 1;
+    let Some(first) = uploaded.chunks.get(usize::from(has_manifest)) else {
+        return Ok((uploaded, Vec::new()));
+    };
+    let mut file = cx.worker.link.blob(first.digest).await?;
+    if import::is_foreign(&file) {
+        import::check_size(uploaded.bytes).map_err(refusal)?;
+    } else if spec.is_empty() {
+        return Ok((uploaded, Vec::new()));
+    }
+    let memory = cx.worker.memory.reservation(MemoryUse::Request);
+    memory.grow_to(uploaded.bytes).await?;
+    if has_manifest {
+        file = cx.worker.blob(uploaded.chunks[0].digest).await?;
+    }
+    memory.grow_to(import::working_bytes(&file)).await?;
+    let convert =
+        move || import::from_bytes(file.into(), &spec).map(|model| (model.to_bytes(), model.notes, memory));
+    let converted = tokio::task::spawn_blocking(convert).await.map_err(internal_error)?;
+    let (file, notes, _memory) = converted.map_err(refusal)?;
+    Ok((writer.upload(byte_stream::once(file)).await?, notes))
+}
+
+fn refusal(error: ImportError) -> Problem {
+    Problem::of(ErrorCode::BadModel, format!("cannot import the model: {error}"))
+}
+
+/// Returns the baseline for drift of the model in `blob` on a dataset or a versioned file, with the warnings from
+/// reading that.
+pub(super) async fn measure_reference(
+    cx: &Context,
+    blob: Digest,
+    reference: &str,
+) -> Result<(Baseline, Vec<Note>), Problem> {
+    let predictor = load(cx, blob).await?;
+    let reader = ModelReader::new(cx, &[&predictor], None).await?;
+    let input = ModelInput::resolve(cx, reference, &reader).await?;
+    check_columns(predictor.model(), &input)?;
+    let sample = baseline::sample(cx, input.id).await?;
+    let measure = move || -> Result<(Baseline, Vec<Note>), Problem> {
+        let Some(first) = sample.iter().find(|batch| batch.num_rows() > 0) else {
+            return Err(Problem::of(ErrorCode::TooFewRows, "the reference dataset has no rows"));
+        };
+        let rows =
+            arrow_select::concat::concat_batches(first.schema_ref(), &sample).map_err(internal_error)?;
+        let model = predictor.model();
+        let rows = model.select_inputs(&input.valid_rows(&rows)?.0)?;
+        let mut unseen = CategoryReport::default();
+        let predicted = model.output(&predictor.scores_with_report(&rows, Some(&mut unseen))?);
+        let rows = cast(&rows, &model.required_inputs())?;
+        let importance = predictor.importance().unwrap_or_default();
+        let baseline = Baseline::from_tables(&rows, &predicted, &importance, MAX_BASELINE_BYTES);
+        Ok((baseline.map_err(internal_error)?, [input.notes, unseen.notes()].concat()))
+    };
+    tokio::task::spawn_blocking(measure).await.map_err(internal_error)?
+}
