@@ -178,8 +178,9 @@ fn report(console: &Console, outcome: &Reconciliation) -> Result<(), CliError> {
     let reason = backlog.map(|backlog| {
         let waiting = count(backlog.waiting);
         let running = count(backlog.running);
+        let online = if backlog.online_workers > 0.0 { " and online requests" } else { "" };
         format!(
-            " ({waiting} waiting, {running} running, enough for {})",
+            " ({waiting} waiting, {running} running{online}, enough for {})",
             counted(backlog.workers_needed, "worker")
         )
     });

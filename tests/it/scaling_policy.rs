@@ -134,3 +134,10 @@ fn random_demand_never_takes_the_pool_out_of_bounds_or_below_recent_need() {
         }
     }
 }
+
+#[test]
+fn online_load_grows_a_pool_although_nothing_waits() {
+    let mut online = backlog(0, 4).unwrap();
+    online.online_workers = 3.2;
+    assert_eq!(Pool::new(1, 20, 2).run(1000, Some(online)), [(5, 4)]);
+}

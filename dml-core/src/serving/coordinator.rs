@@ -3,13 +3,14 @@
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
+    vec::Vec,
 };
 use core::time::Duration;
 
 use super::{
     HEARTBEAT_INTERVAL,
     message::{Directive, Heartbeat, LoadState, RouteTable, Step, StepReport, TableVersion},
-    statistics::UsageHistory,
+    statistics::{UsageHistory, WINDOW},
 };
 use crate::{
     id::Digest,
@@ -51,6 +52,8 @@ pub(super) struct ServingWorker {
     pub(super) models: BTreeMap<Digest, LoadState>,
     /// The steps that it holds, each with its deployment.
     pub(super) steps: BTreeMap<Step, (Key, StepReport)>,
+    /// The times of recent heartbeats, each with the seconds that its online requests took.
+    request_seconds: Vec<(Duration, f64)>,
 }
 
 #[derive(Debug, Default)]
@@ -116,9 +119,12 @@ impl Coordinator {
             self.ready_at = now + GRACE_PERIOD;
         }
         let previous = self.remove_worker(&name);
-        if is_leaving || previous.is_none_or(|previous| previous.models != models) {
+        if is_leaving || previous.as_ref().is_none_or(|previous| previous.models != models) {
             self.revised = None;
         }
+        let mut request_seconds = previous.map(|previous| previous.request_seconds).unwrap_or_default();
+        request_seconds.retain(|(at, _)| now.saturating_sub(*at) < WINDOW);
+        request_seconds.push((now, usage.iter().map(|(.., usage)| usage.latency.total_seconds()).sum()));
         for (key, version, usage) in usage.into_iter().filter(|(key, ..)| ledger.deployment(key).is_some()) {
             let deployment = self.deployments.entry(key).or_default();
             if usage.requests > 0 {
@@ -133,7 +139,8 @@ impl Coordinator {
         if is_leaving {
             return directive;
         }
-        let worker = ServingWorker { heard_at: now, slots, table, models, steps: BTreeMap::new() };
+        let worker =
+            ServingWorker { heard_at: now, slots, table, models, steps: BTreeMap::new(), request_seconds };
         self.workers.insert(name.clone(), worker);
         directive.revoked = self.renew(now, ledger, &name, steps);
         if self.is_ready(now) {
@@ -146,6 +153,15 @@ impl Coordinator {
             directive.shares = Some(weights.collect());
         }
         directive
+    }
+
+    /// Returns the number of slots that online requests have recently occupied: by Little's law, their total latency per
+    /// second. Requests beyond a worker's slots only queue, and their number says nothing about the missing capacity.
+    pub fn online_slots(&self) -> f64 {
+        self.workers.values().fold(0.0, |total, worker| {
+            let seconds: f64 = worker.request_seconds.iter().map(|(_, seconds)| seconds).sum();
+            total + (seconds / WINDOW.as_secs_f64()).min(f64::from(worker.slots))
+        })
     }
 
     pub(super) fn is_ready(&self, now: Duration) -> bool {

@@ -46,6 +46,13 @@ impl LatencyHistogram {
         }
     }
 
+    /// Returns the sum of the observations in seconds, each taken as the middle of its bin.
+    pub(super) fn total_seconds(&self) -> f64 {
+        let micros =
+            self.0.iter().map(|(bin, count)| bin.saturating_add(bin_width(*bin) / 2) as f64 * *count as f64);
+        micros.sum::<f64>() / 1e6
+    }
+
     /// Returns the middle of the bin that holds quantile `q`, or `None` if there are no observations.
     pub fn quantile(&self, q: f64) -> Option<Duration> {
         let rank = q * self.0.values().map(|count| *count as f64).sum::<f64>();

@@ -105,6 +105,11 @@ pub(super) async fn add_metrics(page: &mut MetricsPage, db: &Db) -> Result<(), P
         "Units of work that this node schedules and that occupy slots, by scheduling class",
         series().map(|(labels, backlog)| (labels, backlog.running)),
     );
+    page.float_gauges(
+        "dml_backlog_online_slots",
+        "Slots that online requests have occupied over the last 10 s, if this node leads the ledger",
+        [([], backlog.online_slots)],
+    );
     Ok(())
 }
 

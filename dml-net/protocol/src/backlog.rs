@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::{WorkerResources, resources::UnitCounts};
+use dml_core::{Requirements, WorkerResources, resources::UnitCounts};
 use serde::{Deserialize, Serialize};
 
 use crate::view::{BacklogQuery, BacklogView, ClassBacklog, SchedulingClass, WorkKind};
@@ -13,12 +13,19 @@ pub const CLUSTER_BACKLOG: &str = "/v1/backlog/cluster";
 /// A db node's route that reports its own share.
 pub const NODE_BACKLOG: &str = "/v1/backlog/node";
 
+/// The share of their slots that workers should spend on online requests. The rest absorbs bursts, and the work on connections,
+/// which no request's latency includes.
+const ONLINE_UTILIZATION: f64 = 0.5;
+
 /// The work that one db node schedules.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct NodeBacklog {
     pub classes: Vec<ClassBacklog>,
     /// The workers that run steps. Only the ledger's leader knows them.
     pub step_workers: Vec<WorkerCapacity>,
+    /// The slots that online requests occupy. They are no class, because older clients reject an unknown [`WorkKind`].
+    #[serde(default)]
+    pub online_slots: f64,
 }
 
 impl NodeBacklog {
@@ -53,8 +60,10 @@ pub fn summarize(
     let is_complete = shares.iter().all(Option::is_some);
     let mut totals: BTreeMap<SchedulingClass, (u64, u64)> = BTreeMap::new();
     let mut step_workers = Vec::new();
+    let mut online_slots = 0.0;
     for share in shares.into_iter().flatten() {
         step_workers.extend(share.step_workers);
+        online_slots += share.online_slots;
         for backlog in share.classes {
             let (waiting, running) = totals.entry(backlog.class).or_default();
             *waiting += backlog.waiting;
@@ -63,8 +72,21 @@ pub fn summarize(
     }
     let workers = representatives(workers, pool);
     let step_workers = representatives(&step_workers, pool);
-    let mut view =
-        BacklogView { waiting: 0, running: 0, workers_needed: 0, is_complete, classes: Vec::new() };
+    // Any worker that can run a deployment's tasks can answer its requests.
+    let one_slot = SchedulingClass {
+        kind: WorkKind::Task,
+        requires: Requirements::default(),
+        capabilities: BTreeSet::new(),
+    };
+    let online_workers = online_slots / ONLINE_UTILIZATION * workers_needed(&one_slot, 1, &workers, pool);
+    let mut view = BacklogView {
+        waiting: 0,
+        running: 0,
+        workers_needed: 0,
+        online_workers,
+        is_complete,
+        classes: Vec::new(),
+    };
     for (class, (waiting, running)) in totals {
         let workers = if class.kind == WorkKind::Step { &step_workers } else { &workers };
         let workers_needed = workers_needed(&class, waiting + running, workers, pool);
@@ -76,7 +98,7 @@ pub fn summarize(
     }
     let total: f64 = view.classes.iter().map(|class| class.workers_needed).sum();
     // A rounding error in the sum must not cost a worker.
-    view.workers_needed = (total - 1e-9).ceil() as u64;
+    view.workers_needed = (total + online_workers - 1e-9).ceil() as u64;
     if workers.is_empty() {
         view.workers_needed = view.workers_needed.min(1);
     }

@@ -120,6 +120,17 @@ async fn the_parts_of_tasks_are_in_the_backlog_and_the_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn online_requests_need_workers_of_the_pool_without_labels() {
+    let cluster = with_models(1).await;
+    let client = &cluster.client;
+    deploy(client, "d", "m@1").await;
+    reaches(client, &BacklogQuery::default(), [0, 0, 0]).await;
+    client.query_file("d", "text/csv", common::houses()).await.unwrap();
+    assert!(reaches(client, &BacklogQuery::default(), [0, 0, 1]).await.online_workers > 0.0);
+    assert_eq!(client.backlog(&pool(&["gpu"], true)).await.unwrap().workers_needed, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn steps_count_only_while_more_workers_would_help() {
     let mut options = WorkflowOptions::default();
     options.slots = Some(2);

@@ -6,8 +6,8 @@ mod world;
 use std::time::Duration;
 
 use dml_core::{
-    ledger::{Actor, Key, ListFilter, Namespace, Query},
-    serving::{Lag, LoadState, TOLERANCE},
+    ledger::{Actor, Key, Ledger, LedgerId, ListFilter, Namespace, Query},
+    serving::{Coordinator, Heartbeat, Lag, LoadState, TOLERANCE, Usage},
 };
 use world::World;
 
@@ -207,4 +207,29 @@ fn every_task_gets_one_output_while_workers_and_leaders_die() {
     assert!(outputs.len() >= 10 && outputs.iter().all(|output| output.version.number == 1));
     assert_eq!(outputs.len() as u64, world.ledger.submitted_tasks());
     assert!(world.ledger.tasks_of("a", u64::MAX).all(|(_, task)| task.queries_done == task.queries));
+}
+
+#[test]
+fn online_load_is_the_recent_concurrency_up_to_each_workers_slots() {
+    let ledger = Ledger::new(LedgerId::new(1));
+    let mut coordinator = Coordinator::new(LedgerId::new(1));
+    let mut now = Duration::ZERO;
+    // Each request takes 0.1 s, and each worker has four slots.
+    for (rates, expected) in [([10, 20], 3.0), ([10, 900], 5.0), ([0, 0], 0.0)] {
+        for _ in 0..10 {
+            now += Duration::from_secs(1);
+            for (worker, rate) in ["a", "b"].into_iter().zip(rates) {
+                let mut usage = Usage::default();
+                (0..rate).for_each(|_| usage.latency.record(Duration::from_millis(100)));
+                let version = serde_json::from_str(r#"{"name": "m", "number": 1}"#).unwrap();
+                let mut heartbeat = Heartbeat::default();
+                heartbeat.worker = worker.into();
+                heartbeat.slots = 4;
+                heartbeat.usage.push(("deployment:a:d".parse().unwrap(), version, usage));
+                coordinator.heartbeat(now, &ledger, heartbeat);
+            }
+        }
+        let slots = coordinator.online_slots();
+        assert!((slots - expected).abs() <= expected / 16.0, "{rates:?}: {slots}");
+    }
 }

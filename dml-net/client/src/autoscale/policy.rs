@@ -40,7 +40,7 @@ impl ScalingOptions {
 #[derive(Debug)]
 struct Sample {
     at: Duration,
-    /// The size to grow to, or 0 if no work waits.
+    /// The size to grow to. Unless work waits, only online requests count.
     grow_to: u32,
     /// The size that the pool may shrink to.
     shrink_to: u32,
@@ -90,7 +90,10 @@ impl ScalingPolicy {
         let needed = |backlog: &BacklogView| u32::try_from(backlog.workers_needed).unwrap_or(u32::MAX);
         self.samples.push_back(Sample {
             at: now,
-            grow_to: backlog.filter(|backlog| backlog.waiting > 0).map_or(0, needed),
+            grow_to: backlog.map_or(0, |backlog| match backlog.waiting {
+                0 => needed(backlog).min(backlog.online_workers.ceil() as u32),
+                _ => needed(backlog),
+            }),
             // Work that went unseen may have needed every worker.
             shrink_to: backlog.filter(|backlog| backlog.is_complete).map_or(u32::MAX, needed),
         });

@@ -13,7 +13,7 @@ use dml_net_protocol::{
 use super::LedgerService;
 
 impl LedgerService {
-    /// Returns the tasks and steps if this node is the leader, and nothing otherwise.
+    /// Returns the tasks, the steps and the online load if this node is the leader, and nothing otherwise.
     pub(crate) async fn backlog(&self) -> NodeBacklog {
         let mut backlog = NodeBacklog::default();
         let Some(replica) = self.context.local.replica().await else { return backlog };
@@ -34,6 +34,7 @@ impl LedgerService {
         let tasks = self.context.with_coordinator(&replica, |coordinator, now, ledger| {
             // Without heartbeats, nothing else would end the leases of the last worker.
             coordinator.advance(now, ledger);
+            backlog.online_slots = coordinator.online_slots();
             coordinator.backlog(ledger)
         });
         if tasks.waiting + tasks.running > 0 {

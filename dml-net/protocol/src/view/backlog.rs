@@ -69,8 +69,11 @@ pub struct BacklogView {
     pub waiting: u64,
     /// The units that occupy slots and that the pool can run.
     pub running: u64,
-    /// The number of workers that would run all of these units at once.
+    /// The number of workers that would run all of these units at once, and answer the online requests.
     pub workers_needed: u64,
+    /// The part of `workers_needed` that is for online requests: the workers that those of the last 10 s would keep half busy.
+    #[serde(default)]
+    pub online_workers: f64,
     /// False if an active db node did not report its share, so the numbers may be too low.
     pub is_complete: bool,
     /// Every class that has work, whether or not the pool can run it.
