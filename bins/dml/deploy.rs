@@ -93,6 +93,11 @@ pub(crate) async fn roll_back(session: &Session<'_>, name: &str, detach: bool) -
     finish(session, started, detach).await.map(drop)
 }
 
+pub(crate) async fn withdraw(session: &Session<'_>, name: &str, model: &str) -> Result<(), CliError> {
+    let changed = session.client.withdraw_version(name, model).await?;
+    finish(session, changed, true).await.map(drop)
+}
+
 /// Waits for a rollout unless told to `detach`, and prints the deployment's state.
 async fn finish(
     session: &Session<'_>,
@@ -133,10 +138,11 @@ pub(crate) async fn wait_for_rollout(
     check_rollout(ended?, Some(model))
 }
 
-/// Fails if the latest rollout has failed, or if the `expected` version is neither serving nor the canary.
+/// Fails if the latest rollout has failed, or if the `expected` version is not serving, the canary or the shadow.
 fn check_rollout(deployment: DeploymentView, expected: Option<&String>) -> Result<DeploymentView, CliError> {
     let canary = deployment.canary.as_ref().map(|canary| &canary.model);
-    let missing = expected.filter(|_| ![deployment.serving.as_ref(), canary].contains(&expected));
+    let missing = expected
+        .filter(|_| ![deployment.serving.as_ref(), canary, deployment.shadow.as_ref()].contains(&expected));
     let error = match (&deployment.failure, missing) {
         (Some(failure), _) => format!("{} failed to load: {}", failure.model, failure.reason),
         (None, Some(model)) => {
@@ -154,8 +160,10 @@ fn summary(deployment: &DeploymentView) -> String {
         parts.push(format!("serves {serving} on {}", counted(deployment.workers.len() as u64, "worker")));
     }
     if let Some(canary) = &deployment.canary {
-        parts.push(format!("sends {}% of the online requests to {}", canary.percent, canary.model));
+        let sticky = deployment.sticky.as_ref().map(|column| format!(" by '{column}'")).unwrap_or_default();
+        parts.push(format!("sends {}% of the online requests to {}{sticky}", canary.percent, canary.model));
     }
+    parts.extend(deployment.shadow.as_ref().map(|model| format!("mirrors the online requests to {model}")));
     parts.extend(deployment.loading.as_ref().map(|model| format!("is loading {model}")));
     parts.extend(deployment.follows.as_ref().map(|alias| format!("follows {alias}")));
     if parts.is_empty() {
@@ -167,11 +175,13 @@ fn summary(deployment: &DeploymentView) -> String {
 fn next_steps(session: &Session<'_>, deployment: &DeploymentView) -> String {
     let dml = session.connection.command_prefix();
     let name = quote(&deployment.name);
-    if let Some(canary) = &deployment.canary {
+    let canary = deployment.canary.as_ref().map(|canary| ("canary", &canary.model));
+    if let Some((role, model)) = canary.or(deployment.shadow.as_ref().map(|model| ("shadow", model))) {
+        let compare = if deployment.log.is_some() { "compare" } else { "show" };
         return format!(
-            "\nCompare the versions, then promote the canary or remove it:\n  {dml} deployment show {name}\n  \
+            "\nCompare the versions, then promote the {role} or remove it:\n  {dml} deployment {compare} {name}\n  \
              {dml} deploy {} --name {name}\n  {dml} deployment rollback {name}",
-            quote(&canary.model)
+            quote(model)
         );
     }
     let http = match session.connection.cluster.as_deref().and_then(|urls| urls.split(',').next()) {

@@ -126,7 +126,18 @@ An index within the noise of sampling counts as low.")]
         #[arg(long, value_name = "DAYS", num_args = 0..=1, default_missing_value = "7", conflicts_with = "feature")]
         history: Option<u32>,
     },
-    /// Stop a rollout, or else remove the canary, or else return to the previous version
+    /// Compare a canary or a shadow with the serving version, on the same logged queries
+    #[command(after_help = "Example:\n  dml deployment compare penguins --since 7d")]
+    Compare(VersionComparisonArgs),
+    /// Remove a canary or a shadow
+    #[command(after_help = "Example:\n  dml deployment withdraw penguins penguins@2")]
+    Withdraw {
+        /// The deployment
+        name: String,
+        /// The version, as NAME@NUMBER
+        model: String,
+    },
+    /// Stop a rollout, or else remove the canary or the shadow, or else return to the previous version
     #[command(after_help = "Example:\n  dml deployment rollback penguins")]
     Rollback {
         /// The deployment
@@ -141,6 +152,24 @@ An index within the noise of sampling counts as low.")]
         /// The deployment
         name: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct VersionComparisonArgs {
+    /// The deployment
+    pub(crate) name: String,
+    /// The new version [default: the canary, or else the shadow]
+    #[arg(long, value_name = "NAME@NUMBER")]
+    pub(crate) challenger: Option<String>,
+    /// The version to compare it with [default: the serving one]
+    #[arg(long, value_name = "NAME@NUMBER")]
+    pub(crate) champion: Option<String>,
+    /// Use only predictions from this time on: an age such as 7d, a date or a time
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Use only predictions up to this time
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]

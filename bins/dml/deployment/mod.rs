@@ -1,5 +1,6 @@
 //! `dml deployment`: lists, shows and removes deployments.
 
+mod compare;
 mod drift;
 mod query;
 
@@ -65,6 +66,8 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         DeploymentCommand::Drift { name, feature, history: None } => {
             drift::run(session, &name, feature.as_deref()).await
         }
+        DeploymentCommand::Compare(args) => compare::run(session, args).await,
+        DeploymentCommand::Withdraw { name, model } => deploy::withdraw(session, &name, &model).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {
             client.remove_deployment(&name).await?;
@@ -73,10 +76,11 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
     }
 }
 
-/// Summarizes the canary, the rollout in progress or its failure, and the followed alias.
+/// Summarizes the canary, the shadow, the rollout in progress or its failure, and the followed alias.
 fn rollout(deployment: &DeploymentView) -> String {
     let parts = [
         deployment.canary.as_ref().map(|canary| format!("{}% to {}", canary.percent, canary.model)),
+        deployment.shadow.as_ref().map(|model| format!("shadow {model}")),
         deployment.loading.as_ref().map(|model| format!("loading {model}")),
         deployment.failure.as_ref().map(|failure| format!("{} failed", failure.model)),
         deployment.follows.as_ref().map(|alias| format!("follows {alias}")),
@@ -99,6 +103,8 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
             "canary",
             canary.map(|canary| format!("{}, {}% of the online requests", canary.model, canary.percent)),
         ),
+        ("sticky by", deployment.sticky.clone()),
+        ("shadow", deployment.shadow.clone()),
         ("loading", deployment.loading.clone()),
         ("failed", failure.map(|failure| format!("{}: {}", failure.model, failure.reason))),
         ("follows", deployment.follows.clone()),

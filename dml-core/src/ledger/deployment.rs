@@ -167,6 +167,8 @@ pub enum DeploymentChange {
         /// The options.
         options: Box<MonitoringChange>,
     },
+    /// Remove a version as the canary or the shadow, or stop it from becoming one.
+    Withdraw(ModelVersion),
 }
 
 impl DeploymentChange {
@@ -213,6 +215,7 @@ impl DeploymentChange {
             Self::Deploy { .. }
             | Self::RollBack
             | Self::Remove
+            | Self::Withdraw(_)
             | Self::Settle { .. }
             | Self::Review { .. } => Ok(()),
         }
@@ -286,6 +289,19 @@ impl Deployment {
         // The alias still points to the version that the user has just rejected.
         self.follows = None;
         self.held = None;
+        Ok(())
+    }
+
+    fn withdraw(&mut self, model: &ModelVersion) -> Result<(), Rejection> {
+        if self.serving.as_ref() == Some(model) {
+            return Err(Rejection::AlreadyServing);
+        }
+        if self.is_replacing() && self.rollout.as_ref().is_some_and(|rollout| rollout.model == *model) {
+            return Err(Rejection::RollingOut);
+        }
+        self.rollout.take_if(|rollout| rollout.model == *model);
+        self.canary.take_if(|(canary, _)| *canary == *model);
+        self.shadow.take_if(|shadow| *shadow == *model);
         Ok(())
     }
 
@@ -404,6 +420,11 @@ impl Ledger {
             }
             DeploymentChange::RollBack => {
                 deployment.roll_back(generation)?;
+                deployment.failure = None;
+                deployment.author.clone_from(&actor.name);
+            }
+            DeploymentChange::Withdraw(model) => {
+                deployment.withdraw(model)?;
                 deployment.failure = None;
                 deployment.author.clone_from(&actor.name);
             }

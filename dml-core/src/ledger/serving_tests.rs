@@ -349,3 +349,21 @@ fn other_owners_and_other_namespaces_are_out_of_reach() {
     assert!(command("task:a:t", Operation::Purge { version: None }).is_err());
     assert!(command("file:a:t", Operation::Task(TaskChange::Cancel)).is_err());
 }
+
+#[test]
+fn a_withdrawal_never_changes_the_serving_version() {
+    let withdraw = |number| DeploymentChange::Withdraw(version(number));
+    let mut harness = Harness::new();
+    harness.serve("1");
+    harness.serve("2");
+    harness.deploy("3", Some(10)).unwrap();
+    harness.settle(None);
+    harness.deploy("3", Some(50)).unwrap();
+    for (number, expected) in [(1, [2, 3, 3]), (3, [2, 0, 0]), (3, [2, 0, 0])] {
+        harness.change(withdraw(number)).unwrap();
+        assert_eq!(harness.numbers(), expected);
+    }
+    assert_eq!(harness.change(withdraw(2)), Err(Rejection::AlreadyServing));
+    harness.deploy("3", None).unwrap();
+    assert_eq!(harness.change(withdraw(3)), Err(Rejection::RollingOut));
+}

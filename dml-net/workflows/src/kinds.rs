@@ -7,7 +7,7 @@ use dml_core::{Feature, FeatureLevel};
 use crate::{
     Step,
     command::Command,
-    models::{Alias, Compare, Deploy, Evaluate, Predict, Register, Train, Tune},
+    models::{Alias, Compare, Deploy, Evaluate, Predict, Promote, Register, Train, Tune},
     quality::CheckStep,
     registry::{StepKind, StepKinds},
     set::Set,
@@ -33,6 +33,7 @@ pub(super) fn built_in() -> &'static StepKinds {
             StepKind::entry(HttpStep),
             StepKind::entry(ImportStep),
             StepKind::entry(Predict),
+            StepKind::entry(Promote),
             StepKind::entry(Register),
             StepKind::entry(Set),
             StepKind::entry(SqlStep),

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_net_protocol::{
-    compile_once,
+    compile_once, literal,
     routes::escape,
     view::{
-        DeploymentView, DriftPoint, DriftView, NameQuery, NewDeployment, NewTask, OnlinePredictions, Page,
-        PredictOptions, ReadOptions, RowsToPredict, TaskQuery, TaskView,
+        DeploymentView, DriftPoint, DriftView, NameQuery, NewDeployment, NewTask, NewWithdrawal,
+        OnlinePredictions, Page, PredictOptions, ReadOptions, RowsToPredict, TaskQuery, TaskView,
+        VersionComparison, VersionComparisonQuery,
     },
 };
 use hyper::Method;
@@ -41,10 +42,25 @@ impl Client {
         self.get(&format!("{}?wait={}ms", deployment_path(name), wait.as_millis())).await
     }
 
-    /// Undoes the latest step: stops a rollout in progress, or else removes the canary, or else starts a rollout of
+    /// Undoes the latest step: stops a rollout in progress, or else removes the canary or the shadow, or else starts a rollout of
     /// the previous version.
     pub async fn roll_back_deployment(&self, name: &str) -> Result<DeploymentView, ClientError> {
         json(self.send_empty(Method::POST, &format!("{}/rollback", deployment_path(name))).await?).await
+    }
+
+    /// Removes the canary or the shadow `model`, given as `NAME@NUMBER`. Unlike a rollback, it never changes the serving version.
+    pub async fn withdraw_version(&self, name: &str, model: &str) -> Result<DeploymentView, ClientError> {
+        let withdrawal = literal!(NewWithdrawal { model: model.into() });
+        self.post(&format!("{}/withdraw", deployment_path(name)), &withdrawal).await
+    }
+
+    /// Compares a canary or a shadow with the serving version, on the logged queries that both have predicted.
+    pub async fn compare_versions(
+        &self,
+        name: &str,
+        query: &VersionComparisonQuery,
+    ) -> Result<VersionComparison, ClientError> {
+        self.get(&format!("{}/comparison{}", deployment_path(name), query.query())).await
     }
 
     /// Removes a deployment that has no unfinished tasks. Its models and its tasks' outputs stay.

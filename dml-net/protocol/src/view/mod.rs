@@ -29,6 +29,7 @@ mod page;
 #[cfg(feature = "compute")]
 mod prediction;
 mod prediction_log;
+mod promotion;
 mod prune;
 #[cfg(feature = "compute")]
 mod reading;
@@ -109,6 +110,9 @@ pub use prediction::{
 pub use prediction_log::{
     LogSettingsView, NewLogDataset, OutcomesQuery, OutcomesView, PeriodQuality, PredictionLogQuery,
     PredictionLogView, QualityQuery, QualityView, VersionQuality,
+};
+pub use promotion::{
+    ComparisonVerdict, MetricComparison, NewWithdrawal, VersionComparison, VersionComparisonQuery,
 };
 pub use prune::{KeptItems, Protection, PruneRequest, PruneView, PrunedItem};
 #[cfg(feature = "compute")]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    Digest, Feature, Scope,
+    Digest, Feature, Note, Scope,
     ledger::{
         DeploymentChange, Key, ModelVersion, MonitoringChange, Namespace, Operation, Reference, Selector,
     },
@@ -135,6 +135,35 @@ impl Deployments<'_> {
         ledger.write(idempotency, &key, Operation::Deployment(DeploymentChange::RollBack)).await?;
         let mut view = changed_view(&ledger, &key).await?;
         view.notes = Review { ledger: &ledger, key: &key }.rollback(&before).await;
+        Ok(view)
+    }
+
+    /// Removes a canary or a shadow, and warns if the deployment does not have the version.
+    pub async fn withdraw(
+        &self,
+        user: &Requester,
+        name: &str,
+        idempotency: &IdempotencyKey,
+        model: &str,
+    ) -> Result<DeploymentView, Problem> {
+        let ledger = self.0.ledger(user, Scope::Write)?;
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        audit::note("model", model);
+        let before = status::deployment(&ledger, &key, false).await?.deployment;
+        let wanted = status::parse_version(&key, model)?;
+        let found = before.models().find(|version| version.to_string() == wanted).cloned();
+        let mut notes = Vec::new();
+        if let Some(version) = found {
+            ledger.cx.worker.link.require(Feature::Monitoring).await?;
+            ledger
+                .write(idempotency, &key, Operation::Deployment(DeploymentChange::Withdraw(version)))
+                .await?;
+        } else {
+            let message = format!("{model} is neither the canary nor the shadow, so nothing has changed");
+            notes.push(Note::warning("not-withdrawn", message));
+        }
+        let mut view = changed_view(&ledger, &key).await?;
+        view.notes = notes;
         Ok(view)
     }
 

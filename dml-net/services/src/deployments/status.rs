@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dml_core::{
     ErrorCode,
-    ledger::{Deployment, Key, ModelVersion, Namespace},
+    ledger::{Deployment, Key, ModelVersion, Namespace, Reference, Selector},
     serving::{DeploymentStatus, TaskStatus},
 };
 use dml_net_protocol::{
@@ -47,6 +47,15 @@ pub(crate) fn own_key(ledger: &UserLedger, namespace: Namespace, name: &str) -> 
 /// Returns the text with which the owner `own` refers to a version that the deployment or the task `referrer` uses.
 pub(crate) fn version_name(referrer: &Key, version: &ModelVersion, own: &str) -> String {
     format!("{}@{}", version.key(referrer).relative_to(own), version.number)
+}
+
+/// Parses a result of [`version_name`], and returns it without the owner.
+pub(super) fn parse_version(referrer: &Key, text: &str) -> Result<String, Problem> {
+    let relative = text.strip_prefix(&format!("{}:", referrer.owner())).unwrap_or(text);
+    if let Ok(Reference { name, selector: Some(Selector::Number(number)), .. }) = Reference::parse(relative) {
+        return Ok(format!("{name}@{number}"));
+    }
+    Err(Problem::of(ErrorCode::BadQuery, "give the version as NAME@NUMBER, as `dml deployment show` does"))
 }
 
 pub(crate) async fn read(

@@ -12,7 +12,7 @@ use dml_net_protocol::{
     routes::escape,
     view::{
         DeploymentView, DriftPoint, DriftView, LineageQuery, LineageView, NameQuery, NewDeployment, NewTask,
-        Page, TaskQuery, TaskView,
+        NewWithdrawal, Page, TaskQuery, TaskView, VersionComparison, VersionComparisonQuery,
     },
 };
 
@@ -27,6 +27,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.path_parameter("name", text(), "The deployment's name.");
     api.path_parameter("id", text(), "The task's ID.");
     declare_deployments(api);
+    declare_promotion(api);
     declare_tasks(api);
 }
 
@@ -55,7 +56,7 @@ fn declare_deployments(api: &mut Operations) {
         .no_content("The deployment was removed.");
     api.post("/v1/deployments/{name}/rollback", Write, roll_back, "Undoes the latest step of a deployment")
         .description(
-            "Stops the rollout in progress, or else removes the canary, or else starts a rollout of the \
+            "Stops the rollout in progress, or else removes the canary or the shadow, or else starts a rollout of the \
              previous version.",
         )
         .idempotency_key()
@@ -75,6 +76,29 @@ fn declare_deployments(api: &mut Operations) {
         .query("model", text(), "A registered model as `NAME[@VERSION-or-ALIAS]`.")
         .query("deployment", text(), "A deployment, which stands for its serving version.")
         .json::<LineageView>("200", "The version, and the runs that led to it.");
+}
+
+fn declare_promotion(api: &mut Operations) {
+    api.get(
+        "/v1/deployments/{name}/comparison",
+        Read,
+        compare,
+        "Compares two versions on the same logged queries",
+    )
+    .query(
+        "challenger",
+        text(),
+        "The new version, as `NAME@NUMBER`. Defaults to the canary, or else to the shadow.",
+    )
+    .query("champion", text(), "The version to compare it with. Defaults to the serving one.")
+    .query("since", text(), "The earliest time of a prediction: an age such as `7d`, a date or a time.")
+    .query("until", text(), "The latest time of a prediction, in the same forms.")
+    .json::<VersionComparison>("200", "The disagreement, and a paired test of each metric.");
+    api.post("/v1/deployments/{name}/withdraw", Write, withdraw, "Removes a canary or a shadow")
+        .description("Unlike a rollback, this never changes the serving version.")
+        .idempotency_key()
+        .json_request::<NewWithdrawal>()
+        .json::<DeploymentView>("200", "The deployment, with a warning if it did not have the version.");
 }
 
 fn declare_tasks(api: &mut Operations) {
@@ -127,6 +151,22 @@ async fn roll_back(
     Change(services, user, key): Change,
 ) -> JsonResult<DeploymentView> {
     services.deployments().roll_back(&user, &name, &key).await.map(Json)
+}
+
+async fn compare(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<VersionComparisonQuery>,
+) -> JsonResult<VersionComparison> {
+    services.deployments().compare(&user, &name, &query).await.map(Json)
+}
+
+async fn withdraw(
+    PathParams(name): PathParams<String>,
+    Change(services, user, key): Change,
+    JsonBody(new): JsonBody<NewWithdrawal>,
+) -> JsonResult<DeploymentView> {
+    services.deployments().withdraw(&user, &name, &key, &new.model).await.map(Json)
 }
 
 async fn remove(

@@ -122,7 +122,7 @@ impl Step for Deploy {
         });
         let deployment =
             once(context, &(&name, &new), |client| roll_out(context, client, &name, &new, &model)).await?;
-        context.log(format!("{name} serves {model}"));
+        context.log(format!("{name} {} {model}", if shadow { "mirrors its requests to" } else { "serves" }));
         Ok(DeployOutputs {
             deployment: deployment.name,
             model,
@@ -142,7 +142,7 @@ async fn keep_newer(
         return Ok(None);
     };
     let canary = deployment.canary.map(|canary| canary.model);
-    for current in [deployment.serving, canary, deployment.loading].into_iter().flatten() {
+    for current in [deployment.serving, canary, deployment.shadow, deployment.loading].into_iter().flatten() {
         if let Some(newer) = NewerVersion::find(context, model, &current).await? {
             let kept = newer.keep(context, &format!("the deployment '{name}'"));
             return Ok(Some(DeployOutputs {
@@ -169,7 +169,7 @@ async fn own_version(client: &Client, text: &str) -> Result<Option<ModelVersionV
 }
 
 /// Starts a rollout through `keyed`, and waits without holding a slot until `model` serves.
-async fn roll_out(
+pub(super) async fn roll_out(
     context: &StepContext,
     keyed: Client,
     name: &str,
@@ -186,7 +186,8 @@ async fn roll_out(
     }
     let canary =
         deployment.canary.as_ref().filter(|_| new.canary.is_some()).map(|canary| canary.model.as_str());
-    if [deployment.serving.as_deref(), canary].contains(&Some(model)) {
+    let shadow = deployment.shadow.as_deref().filter(|_| new.shadow);
+    if [deployment.serving.as_deref(), canary, shadow].contains(&Some(model)) {
         return Ok(deployment);
     }
     Err(match deployment.failure.filter(|failure| failure.model == model) {

@@ -7,6 +7,7 @@ mod evaluate;
 mod lineage;
 mod once;
 mod predict;
+mod promote;
 mod recency;
 mod register;
 mod skew;
@@ -19,8 +20,8 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
 
 pub(crate) use self::{
-    alias::Alias, compare::Compare, deploy::Deploy, evaluate::Evaluate, predict::Predict, register::Register,
-    train::Train, tune::Tune,
+    alias::Alias, compare::Compare, deploy::Deploy, evaluate::Evaluate, predict::Predict, promote::Promote,
+    register::Register, train::Train, tune::Tune,
 };
 use dml_net_client::ClientError;
 
