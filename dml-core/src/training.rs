@@ -179,6 +179,12 @@ impl TrainingSpec {
         training.child(&Self::fit_role(model, self.splits().len() - 1))
     }
 
+    /// Returns the ID of the job that fits a model on the split with this index.
+    #[doc(hidden)]
+    pub fn fit_id(training: Digest, model: usize, split: usize) -> Digest {
+        training.child(&Self::fit_role(model, split))
+    }
+
     /// Returns the IDs of all jobs that one model needs: the prepare jobs, then the fit jobs, then the evaluate jobs.
     pub fn jobs_of(&self, training: Digest, model: usize) -> Vec<Digest> {
         self.jobs_by_phase(training, model).concat()

@@ -179,6 +179,7 @@ impl WorkerState {
             let streams = async {
                 tokio::select! {
                     () = self.streams.maintain() => {}
+                    () = serving::drift::maintain(&self) => {}
                     () = self.audit.follow_node_events() => {}
                     () = self.stopping() => {}
                 }
@@ -209,6 +210,7 @@ impl WorkerState {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
         }
         self.audit.close();
+        serving::drift::flush(self, true);
         self.streams.close(if announced.is_ok() { FLUSH_TIMEOUT } else { DISCONNECTED_FLUSH_TIMEOUT }).await;
     }
 }

@@ -1,8 +1,10 @@
-//! The recent queries of a deployment, compared with the training data.
+//! The queries of a deployment, compared with the training data.
 
-use dml_compute::model::drift::{Distribution, shares};
+use std::collections::BTreeMap;
+
+use dml_compute::model::drift::{Baseline, ColumnTest, Sample};
 use dml_core::{
-    Scope,
+    ErrorCode, Feature, Scope,
     ledger::{Key, Namespace},
     serving::{BinCounts, ModelFile},
 };
@@ -10,7 +12,14 @@ use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
     serving::StatusQuery,
-    view::{ColumnDrift, DriftBin, DriftView, Page},
+    view::{ColumnDrift, DriftBin, DriftPoint, DriftView, Page},
+};
+use dml_net_worker::{
+    serving::{
+        VersionDetails,
+        drift::{self, DriftRecord, HOUR_MS, RETENTION_DAYS},
+    },
+    streams::now_ms,
 };
 
 use super::{
@@ -19,7 +28,7 @@ use super::{
 };
 use crate::{Requester, ledger::UserLedger};
 
-/// The smallest sample for which drift is reported. With ten bins, chance alone gives an index of about 9 / rows.
+/// The least number of queries for which drift is reported.
 const MIN_QUERIES: u64 = 200;
 
 #[compile_once]
@@ -37,51 +46,139 @@ impl Deployments<'_> {
         }
         Ok(Page { items, next_cursor: None })
     }
+
+    /// Returns the hourly drift of each version that has served within some days, unless it has been purged.
+    pub async fn drift_history(
+        &self,
+        user: &Requester,
+        name: &str,
+        days: u32,
+    ) -> Result<Page<DriftPoint>, Problem> {
+        let ledger = self.0.ledger(user, Scope::Read)?;
+        if !(1..=RETENTION_DAYS).contains(&days) {
+            let detail = format!("days must be from 1 to {RETENTION_DAYS}, not {days}");
+            return Err(Problem::of(ErrorCode::BadField, detail));
+        }
+        let key = own_key(&ledger, Namespace::Deployment, name)?;
+        let query = StatusQuery::Deployment { key: key.clone(), samples: false };
+        let response = status::read(&ledger.cx, query, false).await?;
+        response.deployments.first().ok_or_else(|| not_found(&key, ledger.own()))?;
+
+        let mut versions: BTreeMap<String, Vec<DriftRecord>> = BTreeMap::new();
+        for hour in drift::hourly(&ledger.cx.worker, &key, now_ms() - i64::from(days) * 24 * HOUR_MS).await? {
+            let Some((name, number)) = hour.model.rsplit_once('@') else { continue };
+            let model = format!("{}@{number}", key.sibling(Namespace::Model, name).relative_to(ledger.own()));
+            versions.entry(model).or_default().push(hour);
+        }
+        let mut items = Vec::new();
+        for (model, hours) in versions {
+            let item = match ledger.resolve(Namespace::Model, &model).await {
+                Err(problem) if matches!(problem.status, 404 | 410) => continue,
+                item => item?,
+            };
+            let details: VersionDetails = serde_json::from_str(&item.version.details).unwrap_or_default();
+            if let Some(baseline) = &details.baseline {
+                items.extend(points(&model, baseline, hours));
+            }
+        }
+        items.sort_by_key(|point| point.since_ms);
+        Ok(Page { items, next_cursor: None })
+    }
 }
 
-/// Compares a sample of one version's queries with its baseline.
+/// Compares each hour with the baseline. An hour with too few queries joins the next.
+fn points(model: &str, baseline: &Baseline, hours: Vec<DriftRecord>) -> Vec<DriftPoint> {
+    let fingerprint = baseline.fingerprint();
+    let mut points = Vec::new();
+    let mut sample = Sample::default();
+    let mut since_ms = 0;
+    for hour in hours.into_iter().filter(|hour| hour.baseline == fingerprint) {
+        if sample.queries == 0 {
+            since_ms = hour.time_ms - hour.time_ms % HOUR_MS;
+        }
+        sample.merge(hour.sample);
+        if sample.queries < MIN_QUERIES {
+            continue;
+        }
+        let comparison = baseline.compare(&std::mem::take(&mut sample));
+        let alarms = comparison.features.iter().chain(&comparison.outputs).filter(|test| test.is_alarm());
+        let drifted: Vec<String> = alarms.map(|test| test.column.name().into()).collect();
+        let alarm = !drifted.is_empty();
+        points.push(literal!(DriftPoint {
+            model: model.into(),
+            since_ms: since_ms as u64,
+            until_ms: hour.time_ms as u64,
+            queries: comparison.queries,
+            alarm,
+            prediction_psi: comparison.outputs.iter().map(|test| test.psi).fold(0.0, f64::max),
+            features: comparison.features.iter().map(|test| (test.column.name().into(), test.psi)).collect(),
+            drifted,
+        }));
+    }
+    points
+}
+
+/// Compares one version's latest queries with its baseline. Until all nodes have streams, the coordinator's counts serve.
 pub(crate) async fn measure(
     ledger: &UserLedger,
     key: &Key,
     file: &ModelFile,
-    sample: &BinCounts,
+    coordinator: &BinCounts,
 ) -> Result<DriftView, Problem> {
-    let version = ledger.cx.worker.serving.routes().version(key, file);
-    let model = version_name(key, &file.version, ledger.own());
+    let worker = &ledger.cx.worker;
+    let version = worker.serving.routes().version(key, file);
     let mut view = literal!(DriftView {
-        model,
-        queries: sample.rows(),
+        model: version_name(key, &file.version, ledger.own()),
+        queries: 0,
         note: None,
         prediction: None,
-        features: Vec::new()
+        features: Vec::new(),
+        probabilities: Vec::new(),
+        alarm: false,
+        until_ms: None,
     });
-    match &version.slot.details().await?.baseline {
-        None => {
-            let note = "the training data is unknown: drift needs a version that was registered from a \
-                        training while its dataset existed and was readable";
-            view.note = Some(note.into());
+    let Some(baseline) = &version.slot.details().await?.baseline else {
+        let note = "the training data is unknown: drift needs a version that was registered with a reference \
+                    dataset, or from a training while its dataset existed and was readable";
+        view.note = Some(note.into());
+        return Ok(view);
+    };
+    let samples = match drift::recent(worker, &version, baseline.fingerprint()).await {
+        Ok(records) => {
+            view.until_ms = records.first().map(|record| record.time_ms as u64);
+            records.into_iter().map(|record| record.sample).collect()
         }
-        Some(_) if view.queries < MIN_QUERIES => {
-            view.note = Some(format!("drift needs at least {MIN_QUERIES} queries"))
+        Err(problem) => {
+            worker.link.node_without(Feature::Streams).await.ok_or(problem)?;
+            vec![Sample::new(coordinator.rows(), coordinator, 1)]
         }
-        Some(baseline) => {
-            let mut columns =
-                baseline.columns().zip(sample.columns()).map(|(column, counts)| compare(column, counts));
-            view.prediction = columns.next();
-            view.features = columns.collect();
-            view.features.sort_by(|a, b| b.psi.total_cmp(&a.psi));
-        }
+    };
+    let comparison = baseline.compare_latest(samples);
+    view.queries = comparison.queries;
+    if view.queries < MIN_QUERIES {
+        view.note = Some(format!("drift needs at least {MIN_QUERIES} queries"));
+        return Ok(view);
     }
+    view.alarm = comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_alarm);
+    let mut outputs = comparison.outputs.iter().map(describe);
+    view.prediction = outputs.next();
+    view.probabilities = outputs.collect();
+    view.features = comparison.features.iter().map(describe).collect();
+    // The sort is stable, so each level stays in the order of importance.
+    view.features.sort_by_key(|feature| (!feature.alarm, feature.level() == "low"));
     Ok(view)
 }
 
-fn compare(training: &Distribution, counts: &[u64]) -> ColumnDrift {
-    let shares = shares(training.counts()).into_iter().zip(shares(counts));
-    let bins = training.labels().into_iter().zip(shares);
-    let bins = bins.map(|(label, (training, recent))| literal!(DriftBin { label, training, recent }));
+fn describe(test: &ColumnTest) -> ColumnDrift {
+    let bins = test.column.labels().into_iter().zip(test.expected.iter().zip(&test.observed));
+    let bins = bins.map(|(label, (&training, &recent))| literal!(DriftBin { label, training, recent }));
     literal!(ColumnDrift {
-        name: training.name().into(),
-        psi: training.stability_index(counts),
+        name: test.column.name().into(),
+        psi: test.psi,
         bins: bins.filter(|bin| bin.training > 0.0 || bin.recent > 0.0).collect(),
+        noise: test.noise,
+        importance: test.column.importance(),
+        note: test.exemption.map(Into::into),
+        alarm: test.is_alarm(),
     })
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use dml_core::serving::DeploymentStatus;
-use dml_net_protocol::{problem::Problem, serving::StatusQuery, view::DriftView};
+use dml_net_protocol::{serving::StatusQuery, view::DriftView};
 use dml_net_transport::telemetry::metrics::MetricsPage;
 use dml_net_worker::serving::Mode;
-use tokio::time::timeout;
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{drift, status};
 use crate::ledger::UserLedger;
@@ -14,10 +15,14 @@ use crate::ledger::UserLedger;
 /// The time for which a scrape waits for the coordinator. It then omits the cluster-wide gauges.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The time for which it waits for the samples of drift, and the number of versions whose samples it reads at once.
+const DRIFT_TIMEOUT: Duration = Duration::from_secs(3);
+const DRIFT_CONCURRENCY: usize = 8;
+
 pub(crate) async fn add_to(page: &mut MetricsPage, ledger: &UserLedger) {
     add_own_counters(page, ledger);
     if !ledger.cx.worker.serving.routes().is_empty()
-        && let Ok(Ok(cluster)) = timeout(COORDINATOR_TIMEOUT, ClusterState::fetch(ledger)).await
+        && let Some(cluster) = ClusterState::fetch(ledger).await
     {
         cluster.add_to(page);
     }
@@ -79,7 +84,7 @@ struct ClusterState {
 }
 
 impl ClusterState {
-    async fn fetch(ledger: &UserLedger) -> Result<Self, Problem> {
+    async fn fetch(ledger: &UserLedger) -> Option<Self> {
         let own = ledger.own();
         let owner = (!ledger.is_admin()).then(|| own.into());
         let query = StatusQuery::Deployments {
@@ -89,14 +94,22 @@ impl ClusterState {
             limit: usize::MAX,
             samples: true,
         };
-        let response = status::read(&ledger.cx, query, false).await?;
-        let mut drift = Vec::new();
-        for (key, file, sample) in response.samples.iter().filter(|(.., sample)| sample.rows() > 0) {
-            drift.push((key.relative_to(own), drift::measure(ledger, key, file, sample).await?));
+        let response =
+            timeout(COORDINATOR_TIMEOUT, status::read(&ledger.cx, query, false)).await.ok()?.ok()?;
+        let deadline = Instant::now() + DRIFT_TIMEOUT;
+        let mut reads = Vec::new();
+        for (key, file, sample) in response.samples {
+            reads.push(async move {
+                let view =
+                    timeout_at(deadline, drift::measure(ledger, &key, &file, &sample)).await.ok()?.ok()?;
+                Some((key.relative_to(own), view))
+            });
         }
+        let views: Vec<_> = stream::iter(reads).buffered(DRIFT_CONCURRENCY).collect().await;
+        let drift = views.into_iter().flatten().filter(|(_, view)| view.note.is_none()).collect();
         let deployments =
             response.deployments.into_iter().map(|status| (status.key.relative_to(own), status));
-        Ok(Self { deployments: deployments.collect(), drift })
+        Some(Self { deployments: deployments.collect(), drift })
     }
 
     fn add_to(&self, page: &mut MetricsPage) {
@@ -125,6 +138,14 @@ impl ClusterState {
             "dml_deployment_drift_psi",
             "Population stability index of a feature in recent queries, against the training data",
             features,
+        );
+        let alarms = self.drift.iter().map(|(name, view)| {
+            ([("deployment", name.as_str()), ("version", view.model.as_str())], u64::from(view.alarm))
+        });
+        page.gauges(
+            "dml_deployment_drift_alarm",
+            "1 if recent queries have drifted significantly and beyond chance",
+            alarms,
         );
         let predictions = self.drift.iter().filter_map(|(name, view)| {
             Some(([("deployment", name.as_str()), ("version", &view.model)], view.prediction.as_ref()?.psi))

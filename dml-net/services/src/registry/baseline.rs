@@ -6,11 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dml_compute::model::drift::{Baseline, sample_rows};
+use dml_compute::model::drift::{Baseline, Validation, sample_rows};
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::LoadedModel;
 
+pub(crate) use super::validation_scores::Trained;
 use crate::{Context, models::scan};
 
 /// The number of sampled rows. Within this range, it is as many as the model predicts in [`SAMPLE_TIME`].
@@ -20,17 +21,30 @@ const SAMPLE_TIME: Duration = Duration::from_secs(2);
 /// The number of rows on which the model's speed is measured.
 const TIMED_ROWS: usize = 32;
 
-/// The number of chunks that the sample comes from.
-const SAMPLE_CHUNKS: usize = 8;
+/// The number of chunks that the sample comes from. Fewer would leave gaps in the values of a sorted table.
+const SAMPLE_CHUNKS: usize = 64;
 
 /// The maximum size of a baseline, which is held in the memory of every db node.
 const MAX_BASELINE_BYTES: usize = 32 << 10;
 
 /// Returns the distributions of a model's features and predictions on a dataset.
-pub(crate) async fn measure(cx: &Context, model: Arc<LoadedModel>, id: Digest) -> Result<Baseline, Problem> {
+pub(crate) async fn measure(
+    cx: &Context,
+    model: Arc<LoadedModel>,
+    id: Digest,
+    trained: Option<&Trained>,
+) -> Result<Baseline, Problem> {
     let dataset = cx.dataset(id).await?;
-    let step = dataset.chunks.len().div_ceil(SAMPLE_CHUNKS).max(1);
-    let chunks: Vec<_> = dataset.chunks.iter().step_by(step).cloned().collect();
+    let mut validation = Validation::default();
+    if let Some(trained) = trained {
+        match super::validation_scores::measure(cx, &model, trained).await {
+            Ok(measured) => validation = measured,
+            Err(error) => tracing::warn!(%error, "the baseline for drift lacks out-of-sample predictions"),
+        }
+    }
+    let count = dataset.chunks.len().min(SAMPLE_CHUNKS);
+    let spread = (0..count).map(|n| n * (dataset.chunks.len() - 1) / (count - 1).max(1));
+    let chunks: Vec<_> = spread.map(|at| dataset.chunks[at].clone()).collect();
     let total: u64 = chunks.iter().map(|chunk| chunk.rows).sum();
     let fit = move |batches: scan::Batches| {
         let mut sample = Vec::new();
@@ -45,7 +59,7 @@ pub(crate) async fn measure(cx: &Context, model: Arc<LoadedModel>, id: Digest) -
             }
             sample.push(sample_rows(&batch, (size * batch.num_rows()).div_ceil(total.max(1) as usize))?);
         }
-        Baseline::fit(&model, &sample, MAX_BASELINE_BYTES)
+        Baseline::fit_validated(&model, &sample, validation, MAX_BASELINE_BYTES)
     };
     scan::run_on_chunks(cx, id, chunks, fit).await
 }

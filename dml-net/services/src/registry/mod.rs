@@ -4,6 +4,7 @@ mod baseline;
 pub(crate) mod contract;
 mod import;
 pub(crate) mod registration;
+mod validation_scores;
 pub(crate) mod versions;
 
 use dml_core::{

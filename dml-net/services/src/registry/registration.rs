@@ -124,6 +124,7 @@ struct Origin {
     source: Option<String>,
     /// The baseline of the registered version that is copied.
     baseline: Option<Baseline>,
+    trained: Option<baseline::Trained>,
     /// The dataset to measure the baseline on instead.
     reference: Option<String>,
     /// The warnings from converting the file.
@@ -178,11 +179,16 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Ori
             if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
         {
             let (model, metrics) = ensembles::freeze(cx, snapshot.clone(), text).await?;
-            return Ok((byte_stream::once(model), Origin { metrics, ..of_training(cx, snapshot).await }));
+            let trained = Some(baseline::Trained(snapshot.clone(), None));
+            return Ok((
+                byte_stream::once(model),
+                Origin { metrics, trained, ..of_training(cx, snapshot).await },
+            ));
         }
         ModelSource::Training { snapshot, index, .. } => {
             let metrics = snapshot.leaderboard(cx).await?.metrics(*index);
-            Origin { model: Some(resolved.id), metrics, ..of_training(cx, snapshot).await }
+            let trained = Some(baseline::Trained(snapshot.clone(), Some(*index)));
+            Origin { model: Some(resolved.id), metrics, trained, ..of_training(cx, snapshot).await }
         }
     };
     Ok((byte_stream::once(cx.worker.blob(resolved.digest).await?), origin))
@@ -217,6 +223,7 @@ async fn details(
         contract: StoredContract,
     }
     let mut baseline = origin.baseline.take();
+    let trained = origin.trained.take();
     let reference = origin.reference.take();
     let warnings = std::mem::take(&mut origin.warnings);
     let (lineage, mut contract) = lineage(cx, uploaded, origin).await?;
@@ -231,7 +238,7 @@ async fn details(
     }
     if let (None, Some(dataset), Some(blob)) = (&baseline, lineage.dataset, uploaded.chunks.first()) {
         // The dataset may have been deleted since the training, and the model is useful without drift.
-        let measured = baseline::measure(cx, load(cx, blob.digest).await?, dataset).await;
+        let measured = baseline::measure(cx, load(cx, blob.digest).await?, dataset, trained.as_ref()).await;
         baseline =
             measured.inspect_err(|error| tracing::info!(%error, "registering without a baseline")).ok();
     }

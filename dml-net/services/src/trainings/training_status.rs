@@ -46,7 +46,7 @@ pub(crate) struct TrainingSnapshot {
 }
 
 impl TrainingSnapshot {
-    fn job(&self, id: &Digest) -> Option<&Job> {
+    pub(crate) fn job(&self, id: &Digest) -> Option<&Job> {
         self.jobs.get(id).map(|(job, _)| job)
     }
 

@@ -10,8 +10,7 @@ use dml_compute::table::Note;
 use dml_core::serving::{BinCounts, Usage};
 use dml_net_transport::telemetry::metrics::{Counter, DurationHistogram};
 
-/// The number of rows per heartbeat that are sampled for drift, which bounds its cost.
-const MAX_SAMPLED_ROWS: u64 = 500;
+use super::drift::Sampler;
 
 /// The way in which a query arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +41,7 @@ pub struct Meter {
     /// The totals, by code.
     warnings: Mutex<BTreeMap<String, u64>>,
     pub latency: DurationHistogram,
+    pub(super) drift: Sampler,
 }
 
 impl Meter {
@@ -84,11 +84,6 @@ impl Meter {
         usage.task_time += time;
         usage.task_queries += queries;
         usage.errors += failed;
-    }
-
-    /// Returns the number of rows that may still be sampled before the next heartbeat.
-    pub(super) fn sample_budget(&self) -> usize {
-        MAX_SAMPLED_ROWS.saturating_sub(self.lock().sample.rows()) as usize
     }
 
     pub(super) fn record_sample(&self, sample: BinCounts) {

@@ -5,6 +5,8 @@
 
 mod agent;
 mod decoding_notes;
+#[doc(hidden)]
+pub mod drift;
 mod explanation_limit;
 mod feature_sets;
 mod meter;

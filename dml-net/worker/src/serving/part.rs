@@ -25,6 +25,8 @@ use dml_net_protocol::{
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::{
+    drift::TaskPosition,
+    meter::Meter,
     part_log::PartEntries,
     part_notes::PartNotes,
     part_output::{Outcome, tabulate, with_unreadable, without_position},
@@ -87,13 +89,21 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
     let PartInput { queries, unreadable, kept, mut notes, ids } = fetch(step, &model, &input, &part).await?;
     record(step, &version, Duration::ZERO, unreadable.failed(), unreadable.failed());
     let count = part.queries() as usize - unreadable.failed();
-    let mut outcomes = predict(step, &version, &model, &queries, count, &mut notes.values).await?;
+    // The part's sample for drift stays apart from those of other requests and tasks.
+    let sampled = Arc::new(Meter::default());
+    sampled.drift.begin_part(input.parts.iter().map(TaskPart::queries).sum());
+    let mut outcomes = predict(step, &version, &model, &sampled, &queries, count, &mut notes.values).await?;
     if part.queries() == 0 {
         // The output for a table without rows still has the columns of the predictions.
-        let (columns, _) = call(&model, &version, &queries, 0..0)
+        let (columns, _) = call(&model, &sampled, &queries, 0..0)
             .await
             .map_err(|problem| StepError::Transient(problem.detail))?;
         outcomes.push(Ok(columns));
+    }
+    if let Some(baseline) = model.baseline() {
+        let task =
+            TaskPosition { id: step.grant.step.task.name().into(), part: index, parts: input.parts.len() };
+        version.meter.drift.add_part(baseline, &sampled.drift, task);
     }
     step.update_report(|report| report.is_computed = true);
     serving.wake();
@@ -251,6 +261,7 @@ async fn predict(
     step: &RunningStep,
     version: &ServedVersion,
     model: &Arc<InferencePipeline>,
+    sampled: &Arc<Meter>,
     queries: &PartQueries,
     count: usize,
     report: &mut CategoryReport,
@@ -271,7 +282,7 @@ async fn predict(
         let size = model.queries_within(time).min(limit).min(count - next);
         let size =
             if matches!(queries, PartQueries::Images(_)) { size.min(MAX_IMAGES_PER_CALL) } else { size };
-        let (done, failed) = match call(model, version, queries, next..next + size).await {
+        let (done, failed) = match call(model, sampled, queries, next..next + size).await {
             Ok((predicted, found)) => {
                 report.merge(found);
                 outcomes.push(Ok(predicted));
@@ -314,7 +325,7 @@ fn record(step: &RunningStep, version: &ServedVersion, time: Duration, done: usi
 
 async fn call(
     model: &Arc<InferencePipeline>,
-    version: &ServedVersion,
+    sampled: &Arc<Meter>,
     queries: &PartQueries,
     range: Range<usize>,
 ) -> Result<(RecordBatch, CategoryReport), Problem> {
@@ -324,5 +335,5 @@ async fn call(
             (Queries::Images(files[range].iter().cloned().collect::<Result<_, _>>()?), None)
         }
     };
-    model.predict_batch(batch, interval, Some(version.meter.clone())).await
+    model.predict_batch(batch, interval, Some(sampled.clone())).await
 }

@@ -26,9 +26,6 @@ use super::{
     runtime::{LoadedModel, ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput, no_scores},
 };
 
-/// The most rows of one batch that are sampled for drift, so that the sample spans several batches.
-const MAX_SAMPLED_ROWS: usize = 128;
-
 /// The time per row up to which a small request is cheaper to predict than to move to a blocking thread.
 const FAST_ROW: Duration = Duration::from_micros(100);
 
@@ -92,6 +89,10 @@ impl InferencePipeline {
         self.runtime.is_blocking()
     }
 
+    pub(super) fn baseline(&self) -> Option<&Baseline> {
+        self.details.as_ref()?.baseline.as_ref()
+    }
+
     /// Returns the recent time per query.
     pub fn cost(&self) -> Option<Duration> {
         Some(Duration::from_nanos(self.cost.load(Ordering::Relaxed))).filter(|cost| !cost.is_zero())
@@ -142,10 +143,10 @@ impl InferencePipeline {
         }
         let Some((meter, _)) = call.meter else { return Ok(output) };
         if let RuntimeOutput::Scored(rows, scores) = &output
-            && let Some(baseline) = self.details.as_ref().and_then(|details| details.baseline.as_ref())
-            && let limit @ 1.. = meter.sample_budget().min(MAX_SAMPLED_ROWS)
+            && let Some(baseline) = self.baseline()
         {
-            meter.record_sample(self.runtime.sample(baseline, rows, scores, limit)?);
+            let tally = |limit| self.runtime.sample(baseline, rows, scores, limit);
+            meter.drift.observe(baseline, rows.num_rows() as u64, tally)?;
         }
         // A task counts its queries with their slot time, once it has isolated those that fail.
         if is_online {

@@ -12,6 +12,7 @@ use dml_compute::{
 use dml_core::{ColumnType, ErrorCode, serving::BinCounts};
 use dml_net_protocol::{
     problem::Problem,
+    random::random,
     tensor::{ElementType, Tensor, TensorSpec},
 };
 use dml_net_sql::FeatureTransform;
@@ -145,7 +146,7 @@ pub(super) trait ModelRuntime: Send + Sync {
         Err(no_scores())
     }
 
-    /// Counts up to `limit` rows and their scores in the bins of a drift baseline.
+    /// Counts up to `limit` random rows and their scores in the bins of a drift baseline.
     fn sample(&self, _: &Baseline, _: &RecordBatch, _: &Scores, _limit: usize) -> Result<BinCounts, Problem> {
         Err(no_scores())
     }
@@ -223,7 +224,7 @@ impl ModelRuntime for LoadedModel {
         scores: &Scores,
         limit: usize,
     ) -> Result<BinCounts, Problem> {
-        Ok(BinCounts::new(baseline.count(self, rows, scores, limit)?))
+        Ok(BinCounts::new(baseline.tally(self, rows, scores, limit, random())?))
     }
 
     fn cost_of_explanation(&self) -> Result<u64, Problem> {
