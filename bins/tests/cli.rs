@@ -241,6 +241,24 @@ fn train_predict_and_export() {
 }
 
 #[test]
+fn an_mlflow_directory_is_predicted_and_deployed() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| dml(directory.path(), arguments).done();
+    let model = concat!(env!("CARGO_MANIFEST_DIR"), "/dml-compute/src/import/fixtures/mlflow");
+    let rows = concat!(env!("CARGO_MANIFEST_DIR"), "/dml-compute/src/import/fixtures/rows.csv");
+    let offline = run(&["predict", model, rows]);
+    assert_eq!(offline.matches("\n1,").count(), 3);
+    assert_eq!(run(&["predict", model, rows, "--threshold", "0.01"]).matches("\n1,").count(), 5);
+    run(&["deploy", model]);
+    run(&["deploy", model]);
+    assert_eq!(
+        dml(directory.path(), &["--json", "model", "show", "mlflow@latest"]).json()["name"],
+        "mlflow@1"
+    );
+    assert_eq!(run(&["predict", "mlflow@1", rows]), offline);
+}
+
+#[test]
 fn built_in_examples_need_no_file() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();

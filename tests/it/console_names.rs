@@ -176,6 +176,7 @@ async fn a_model_is_registered_annotated_aliased_and_purged() {
         &["<h1>prod@1</h1>", "&lt;b&gt;one\ntwo", "team=risk", "accuracy", ">birds</a>", ">penguins</a>"],
     );
     submit(&browser, "/registry", "model=birds&name=prod").await;
+    assert_shows(&browser.post("/registry", "model=birds&name=x&spec=1").await, &["must be a JSON object"]);
     assert_shows(&browser.post("/registry", "model=birds&name=a%2Fb").await, &["bad-name"]);
 
     let edit = "description=first&tags=stage%3Dold&shown_tags=%7B%22team%22%3A%22risk%22%7D";

@@ -256,3 +256,33 @@ async fn a_reused_training_name_keeps_its_last_finished_model() {
     train(client, &request("prod", &["random_forest"])).await;
     assert_eq!(client.model("prod").await.unwrap().kind, "random_forest");
 }
+
+#[tokio::test]
+async fn an_imported_file_is_an_ordinary_model() {
+    let booster = Bytes::from(include_str!("../../dml-compute/src/import/fixtures/mlflow/model.lgb"));
+    let rows = include_str!("../../dml-compute/src/import/fixtures/rows.csv");
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload(client, "houses", rows.into()).await;
+    let file = || stream::iter([Ok(booster.clone())]);
+    let bare = client.register_file("m", &NewModelVersion::default(), file()).await.unwrap();
+    assert!(bare.notes.iter().any(|note| note.code == "numbered-classes"));
+
+    client.upload_file("booster", file(), None).await.unwrap();
+    let mut new = NewModelVersion::new("file:booster");
+    let spec = r#"{"target": "churn", "labels": ["no", "yes"], "columns": ["age years", "plan"]}"#;
+    new.spec = serde_json::from_str(spec).unwrap();
+    new.reference = Some("houses".into());
+    client.register("m", &new).await.unwrap();
+    assert_eq!(client.model_version("m", "2").await.unwrap().lineage.kind, "lightgbm");
+    let online = client.predict_csv("m@2", rows.into()).await.unwrap();
+    let labels: Vec<_> =
+        str::from_utf8(&online).unwrap().lines().filter_map(|line| line.split(',').next()).collect();
+    assert_eq!(labels, ["prediction", "no", "yes", "yes", "yes", "no"]);
+    assert_eq!(batch_predict(client, "m@2").await, online);
+    assert_eq!(client.evaluate("m@2", "houses").await.unwrap().rows, 5);
+    assert_eq!(refusal(client.download("m@2", "onnx").await), (422, "not-exportable".into()));
+
+    new.reference = Some("absent".into());
+    assert_eq!(refusal(client.register_file("m", &new, file()).await).0, 404);
+}

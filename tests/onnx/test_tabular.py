@@ -1,5 +1,7 @@
 """Exports of scikit-learn, LightGBM and XGBoost give the outputs of onnxruntime."""
 
+import time
+
 import graphs
 import lightgbm
 import numpy as np
@@ -198,3 +200,49 @@ def test_wrong_shapes_and_types_are_client_errors(server):
     response = server.send_table("strict", TABLE.assign(bill_depth_mm="deep"))
     assert (response.status_code, response.json()["column"]) == (422, "bill_depth_mm")
     assert_problem(server.send_table("strict", TABLE[:0]), 422, "header-only", "no rows")
+
+
+def test_a_tabular_model_is_evaluated_thresholded_and_monitored(server):
+    sex = PENGUINS["sex"].to_numpy(str)
+    fitted = LogisticRegression(max_iter=1000).fit(X, sex)
+    PENGUINS.to_csv(server.directory / "labeled.csv", index=False)
+    server.dml("file", "put", "labeled.csv", "labeled.csv")
+    server.register("ordinary", to_onnx(fitted, X[:1]), {"columns": FEATURES, "target": "sex"})
+    server.dml("deploy", "ordinary@1", "--reference", "file:labeled.csv")
+
+    report = server.post("/v1/models/ordinary@1/evaluate", {"dataset": "file:labeled.csv"}).json()
+    assert report["accuracy"] == pytest.approx(fitted.score(X, sex))
+
+    expected = fitted.classes_[(fitted.predict_proba(X)[:, 1] >= 0.8).astype(int)]
+    path = "/v1/deployments/ordinary/predict?threshold=0.8"
+    served = server.post(path, TABLE.to_csv(index=False), "text/csv").json()["predictions"]
+    assert_array_equal([row["prediction"] for row in served], expected)
+    for model in [["ordinary@1"], ["ordinary.onnx", "--spec", "ordinary.json"]]:
+        server.dml("predict", *model, "labeled.csv", "--threshold", "0.8", "-o", "labels.csv")
+        assert_array_equal(pd.read_csv(server.directory / "labels.csv")["prediction"], expected)
+
+    deadline = time.monotonic() + 60
+    while not (features := server.get("/v1/deployments/ordinary/drift").json()["items"][0]["features"]):
+        assert time.monotonic() < deadline
+        server.predict("ordinary", TABLE)
+    assert {feature["name"] for feature in features} == set(FEATURES)
+
+
+def test_converted_pandas_categories_get_a_warning(server):
+    for dtype in ["category", "float"]:
+        frame = pd.DataFrame({"plan": [10, 20, 30] * 100}).astype(dtype)
+        fitted = lightgbm.LGBMRegressor(n_estimators=2, verbose=-1).fit(frame, [0, 1, 0] * 100)
+        model = onnxmltools.convert_lightgbm(fitted, initial_types=[("plan", FloatTensorType([None, 1]))])
+        notes = server.upload("coded", model.SerializeToString()).json().get("notes", [])
+        assert any(note["code"] == "category-codes" for note in notes) == (dtype == "category")
+
+
+def test_an_mlflow_directory_supplies_weights_and_column_names(server, tmp_path):
+    model = graphs.linear(None, np.array([[1], [10]], np.float32))
+    onnx.save(model, tmp_path / "model.onnx", save_as_external_data=True, size_threshold=0)
+    (tmp_path / "MLmodel").write_text(
+        "flavors: {onnx: {data: model.onnx}}\n"
+        """signature: {inputs: '[{"type": "float", "name": "a"}, {"type": "float", "name": "b"}]'}"""
+    )
+    server.dml("deploy", tmp_path, "--name", "logged")
+    assert list(server.predict("logged", pd.DataFrame({"b": [2], "a": [1]}))["prediction"]) == [21]

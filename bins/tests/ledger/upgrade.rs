@@ -104,6 +104,16 @@ fn from_0_2_0() {
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", strict, TIMEOUT);
         assert_eq!(refused.unwrap().0, 503);
+        let booster = include_bytes!("../../../dml-compute/src/import/fixtures/mlflow/model.lgb");
+        let imported = http::send(
+            *new_api,
+            "POST",
+            "/v1/registry/brought/versions",
+            "application/octet-stream",
+            booster,
+            TIMEOUT,
+        );
+        assert_eq!(imported.unwrap().0, 503);
         let quota =
             http::send(*new_api, "PUT", "/v1/quotas/hr", "application/json", br#"{"storage": 1}"#, TIMEOUT);
         assert_eq!(quota.unwrap().0, 503);

@@ -420,7 +420,7 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         }
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
-        PredictError::Explain { .. } | PredictError::NoIntervals { .. } => {
+        PredictError::Explain { .. } | PredictError::NoIntervals { .. } | PredictError::Imported { .. } => {
             WorkError::Input(error.to_string())
         }
     }

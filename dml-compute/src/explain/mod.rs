@@ -113,9 +113,7 @@ pub enum ExplainError {
     #[error("its statistics of the training rows are corrupt; download or train it again")]
     Corrupt,
     /// SHAP values cannot be computed from an imported file.
-    #[error(
-        "its file has linear leaves, lacks the row counts of its nodes, or is too large; explain it with its own library"
-    )]
+    #[error("its file lacks the row counts of its nodes, or is too large; explain it with its own library")]
     Imported,
 }
 

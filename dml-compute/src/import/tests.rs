@@ -1,1 +1,137 @@
+//! The fixtures hold a LightGBM model with the pandas categories 30, 10 and 20, and LightGBM's own predictions.
 
+use std::io::{Cursor, Write};
+
+use arrow_array::{RecordBatch, cast::AsArray, types::Float64Type};
+use serde_json::{Value, json};
+use zip::{ZipWriter, write::SimpleFileOptions};
+
+use super::{protobuf::field, *};
+use crate::{
+    Registry,
+    table::{Limits, read_rows},
+};
+
+const BOOSTER: &str = include_str!("fixtures/mlflow/model.lgb");
+const MANIFEST: &str = include_str!("fixtures/mlflow/MLmodel");
+const STORED: &[u8] = include_bytes!("fixtures/imported-6.dml");
+
+fn import(file: impl Into<Vec<u8>>, spec: Value) -> Result<Imported, ImportError> {
+    from_bytes(file.into(), spec.as_object().unwrap())
+}
+
+fn archive(files: &[(&str, &str)]) -> Vec<u8> {
+    let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
+    for (name, content) in files {
+        zip.start_file(*name, SimpleFileOptions::default()).unwrap();
+        zip.write_all(content.as_bytes()).unwrap();
+    }
+    zip.finish().unwrap().into_inner()
+}
+
+fn rows() -> RecordBatch {
+    read_rows(&include_bytes!("fixtures/rows.csv")[..], &Limits::default()).unwrap()
+}
+
+fn floats(batch: &RecordBatch, name: &str) -> Vec<f64> {
+    batch[name].as_primitive::<Float64Type>().values().to_vec()
+}
+
+fn assert_close(found: &[f64], column: &str) {
+    let expected = floats(&rows(), column);
+    assert_eq!(found.len(), expected.len());
+    assert!(found.iter().zip(&expected).all(|(a, b)| (a - b).abs() < 1e-9), "{found:?} != {expected:?}");
+}
+
+#[test]
+fn a_stored_model_predicts_and_explains_as_lightgbm_does() {
+    let model = Model::from_bytes(STORED).unwrap();
+    let predictor = model.predictor(&Registry::default()).unwrap();
+    assert_close(&floats(&predictor.predict(&rows()).unwrap(), "probability_yes"), "expected");
+    assert_close(&predictor.explain(&rows()).unwrap().contributions.column(1).to_vec(), "expected_plan");
+    assert_eq!(predictor.evaluate([Ok(rows())]).unwrap().rows, 5);
+}
+
+#[test]
+fn every_carrier_gives_the_stored_bytes() {
+    let labels = json!({"labels": ["no", "yes"]});
+    let whole = json!({"labels": ["no", "yes"], "target": "churn", "columns": ["age years", "plan"]});
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/import/fixtures/mlflow");
+    let mlflow = [("m/MLmodel", MANIFEST), ("m/metadata/MLmodel", MANIFEST), ("m/model.lgb", BOOSTER)];
+    for imported in [
+        from_path(&directory, labels.as_object().unwrap()),
+        import(archive(&mlflow), labels),
+        import(archive(&[("a", BOOSTER), ("dml.spec.json", whole.to_string().as_str())]), json!({})),
+        import(BOOSTER, whole),
+    ] {
+        assert_eq!(imported.unwrap().to_bytes(), STORED);
+    }
+}
+
+#[test]
+fn declarations_supply_what_the_file_lacks() {
+    let coded = BOOSTER.replace("[[30, 10, 20]]", "null");
+    let warns = |imported: &Imported, code: &str| imported.notes.iter().any(|note| note.code == code);
+    let bare = import(coded.as_str(), json!({})).unwrap();
+    assert!(warns(&bare, "category-codes") && warns(&bare, "numbered-classes"));
+
+    let predict = |missing: Option<f64>| {
+        let spec = json!({"columns": ["age years", "plan"], "categories": {"plan": ["30", "10", "20"]}, "missing": missing});
+        let declared = import(coded.as_str(), spec).unwrap();
+        assert!(!warns(&declared, "category-codes"));
+        floats(
+            &declared.into_model().unwrap().predict(&Registry::default(), &rows()).unwrap(),
+            "probability_1",
+        )
+    };
+    assert_close(&predict(None), "expected");
+    // Only its age of 55 makes this row positive.
+    assert!(predict(Some(55.0))[2] < 0.5);
+}
+
+#[test]
+fn contradictory_declarations_are_refused() {
+    for (spec, expected) in [
+        (json!({"columns": ["plan", "age years"]}), "order of training"),
+        (json!({"columns": ["a"]}), "the model takes 2"),
+        (json!({"labels": ["a", "b", "c"]}), "2 classes"),
+        (json!({"labels": ["a", "a"]}), "twice"),
+        (json!({"categories": {"plan": ["10", "20", "30"]}}), "other categories"),
+        (json!({"categories": {"city": "codes"}}), "not one of its columns"),
+        (json!({"target": "plan"}), "one of its input columns"),
+        (json!({"softmax": true}), "unknown field"),
+    ] {
+        let message = import(BOOSTER, spec).unwrap_err().to_string();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn unusable_mlflow_models_are_refused() {
+    for (manifest, expected) in [
+        (MANIFEST.replace("model.lgb", "model.pkl"), "cluster.registry.register"),
+        (MANIFEST.replace("lightgbm:", "sklearn:"), "flavors sklearn, python_function"),
+        (MANIFEST.replace("model.lgb", "../model.lgb"), "has no file"),
+        ("- ".repeat(100), "32 levels"),
+        (format!("[&a [1], {}]", "*a , ".repeat(100)), "aliases"),
+        (String::new(), "MLmodel is invalid"),
+    ] {
+        let file = archive(&[("MLmodel", manifest.as_str()), ("model.lgb", BOOSTER)]);
+        assert!(import(&file[..file.len() / 2], json!({})).is_err());
+        let message = import(file, json!({})).unwrap_err().to_string();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
+fn external_weights_must_lie_within_their_file() {
+    let model = |tensor: &[u8]| field(7, &field(5, tensor));
+    let entry =
+        |key: &str, value: &str| field(13, &[field(1, key.as_bytes()), field(2, value.as_bytes())].concat());
+    let embed = |length: &str| {
+        let tensor = [entry("location", "w"), entry("offset", "1"), entry("length", length)].concat();
+        onnx::embed_weights(&model(&tensor), &mut |_: &str| Ok(b"abcd".to_vec()))
+    };
+    assert_eq!(embed("2").unwrap(), model(&field(9, b"bc")));
+    assert!(embed("4").is_err());
+}
