@@ -111,6 +111,21 @@ pub(crate) fn model(bytes: &[u8]) {
     }
 }
 
+/// Imports the input as an archive, and as the manifest and the ONNX file of an MLflow directory.
+pub(crate) fn model_package(bytes: &[u8]) {
+    let spec = dml_compute::import::Spec::new();
+    let _ = dml_compute::import::from_bytes(bytes.to_vec(), &spec);
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
+    let write = |name: &str, content: &[u8]| {
+        std::fs::write(directory.path().join(name), content).expect("the directory is writable")
+    };
+    write("model", bytes);
+    for manifest in [bytes, b"flavors: {onnx: {data: model}}".as_slice()] {
+        write("MLmodel", manifest);
+        let _ = dml_compute::import::from_path(directory.path(), &spec);
+    }
+}
+
 /// Returns a small table and the prepare job of a training on it.
 pub(crate) fn training_fixture(task: Task) -> (MemoryInputs, JobSpec) {
     let lines = (0..20).map(|n| format!("{n},{},{}\n", ["a", "b", ""][n % 3], 2 * n)).collect::<String>();

@@ -136,6 +136,11 @@ fn models() {
 }
 
 #[test]
+fn model_packages() {
+    fuzz_corpus("model_package", entries::model_package);
+}
+
+#[test]
 fn profiles() {
     let (inputs, prepare) = entries::training_fixture(Task::Regression);
     let seed = Engine::new(Registry::default()).unit(&prepare, 0, 0, None, &inputs).unwrap();

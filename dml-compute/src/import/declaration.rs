@@ -51,7 +51,8 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     let mut model =
         Model::imported(&kind, features, declared.target.unwrap_or_default(), classes).map_err(mismatch)?;
     let params = [
-        ("objective".into(), Value::Text(trees.objective().into())),
+        // Metrics would take `objective` for the hyperparameter of DML's own boosting.
+        ("library_objective".into(), Value::Text(trees.objective().into())),
         ("trees".into(), Value::Int(trees.trees() as i64)),
     ];
     model.params = Params(params.into());

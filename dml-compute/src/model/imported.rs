@@ -75,8 +75,7 @@ impl Model {
     }
 
     /// Returns the [required columns](Self::required_inputs) of a table, under the model's names for them.
-    #[doc(hidden)]
-    pub fn select_inputs(&self, batch: &RecordBatch) -> Result<RecordBatch, TableError> {
+    fn select_inputs(&self, batch: &RecordBatch) -> Result<RecordBatch, TableError> {
         let found = self.required_inputs().into_iter().zip(self.find_inputs(&column_names(batch))?);
         let columns = found.map(|((name, _), at)| (name, Arc::clone(batch.column(at)), true));
         Ok(RecordBatch::try_from_iter_with_nullable(columns).map_err(std::io::Error::other)?)

@@ -2,20 +2,19 @@
 
 use dml_compute::{
     import::{self, ImportError, Spec},
-    model::{CategoryReport, drift::Baseline},
-    table::cast,
+    model::drift::Baseline,
 };
 use dml_core::{Digest, ErrorCode, Note};
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::memory::MemoryUse;
 
-use super::baseline::{self, MAX_BASELINE_BYTES};
+use super::baseline;
 use crate::{
     Context, byte_stream,
     content::{ContentWriter, UploadedChunks},
     datasets::{model_input::ModelInput, model_reader::ModelReader},
     lookup::internal_error,
-    models::{model_loader::load, scan::check_columns},
+    models::{model_loader::load, scan::check_values},
 };
 
 /// Returns the file to register for an upload and its declaration, with the warnings. A replaced upload is
@@ -62,23 +61,11 @@ pub(super) async fn measure_reference(
 ) -> Result<(Baseline, Vec<Note>), Problem> {
     let predictor = load(cx, blob).await?;
     let reader = ModelReader::new(cx, &[&predictor], None).await?;
-    let input = ModelInput::resolve(cx, reference, &reader).await?;
-    check_columns(predictor.model(), &input)?;
-    let sample = baseline::sample(cx, input.id).await?;
-    let measure = move || -> Result<(Baseline, Vec<Note>), Problem> {
-        let Some(first) = sample.iter().find(|batch| batch.num_rows() > 0) else {
-            return Err(Problem::of(ErrorCode::TooFewRows, "the reference dataset has no rows"));
-        };
-        let rows =
-            arrow_select::concat::concat_batches(first.schema_ref(), &sample).map_err(internal_error)?;
-        let model = predictor.model();
-        let rows = model.select_inputs(&input.valid_rows(&rows)?.0)?;
-        let mut unseen = CategoryReport::default();
-        let predicted = model.output(&predictor.scores_with_report(&rows, Some(&mut unseen))?);
-        let rows = cast(&rows, &model.required_inputs())?;
-        let importance = predictor.importance().unwrap_or_default();
-        let baseline = Baseline::from_tables(&rows, &predicted, &importance, MAX_BASELINE_BYTES);
-        Ok((baseline.map_err(internal_error)?, [input.notes, unseen.notes()].concat()))
-    };
-    tokio::task::spawn_blocking(measure).await.map_err(internal_error)?
+    let input = ModelInput::stored(cx, reference, &reader).await?;
+    if input.dataset.rows == 0 {
+        return Err(Problem::of(ErrorCode::TooFewRows, "the reference dataset has no rows"));
+    }
+    let dataset = input.id;
+    let notes = check_values(cx, predictor.clone(), input).await?.notes;
+    Ok((baseline::measure(cx, predictor, dataset, None).await?, notes))
 }
