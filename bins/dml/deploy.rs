@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use dml_compute::import::Spec;
-use dml_core::ledger::Reference;
+use dml_core::{Note, ledger::Reference};
 use dml_net::{
     client::FILE_PREFIX,
     protocol::format::is_name_char,
@@ -38,12 +38,15 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     new.log_sample = options.log_sample;
     new.log_retention.clone_from(&options.log_retention);
     new.log_exclude.clone_from(&options.log_exclude);
+    let mut notes = Vec::new();
     let spec = model_file::declaration(&options.model, &options.declaration)?;
     if model_file::exists(&options.model) || !spec.is_empty() || options.reference.is_some() {
-        new.model = register_unless_latest(session, &name, &options, spec).await?;
+        (new.model, notes) = register_unless_latest(session, &name, &options, spec).await?;
     }
     let spinner = progress::spinner(session.console, sanitize(&format!("deploying {}", new.model)));
-    let started = session.client.deploy(&name, &new).await?;
+    let mut started = session.client.deploy(&name, &new).await?;
+    notes.retain(|note| !started.notes.contains(note));
+    started.notes.extend(notes);
     drop(spinner);
     let deployment = finish(session, started, options.detach).await?;
     if !session.console.json && deployment.loading.is_none() {
@@ -52,14 +55,15 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
     Ok(())
 }
 
-/// Registers a model with its declaration and its reference dataset, and returns the version as `NAME@NUMBER`.
+/// Registers a model with its declaration and its reference dataset, and returns the version as `NAME@NUMBER`
+/// with its warnings.
 /// An unchanged file gets no new version, so that repeating the command starts no rollout.
 async fn register_unless_latest(
     session: &Session<'_>,
     name: &str,
     options: &DeployArgs,
     spec: Spec,
-) -> Result<String, CliError> {
+) -> Result<(String, Vec<Note>), CliError> {
     let mut new = NewModelVersion::new(&options.model);
     new.reference.clone_from(&options.reference);
     let registered = if model_file::exists(&options.model) {
@@ -68,8 +72,7 @@ async fn register_unless_latest(
         match session.client.model_version(name, "latest").await.map_err(CliError::from) {
             // The reference dataset may have changed.
             Ok(latest) if latest.digest == digest && new.reference.is_none() => {
-                session.console.notes(upload.notes());
-                return Ok(format!("{}@{}", latest.name, latest.version));
+                return Ok((format!("{}@{}", latest.name, latest.version), upload.notes().to_vec()));
             }
             Err(error) if !error.is_not_found() => return Err(error),
             Ok(_) | Err(_) => {}
@@ -83,9 +86,8 @@ async fn register_unless_latest(
             .await
             .map_err(|error| model_file::hint(&new.model, error.into()))?
     };
-    session.console.notes(&registered.notes);
     session.console.eprint(&format!("registered {} as {registered}", options.model));
-    Ok(registered.to_string())
+    Ok((registered.to_string(), registered.notes))
 }
 
 pub(crate) async fn roll_back(session: &Session<'_>, name: &str, detach: bool) -> Result<(), CliError> {

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     explanation_limit,
     meter::{Meter, Mode},
+    onnx::apply_threshold,
     runtime::{LoadedModel, ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput, no_scores},
 };
 
@@ -135,6 +136,7 @@ impl InferencePipeline {
         if call.output.explain {
             explanation_limit::check(&*self.runtime, count)?;
         }
+        let graph_inputs = (!self.is_blocking() && self.baseline().is_some()).then(|| queries.clone());
         let output = self.runtime.run(queries, call.categories).await?;
         let is_online = matches!(call.meter, Some((_, Mode::Online)));
         // Online requests queue for a model in another process, so their time is not the model's cost.
@@ -148,11 +150,34 @@ impl InferencePipeline {
             let tally = |limit| self.runtime.sample(baseline, rows, scores, limit);
             meter.drift.observe(baseline, rows.num_rows() as u64, tally)?;
         }
+        if let (Some(queries), RuntimeOutput::Final(predictions)) = (graph_inputs, &output)
+            && let Some(baseline) = self.baseline()
+            && let Some((rows, scores)) = self.rows_and_scores(queries, predictions)
+        {
+            let tally = |limit| self.runtime.sample(baseline, &rows, &scores, limit);
+            // Tensors can hold values that no table can, which must not fail their request.
+            if let Err(error) = meter.drift.observe(baseline, count as u64, tally) {
+                tracing::debug!(%error, "a request was not sampled for drift");
+            }
+        }
         // A task counts its queries with their slot time, once it has isolated those that fail.
         if is_online {
             meter.record_online_queries(count as u64);
         }
         Ok(output)
+    }
+
+    /// Returns the rows and the scores of a call of a tabular ONNX model.
+    fn rows_and_scores(&self, queries: Queries, predictions: &Predictions) -> Option<(RecordBatch, Scores)> {
+        let count = queries.count();
+        let (rows, predicted) = match (queries, predictions) {
+            (Queries::Rows(rows), Predictions::Table(table)) => (rows, table.clone()),
+            (Queries::Tensors(inputs), Predictions::Tensors(outputs)) => {
+                (self.runtime.input_table(&inputs, count)?, self.runtime.output_table(outputs, count)?)
+            }
+            _ => return None,
+        };
+        Some((rows, self.runtime.signature().described?.scores_of(&predicted).ok()?))
     }
 
     /// Predicts queries. See [`Self::is_blocking`] before calling this on an async thread.
@@ -162,7 +187,14 @@ impl InferencePipeline {
             RuntimeOutput::Scored(rows, scores) => {
                 self.runtime.tabulate(&rows, &scores, options).map(Predictions::Table)
             }
-            RuntimeOutput::Final(predictions) => Ok(predictions),
+            RuntimeOutput::Final(predictions) => {
+                match options.threshold.zip(self.runtime.signature().described) {
+                    Some((threshold, model)) => {
+                        apply_threshold(model, predictions.into_table()?, threshold).map(Predictions::Table)
+                    }
+                    None => Ok(predictions),
+                }
+            }
         }
     }
 

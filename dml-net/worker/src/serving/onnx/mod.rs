@@ -29,8 +29,12 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::{import, model::CategoryReport, table::InputSignature};
-use dml_core::{ErrorCode, Note, Task};
+use dml_compute::{
+    Scores, import,
+    model::{CategoryReport, drift::Baseline},
+    table::InputSignature,
+};
+use dml_core::{ErrorCode, Note, Task, serving::BinCounts};
 use dml_net_protocol::{
     compile_once,
     format::size,
@@ -46,7 +50,9 @@ use self::{
     table_input::TableInput,
     wire::{ImagePipeline, Request},
 };
-use super::runtime::{ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput};
+use super::runtime::{
+    LoadedModel, ModelRuntime, ModelSignature, Predictions, Queries, RuntimeOutput, no_scores,
+};
 
 pub use declaration::{Channels, Declaration, DeclarationError, Interpolation, TensorLayout};
 #[doc(hidden)]
@@ -98,6 +104,8 @@ pub struct OnnxModel {
     signature: Arc<Signature>,
     pool: Arc<Pool>,
     notes: Vec<Note>,
+    /// Reads a tabular model's columns for drift. It does not score.
+    sampler: Option<LoadedModel>,
 }
 
 #[compile_once]
@@ -115,7 +123,10 @@ impl OnnxModel {
         let has_codes = !is_exported && import::onnx::splits_on_codes(&bytes) == Ok(true);
         let notes = Vec::from_iter(has_codes.then(|| Note::warning("category-codes", CATEGORY_CODES)));
         let signature = Signature::new(description).map_err(LoadError::Invalid)?;
-        Ok(Self { signature: Arc::new(signature), pool, notes })
+        let sampler = signature.tabular.clone().ok().map(|model| {
+            LoadedModel::external(model, InputSignature::default(), Box::new(|_| Err(no_scores().detail)))
+        });
+        Ok(Self { signature: Arc::new(signature), pool, notes, sampler })
     }
 
     /// Returns the warnings about the graph.
@@ -292,6 +303,16 @@ impl ModelRuntime for OnnxModel {
                 Queries::Tensors(inputs) => Predictions::Tensors(self.infer(inputs).await?),
             }))
         })
+    }
+
+    fn sample(
+        &self,
+        baseline: &Baseline,
+        rows: &RecordBatch,
+        scores: &Scores,
+        limit: usize,
+    ) -> Result<BinCounts, Problem> {
+        self.sampler.as_ref().ok_or_else(no_scores)?.sample(baseline, rows, scores, limit)
     }
 
     fn input_table(&self, tensors: &[Tensor], rows: usize) -> Option<RecordBatch> {
