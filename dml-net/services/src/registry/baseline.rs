@@ -6,7 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dml_compute::model::drift::{Baseline, Validation, sample_rows};
+use arrow_array::RecordBatch;
+use dml_compute::model::{
+    PredictError,
+    drift::{Baseline, Validation, sample_rows},
+};
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::LoadedModel;
@@ -25,7 +29,7 @@ const TIMED_ROWS: usize = 32;
 const SAMPLE_CHUNKS: usize = 64;
 
 /// The maximum size of a baseline, which is held in the memory of every db node.
-const MAX_BASELINE_BYTES: usize = 32 << 10;
+pub(super) const MAX_BASELINE_BYTES: usize = 32 << 10;
 
 /// Returns the distributions of a model's features and predictions on a dataset.
 pub(crate) async fn measure(
@@ -34,7 +38,7 @@ pub(crate) async fn measure(
     id: Digest,
     trained: Option<&Trained>,
 ) -> Result<Baseline, Problem> {
-    let dataset = cx.dataset(id).await?;
+    let mut rows = sample(cx, id).await?;
     let mut validation = Validation::default();
     if let Some(trained) = trained {
         match super::validation_scores::measure(cx, &model, trained).await {
@@ -42,24 +46,39 @@ pub(crate) async fn measure(
             Err(error) => tracing::warn!(%error, "the baseline for drift lacks out-of-sample predictions"),
         }
     }
+    let fit = move || -> Result<Baseline, PredictError> {
+        let started = Instant::now();
+        if let Some(batch) = rows.first() {
+            model.scores(&sample_rows(batch, TIMED_ROWS)?)?;
+        }
+        let affordable = SAMPLE_TIME.div_duration_f64(started.elapsed()) * TIMED_ROWS as f64;
+        let size = (affordable as usize).clamp(*SAMPLE_ROWS.start(), *SAMPLE_ROWS.end());
+        let total: usize = rows.iter().map(RecordBatch::num_rows).sum();
+        for batch in &mut rows {
+            *batch = sample_rows(batch, (size * batch.num_rows()).div_ceil(total.max(1)))?;
+        }
+        Baseline::fit_validated(&model, &rows, validation, MAX_BASELINE_BYTES)
+    };
+    Ok(tokio::task::spawn_blocking(fit).await.map_err(|error| Problem::internal(error.to_string()))??)
+}
+
+/// Returns a random sample of a dataset's rows.
+pub(super) async fn sample(cx: &Context, id: Digest) -> Result<Vec<RecordBatch>, Problem> {
+    let dataset = cx.dataset(id).await?;
     let count = dataset.chunks.len().min(SAMPLE_CHUNKS);
-    let spread = (0..count).map(|n| n * (dataset.chunks.len() - 1) / (count - 1).max(1));
-    let chunks: Vec<_> = spread.map(|at| dataset.chunks[at].clone()).collect();
+    let position = |n: usize| n * (dataset.chunks.len() - 1) / (count - 1).max(1);
+    let chunks: Vec<_> = (0..count).map(|n| &dataset.chunks[position(n)]).cloned().collect();
     let total: u64 = chunks.iter().map(|chunk| chunk.rows).sum();
-    let fit = move |batches: scan::Batches| {
+    let draw = move |batches: scan::Batches| {
         let mut sample = Vec::new();
-        let mut size = 0;
         for batch in batches {
             let batch = batch?;
-            if sample.is_empty() {
-                let started = Instant::now();
-                model.scores(&sample_rows(&batch, TIMED_ROWS)?)?;
-                let affordable = SAMPLE_TIME.div_duration_f64(started.elapsed()) * TIMED_ROWS as f64;
-                size = (affordable as usize).clamp(*SAMPLE_ROWS.start(), *SAMPLE_ROWS.end());
-            }
-            sample.push(sample_rows(&batch, (size * batch.num_rows()).div_ceil(total.max(1) as usize))?);
+            sample.push(sample_rows(
+                &batch,
+                (SAMPLE_ROWS.end() * batch.num_rows()).div_ceil(total.max(1) as usize),
+            )?);
         }
-        Baseline::fit_validated(&model, &sample, validation, MAX_BASELINE_BYTES)
+        Ok(sample)
     };
-    scan::run_on_chunks(cx, id, chunks, fit).await
+    scan::run_on_chunks(cx, id, chunks, draw).await
 }

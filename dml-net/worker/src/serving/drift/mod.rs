@@ -223,3 +223,38 @@ fn by_hour(records: Vec<DriftRecord>, combine: fn(&mut Sample, Sample)) -> Vec<D
     }
     hours.into_values().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use dml_compute::{Engine, Registry};
+    use dml_core::{ledger::Namespace, serving::BinCounts};
+    use dml_net_client::link::Link;
+    use dml_net_db::Db;
+    use dml_net_transport::peer::Peer;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_hour_counts_once_however_often_it_is_added_up() {
+        let db = Db::in_memory().unwrap();
+        let engine = Arc::new(Engine::new(Registry::default()));
+        let link = Link::new([Peer::router(db.router())]);
+        let worker = WorkerState::new(link, engine, Default::default(), Default::default());
+        let key = Key::parse(Namespace::Deployment, "d", "team").unwrap();
+        let now = now_ms();
+        for age in [50, 50, 3, 0] {
+            let time_ms = now - age * HOUR_MS;
+            let sample = Sample::new(10, &BinCounts::new(vec![vec![10]]), 1);
+            let record = DriftRecord { time_ms, sample, ..DriftRecord::default() };
+            worker.streams.append(&stream(&key, SAMPLES), time_ms, encode(&[record]));
+        }
+        roll_up(&worker, &key, now).await.unwrap();
+        let [stored, fresh] = read_hours(&worker, &key, 0).await.unwrap();
+        assert_eq!((stored.len(), fresh.len()), (2, 1));
+        worker.streams.write(&stream(&key, HOURS), stored[1].time_ms, encode(&stored)).await.unwrap();
+        for (since_ms, expected) in [(0, vec![20, 10, 10]), (now - 24 * HOUR_MS, vec![10, 10])] {
+            let hours = hourly(&worker, &key, since_ms).await.unwrap();
+            assert_eq!(Vec::from_iter(hours.iter().map(|hour| hour.sample.queries)), expected);
+        }
+    }
+}
