@@ -261,7 +261,6 @@ async fn rates_latencies_errors_and_drift_are_reported() {
     assert_eq!((view.rate_history.len(), view.task_queries_per_second), (60, 0.0));
 
     let same = client.drift("same").await.unwrap().remove(0);
-    // On a busy machine, every sample is the same 128 rows, whose index for `bathrooms` is 0.11.
     assert!(
         same.features.len() == 11
             && same.features.iter().chain(&same.prediction).all(|column| column.psi < 0.15),
@@ -280,6 +279,7 @@ async fn rates_latencies_errors_and_drift_are_reported() {
         r#"dml_deployment_errors_total{deployment="same",version="m@1",mode="online"} "#,
         r#"dml_deployment_request_duration_seconds_count{deployment="same",version="m@1"} "#,
         r#"dml_deployment_workers{deployment="same"} "#,
+        r#"dml_deployment_drift_alarm{deployment="shifted",version="m@1"} "#,
         r#"dml_deployment_drift_psi{deployment="shifted",version="m@1",feature="lotsize"} "#,
         r#"dml_deployment_prediction_drift_psi{deployment="shifted",version="m@1"} "#,
     ];

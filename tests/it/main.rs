@@ -20,6 +20,7 @@ mod corpus;
 mod deployment_tokens;
 mod deployments;
 mod docs;
+mod drift;
 mod empty_tables;
 mod ensembles;
 mod exhaustive_types;
