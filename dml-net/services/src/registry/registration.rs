@@ -74,7 +74,9 @@ impl Registry<'_> {
             }
         };
         let (uploaded, warnings) = import::convert(cx, &writer, uploaded, new.spec.clone()).await?;
-        let origin = Origin { warnings, reference: new.reference.clone(), ..origin };
+        let mut origin = Origin { warnings, reference: new.reference.clone(), ..origin };
+        // A declaration may rename the columns and classes of a copied baseline.
+        origin.baseline.take_if(|_| !new.spec.is_empty());
         let (details, notes) = details(cx, &uploaded, origin).await?;
         // The source's name may refer to another model by the time the request is repeated.
         let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
