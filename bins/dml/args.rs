@@ -41,7 +41,7 @@ pub(crate) use self::{
     cluster_changes::ChangeCommand,
     columns::ColumnArgs,
     datasets::{DatasetAddArgs, DatasetCommand},
-    deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand},
+    deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand, VersionComparisonArgs},
     fit::FitArgs,
     logs::LogsArgs,
     models::{ModelCommand, ModelFormat},

@@ -154,7 +154,7 @@ An index within the noise of sampling counts as low.")]
     },
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, clap::Args)]
 pub(crate) struct VersionComparisonArgs {
     /// The deployment
     pub(crate) name: String,

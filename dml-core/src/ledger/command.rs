@@ -263,7 +263,7 @@ impl Operation {
         if let Self::Deployment(DeploymentChange::Compared { .. } | DeploymentChange::Review { .. }) = self {
             return Feature::StrictInputs.level();
         }
-        if let Self::Deployment(DeploymentChange::Monitored { .. }) = self {
+        if let Self::Deployment(DeploymentChange::Monitored { .. } | DeploymentChange::Withdraw(_)) = self {
             return Feature::Monitoring.level();
         }
         if let Self::SetQuota(_) = self {

@@ -284,7 +284,9 @@ impl UserLedger {
             ),
             Rejection::AlreadyServing => Problem::of(
                 ErrorCode::AlreadyServing,
-                format!("this version already serves '{name}': choose another one as the canary"),
+                format!(
+                    "this version already serves '{name}': choose another one as the canary or the shadow, or roll back"
+                ),
             ),
             Rejection::RollingOut => Problem::of(
                 ErrorCode::RolloutInProgress,

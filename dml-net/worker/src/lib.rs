@@ -190,6 +190,7 @@ impl WorkerState {
 
     /// Stores the rows of the requests that ended after [`Self::stop`].
     pub async fn flush_streams(&self) {
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.serving.mirrors().drain()).await;
         if tokio::time::timeout(FLUSH_TIMEOUT, self.streams.flush_if_healthy()).await != Ok(true) {
             tracing::error!("stopping with logged rows that could not be stored");
         }
@@ -209,6 +210,7 @@ impl WorkerState {
         if let Err(error) = &announced {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
         }
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.serving.mirrors().drain()).await;
         self.audit.close();
         serving::drift::flush(self, true);
         self.streams.close(if announced.is_ok() { FLUSH_TIMEOUT } else { DISCONNECTED_FLUSH_TIMEOUT }).await;

@@ -75,6 +75,10 @@ impl Deployments<'_> {
         let notes = Review { ledger: &ledger, key: &key }
             .admit(current.serving.as_ref(), &version, is_strict)
             .await?;
+        let sticky = new.sticky.as_ref().or(current.sticky.as_ref());
+        if canary.is_some() && sticky.is_some_and(|column| !column.is_empty()) {
+            Review { ledger: &ledger, key: &key }.check_sticky(&current, &version, &notes).await?;
+        }
 
         let mut change = change(model, selector);
         // A repeated request finds another serving version, which therefore must not identify it.

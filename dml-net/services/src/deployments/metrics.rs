@@ -33,13 +33,21 @@ fn add_own_counters(page: &mut MetricsPage, ledger: &UserLedger) {
     let versions = ledger.cx.worker.serving.routes().versions();
     let visible = versions.iter().filter(|version| ledger.may_write(&version.deployment));
     // A purged name's numbers can be reused, and two series must not have the same labels.
-    let meters: std::collections::BTreeMap<_, _> = visible
+    let named: std::collections::BTreeMap<_, _> = visible
         .map(|version| {
             let deployment = &version.deployment;
             let model = status::version_name(deployment, &version.slot.file.version, ledger.own());
-            ((deployment.relative_to(ledger.own()), model), &version.meter)
+            ((deployment.relative_to(ledger.own()), model), version)
         })
         .collect();
+    page.counters(
+        "dml_deployment_mirror_skipped_total",
+        "Copies of online requests that this worker had no capacity to predict with this version",
+        named.iter().map(|((deployment, model), version)| {
+            ([("deployment", deployment.as_str()), ("version", model.as_str())], version.mirror.skipped.get())
+        }),
+    );
+    let meters = Vec::from_iter(named.into_iter().map(|(names, version)| (names, &version.meter)));
     let by_mode = || {
         meters.iter().flat_map(|((deployment, version), meter)| {
             let labels = |mode: Mode| {

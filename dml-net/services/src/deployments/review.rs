@@ -65,6 +65,29 @@ impl Review<'_> {
         Ok(notes)
     }
 
+    /// Checks that a request can be divided between the serving version and `canary`, given the notes on deploying it.
+    pub(super) async fn check_sticky(
+        &self,
+        deployment: &Deployment,
+        canary: &Item,
+        notes: &[Note],
+    ) -> Result<(), Problem> {
+        let refuse = |reason: &str| {
+            let detail = format!(
+                "the canary cannot be sticky, because {reason}: deploy it with an empty sticky column, or as a shadow"
+            );
+            Err(Problem::of(ErrorCode::InputsChanged, detail))
+        };
+        let Some(serving) = &deployment.serving else { return Ok(()) };
+        let serving = self.item(serving).await?;
+        for version in [&serving, canary] {
+            if Box::pin(Contract::of_version(&self.ledger.cx, version)).await?.columns.is_empty() {
+                return refuse("a version takes no named columns");
+            }
+        }
+        notes.iter().find(|note| note.code == "outputs-changed").map_or(Ok(()), |note| refuse(&note.message))
+    }
+
     async fn own_notes(&self, version: &Item) -> Vec<Note> {
         let contract = Box::pin(Contract::of_version(&self.ledger.cx, version)).await;
         contract.map(|contract| contract.notes()).unwrap_or_default()

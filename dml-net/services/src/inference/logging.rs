@@ -31,6 +31,16 @@ pub(super) struct PendingEntries {
     queries: Queries,
 }
 
+impl PendingEntries {
+    /// Keeps the entries whose flag is set, which are those of `queries`.
+    pub(super) fn select(self, mask: &[bool], queries: Queries) -> Self {
+        let ids = self
+            .ids
+            .map(|ids| ids.iter().zip(mask).filter_map(|(id, is_kept)| is_kept.then_some(id)).collect());
+        Self { ids, queries }
+    }
+}
+
 impl Target {
     /// Returns the common start of the IDs that are generated for this request's queries, if there are any.
     pub fn id_prefix(&self) -> Option<&str> {

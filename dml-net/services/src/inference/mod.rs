@@ -1,7 +1,9 @@
 //! Synchronous prediction. A protocol gets a [`Target`] here, and calls it with its own decoder and encoder.
 
 mod logging;
+mod mirror;
 mod offload;
+mod sticky;
 mod target;
 
 use std::sync::Arc;
@@ -11,7 +13,6 @@ use dml_core::{ErrorCode, Scope};
 use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::InferencePipeline;
 
-use self::logging::Logging;
 use crate::{
     Requester, Services,
     lookup::is_disconnected,
@@ -46,13 +47,7 @@ impl Inference<'_> {
         let is_fast =
             loaded.model().learner.len() <= SMALL_MODEL_BYTES && feature_set.is_none() && !resolved.is_onnx();
         let pipeline = Arc::new(InferencePipeline::undeployed(loaded, feature_set));
-        Ok(Target {
-            pipeline,
-            served: None,
-            logging: Logging::default(),
-            label: resolved.version().map(Into::into),
-            is_fast,
-        })
+        Ok(Target::new(pipeline, resolved.version().map(Into::into), is_fast))
     }
 
     /// Returns the model in a file. It is not cached, where it would evict those that the cluster serves.
@@ -64,7 +59,7 @@ impl Inference<'_> {
             Problem::of(ErrorCode::BadModel, detail)
         })?;
         let pipeline = Arc::new(InferencePipeline::undeployed(loaded, None));
-        Ok(Target { pipeline, served: None, logging: Logging::default(), label: None, is_fast: false })
+        Ok(Target::new(pipeline, None, false))
     }
 
     /// Picks a deployment's serving version or its canary, or the one of them that has the number `version`.

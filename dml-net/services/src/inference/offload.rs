@@ -20,6 +20,10 @@ impl Offload {
         Self { is_cheap, memory: Reservation::of_request(), body_bytes: body_bytes as u64 }
     }
 
+    pub(super) fn body_bytes(&self) -> u64 {
+        self.body_bytes
+    }
+
     /// Treats the next steps as expensive, however small the request, unless `is_cheap` is set.
     pub(crate) fn and(self, is_cheap: bool) -> Self {
         Self { is_cheap: self.is_cheap && is_cheap, ..self }

@@ -10,7 +10,12 @@ use dml_net_worker::serving::{
     InferencePipeline, Invocation, Mode, ModelSignature, OnlineRoute, Predictions, Queries, ServedVersion,
 };
 
-use super::{Offload, logging::Logging};
+use super::{
+    Offload,
+    logging::Logging,
+    mirror::{AnsweredRequest, Mirrors},
+    sticky::StickyCanary,
+};
 use crate::{
     Context,
     deployments::status::{not_found, own_key, undeployed, version_name},
@@ -19,6 +24,9 @@ use crate::{
 
 /// The memory for writing the output of an imported model as text, as a multiple of its size.
 const ENCODED_OUTPUT_FACTOR: u64 = 8;
+
+/// Decodes a request for a version. Returns the queries, and the state that the encoder needs.
+pub(super) type Decoder<S> = Arc<dyn Fn(&Target) -> Result<(Queries, S), Problem> + Send + Sync>;
 
 /// A model that a user may query.
 #[derive(Clone)]
@@ -30,6 +38,11 @@ pub struct Target {
     pub(super) label: Option<Arc<str>>,
     /// Set if a small request is cheaper to handle on the async thread than on a blocking one.
     pub(super) is_fast: bool,
+    pub(super) mirrors: Option<Mirrors>,
+    pub(super) sticky_column: Option<Arc<str>>,
+    /// Set if the sticky column sends some queries to a canary instead.
+    pub(super) canary: Option<Arc<StickyCanary>>,
+    pub(super) routing_notes: Vec<Note>,
 }
 
 /// What a request wants beside the default predictions.
@@ -42,16 +55,57 @@ pub struct PredictOptions {
 }
 
 impl Target {
+    /// Creates a target outside any deployment.
+    pub(super) fn new(pipeline: Arc<InferencePipeline>, label: Option<Arc<str>>, is_fast: bool) -> Self {
+        Self {
+            pipeline,
+            served: None,
+            logging: Logging::default(),
+            label,
+            is_fast,
+            mirrors: None,
+            sticky_column: None,
+            canary: None,
+            routing_notes: Vec::new(),
+        }
+    }
+
     /// Returns what the model takes and returns.
     pub fn signature(&self) -> ModelSignature<'_> {
         let signature = self.pipeline.signature();
         let id_column = self.logging.id_column.as_deref().filter(|_| signature.table.is_some());
-        ModelSignature { id_column, is_logged: self.logging.log.is_some(), ..signature }
+        let ignored_column = self.sticky_column.as_deref().filter(|column| Some(*column) != id_column);
+        ModelSignature { id_column, ignored_column, is_logged: self.logging.log.is_some(), ..signature }
     }
 
-    /// Returns `NAME@NUMBER` for a registered version.
+    pub(super) fn classes(&self) -> Option<&[String]> {
+        let signature = self.pipeline.signature();
+        signature.trained.or(signature.described).map(|model| model.classes.as_slice())
+    }
+
+    /// Returns the versions that answer the request: this one, its sticky canary, or both.
+    fn responders(&self) -> impl Iterator<Item = &Self> {
+        let [uses_own, uses_canary] = self.canary.as_ref().map_or([true, false], |canary| canary.used());
+        let canary = self.canary.as_ref().filter(|_| uses_canary).map(|canary| &canary.target);
+        uses_own.then_some(self).into_iter().chain(canary)
+    }
+
+    /// Returns `NAME@NUMBER` if one registered version answers the whole request.
     pub fn label(&self) -> Option<&str> {
-        self.label.as_deref()
+        let mut responders = self.responders();
+        let first = responders.next()?;
+        first.label.as_deref().filter(|_| responders.next().is_none())
+    }
+
+    /// Returns the numbers of the deployed versions that answer the request, separated by a comma.
+    pub fn numbers(&self) -> String {
+        let versions = self.responders().filter_map(|target| target.served.as_ref());
+        Vec::from_iter(versions.map(|version| version.slot.file.version.number.to_string())).join(",")
+    }
+
+    /// Returns the notes on the choice of the version, for the response.
+    pub fn routing_notes(&self) -> &[Note] {
+        &self.routing_notes
     }
 
     /// Counts the warnings of a response in a deployment's metrics.
@@ -62,48 +116,77 @@ impl Target {
     }
 
     /// Answers a request of any protocol. `decode` returns the queries, and the state that `encode` needs.
-    /// With a model that computes in this process, all three steps run on one thread.
+    /// It runs for each version that gets the request, and must return the same queries in the same order.
     pub async fn predict<S: Send + 'static, T: Send + 'static>(
         &self,
         offload: Offload,
         options: PredictOptions,
-        decode: impl FnOnce(&Self) -> Result<(Queries, S), Problem> + Send + 'static,
+        decode: impl Fn(&Self) -> Result<(Queries, S), Problem> + Send + Sync + 'static,
+        encode: impl FnOnce(&Self, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let decode: Decoder<S> = Arc::new(decode);
+        match self.canary.clone() {
+            Some(canary) => Box::pin(canary.predict(self.clone(), offload, options, decode, encode)).await,
+            None => self.predict_all(offload, options, decode, encode).await,
+        }
+    }
+
+    /// Answers all queries with this version. With a model that computes in this process, all steps run on one thread.
+    pub(super) async fn predict_all<S: Send + 'static, T: Send + 'static>(
+        &self,
+        offload: Offload,
+        options: PredictOptions,
+        decode: Decoder<S>,
         encode: impl FnOnce(&Self, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let target = self.clone();
         let mut categories = CategoryReport::default();
-        if self.pipeline.is_blocking() {
+        let request = AnsweredRequest {
+            decode: decode.clone(),
+            body_bytes: offload.body_bytes(),
+            output: options.output,
+            mask: None,
+            logged: None,
+        };
+        let (response, logged) = if self.pipeline.is_blocking() {
             let answer = move || {
                 let (mut queries, state) = decode(&target)?;
                 let pending = target.begin_log(&mut queries);
-                if let Queries::Rows(rows) = &queries {
-                    require(
-                        Purpose::Computation,
-                        target.signature().prediction_bytes(rows.num_rows() as u64),
-                    )?;
-                }
+                target.require_memory(&queries)?;
                 let predictions =
                     target.pipeline.predict_blocking(queries, target.invocation(options, &mut categories))?;
                 let response = encode(&target, state, predictions.clone(), categories)?;
-                target.log(pending, &predictions);
-                Ok(response)
+                Ok((response, target.log(pending, &predictions)))
             };
-            return offload.and(self.is_fast).run(answer).await;
-        }
-        let ((mut queries, state), target) = offload.run(move || Ok((decode(&target)?, target))).await?;
-        let pending = target.begin_log(&mut queries);
-        let predictions = self.pipeline.predict(queries, self.invocation(options, &mut categories)).await?;
-        let bytes = predictions.bytes();
-        let respond = move || {
-            require(Purpose::Computation, ENCODED_OUTPUT_FACTOR * bytes as u64)?;
-            let response = encode(&target, state, predictions.clone(), categories)?;
-            target.log(pending, &predictions);
-            Ok(response)
+            offload.and(self.is_fast).run(answer).await?
+        } else {
+            let ((mut queries, state), target) = offload.run(move || Ok((decode(&target)?, target))).await?;
+            let pending = target.begin_log(&mut queries);
+            let predictions =
+                self.pipeline.predict(queries, self.invocation(options, &mut categories)).await?;
+            let bytes = predictions.bytes();
+            let respond = move || {
+                Self::require_encoding_memory(&predictions)?;
+                let response = encode(&target, state, predictions.clone(), categories)?;
+                Ok((response, target.log(pending, &predictions)))
+            };
+            offload.for_output(bytes).run(respond).await?
         };
-        offload.for_output(bytes).run(respond).await
+        self.mirror(AnsweredRequest { logged, ..request });
+        Ok(response)
     }
 
-    fn invocation<'a>(
+    /// Announces the memory for predicting rows in this process.
+    pub(super) fn require_memory(&self, queries: &Queries) -> Result<(), Problem> {
+        let Queries::Rows(rows) = queries else { return Ok(()) };
+        require(Purpose::Computation, self.signature().prediction_bytes(rows.num_rows() as u64))
+    }
+
+    pub(super) fn require_encoding_memory(predictions: &Predictions) -> Result<(), Problem> {
+        require(Purpose::Computation, ENCODED_OUTPUT_FACTOR * predictions.bytes() as u64)
+    }
+
+    pub(super) fn invocation<'a>(
         &'a self,
         options: PredictOptions,
         categories: &'a mut CategoryReport,
@@ -135,7 +218,9 @@ impl DeployedTarget {
         let route = cx.worker.serving.routes().find(&key).await?.ok_or_else(|| not_found(&key, own))?;
         let serving = route.serving.as_ref().ok_or_else(|| undeployed(&key, own))?;
         let chosen = match (version, &route.canary) {
-            (None, Some((canary, percent))) if random() % 100 < u64::from(*percent) => {
+            (None, Some((canary, percent)))
+                if route.sticky.is_none() && random() % 100 < u64::from(*percent) =>
+            {
                 // A worker that cannot load the canary can still answer.
                 if canary.slot.load().await.is_ok() { canary } else { serving }
             }
@@ -147,21 +232,36 @@ impl DeployedTarget {
                 })?
             }
         };
-        let version = chosen.clone();
-        let pipeline = version
-            .slot
-            .load()
-            .await
-            .inspect_err(|_| version.meter.record_request(started.elapsed(), true))?;
-        let label = Some(version_name(&key, &version.slot.file.version, own).into());
-        let number = version.slot.file.version.number;
-        let target = Target {
-            is_fast: pipeline.is_fast(),
-            pipeline,
-            served: Some(version),
-            logging: Logging::of(&route),
-            label,
+        let pipeline =
+            chosen.slot.load().await.inspect_err(|_| chosen.meter.record_request(started.elapsed(), true))?;
+        let logging = Logging::of(&route);
+        let target_of = |version: &Arc<ServedVersion>, pipeline: Arc<InferencePipeline>| {
+            let label = version_name(&key, &version.slot.file.version, own).into();
+            let is_fast = pipeline.is_fast();
+            Target {
+                served: Some(version.clone()),
+                logging: logging.clone(),
+                mirrors: Mirrors::of(cx.worker.serving.mirrors(), &route, version),
+                sticky_column: route.sticky.as_deref().map(Into::into),
+                ..Target::new(pipeline, Some(label), is_fast)
+            }
         };
+        let mut target = target_of(chosen, pipeline);
+        if let (None, Some(_), Some((canary, percent))) = (version, &route.sticky, &route.canary) {
+            match canary.slot.load().await {
+                Ok(pipeline) => {
+                    let salt = canary.slot.file.version.to_string();
+                    target.canary =
+                        Some(Arc::new(StickyCanary::new(target_of(canary, pipeline), *percent, salt)));
+                }
+                Err(_) => {
+                    let message =
+                        "this worker cannot load the canary, so the serving version answered all queries";
+                    target.routing_notes.push(Note::warning("canary-unavailable", message));
+                }
+            }
+        }
+        let number = chosen.slot.file.version.number;
         Ok(Self { target, number, route, started })
     }
 
@@ -172,7 +272,7 @@ impl DeployedTarget {
 
     /// Records the latency and the outcome of a request for predictions.
     pub fn finish(&self, has_failed: bool) {
-        if let Some(version) = &self.target.served {
+        for version in self.target.responders().filter_map(|target| target.served.as_ref()) {
             version.meter.record_request(self.started.elapsed(), has_failed);
         }
     }

@@ -119,8 +119,11 @@ impl<'a> Frame<'a> {
         &self.columns
     }
 
-    /// Returns the values of the ID column, and removes it unless it is needed.
+    /// Returns the values of the ID column. Removes it and the ignored column, unless they are needed.
     pub(crate) fn take_ids(&mut self, signature: ModelSignature<'_>, keep: &[String]) -> Option<StringArray> {
+        if signature.ignored_column.is_some() {
+            self.take_ids(ids::of_ignored(signature), keep);
+        }
         let at = ids::position(signature, self.names().iter().map(String::as_str))?;
         if ids::is_needed(signature, keep) || self.columns.len() == 1 {
             return Some(to_ids(self.columns[at].clone()));

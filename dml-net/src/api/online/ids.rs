@@ -25,6 +25,11 @@ pub(super) fn position<'a>(
         .or_else(|| find_columns(&[column.into()], &names).ok()?.pop())
 }
 
+/// Returns a signature with the ignored column as its ID column, so that taking the IDs removes it.
+pub(super) fn of_ignored(signature: ModelSignature<'_>) -> ModelSignature<'_> {
+    ModelSignature { id_column: signature.ignored_column, ignored_column: None, ..signature }
+}
+
 /// Returns `true` if the ID column must stay in the request, because it is also an input or is to be kept.
 pub(super) fn is_needed(signature: ModelSignature<'_>, keep: &[String]) -> bool {
     let inputs = signature.table.iter().flat_map(|table| &table.columns).map(|column| &column.name);

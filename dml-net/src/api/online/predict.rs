@@ -1,5 +1,7 @@
 //! DML's own protocol, for models and deployments.
 
+use std::sync::OnceLock;
+
 use axum::{
     extract::{Path, Request},
     response::Response,
@@ -87,13 +89,21 @@ pub(super) async fn predict_rows(
     let output = signature.trained.or(signature.described).map(|model| output_options(query, model));
     let output = output.transpose()?.unwrap_or_default();
     let offload = body.offload(output.explain);
+    let first_failed = OnceLock::new();
     let decode = move |target: &Target| {
-        let rows = tables::read(target.signature(), body)?;
+        let rows = tables::read(target.signature(), body.clone())?;
+        // The predictions of two versions are matched by their positions among the valid rows.
+        if *first_failed.get_or_init(|| rows.failed_rows()) != rows.failed_rows() {
+            let detail =
+                "a row is valid for only one of the deployment's versions: omit max_failed to see its error";
+            return Err(Problem::of(ErrorCode::InputsChanged, detail));
+        }
         Ok((Queries::Rows(rows.batch.clone()), rows))
     };
     let encode =
         move |target: &Target, mut rows: RequestRows, predicted: Predictions, unseen: CategoryReport| {
             rows.notes.extend(unseen.notes());
+            rows.notes.extend_from_slice(target.routing_notes());
             target.record_warnings(&rows.notes);
             rows.respond_as_version(
                 &ids::with_generated(target, predicted.into_table()?)?,
@@ -167,7 +177,7 @@ async fn predict_images(target: &Target, query: &TableQuery, request: Request) -
     let offload = if is_json { offload } else { offload.inline() };
     let decode = move |_: &Target| {
         if !is_json {
-            return Ok((Queries::Images(vec![body]), ()));
+            return Ok((Queries::Images(vec![body.clone()]), ()));
         }
         let text = JsonText::new(&body)?;
         let parsed: ImagesToPredict<Datum<'_>> = text.parse(IMAGES_SHAPE)?;

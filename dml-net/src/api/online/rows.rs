@@ -53,6 +53,7 @@ pub(crate) fn request_format(headers: &HeaderMap) -> Result<OutputFormat, Proble
 }
 
 /// The undecoded body of a prediction request.
+#[derive(Clone)]
 pub(crate) struct RowsBody {
     format: OutputFormat,
     body: Bytes,
@@ -99,6 +100,7 @@ impl RowsBody {
     ) -> Result<RequestRows, Problem> {
         self.read_with(signature, |decoder, body, keep| {
             let mut rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
+            ids::take_json(ids::of_ignored(signature), &mut rows, keep);
             let given = ids::take_json(signature, &mut rows, keep);
             let mut decoded = decoder.decode_json(&rows, keep)?;
             decoded.rows = ids::attach(signature, decoded.rows, given, &mut decoded.notes)?;
@@ -209,6 +211,11 @@ impl RequestRows {
     /// Creates the rows of a request that has no columns to keep.
     pub(crate) fn new(batch: RecordBatch, options: DownloadOptions) -> Self {
         Self { kept: batch.clone(), batch, errors: None, notes: Vec::new(), options }
+    }
+
+    /// Returns the positions of the invalid rows.
+    pub(crate) fn failed_rows(&self) -> Vec<usize> {
+        self.errors.iter().flat_map(|errors| errors.iter().map(|(row, _)| row)).collect()
     }
 
     /// Returns the names of the columns to copy to the response.

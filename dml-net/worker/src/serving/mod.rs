@@ -10,6 +10,7 @@ pub mod drift;
 mod explanation_limit;
 mod feature_sets;
 mod meter;
+mod mirror_queue;
 mod model_cache;
 mod model_store;
 pub mod onnx;
@@ -24,6 +25,7 @@ mod publish;
 pub mod request_ids;
 mod routes;
 mod runtime;
+mod split;
 mod step;
 #[doc(hidden)]
 pub mod task_input;
@@ -41,6 +43,7 @@ pub(crate) use self::agent::run;
 pub use self::{
     decoding_notes::add_decoding_notes,
     meter::Mode,
+    mirror_queue::{MirrorLane, MirrorPermit, MirrorQueue},
     model_cache::{LOADED_SIZE_FACTOR, ModelCache, ModelOrigin},
     pipeline::{InferencePipeline, Invocation, VersionDetails},
     prediction_log::{LogPart, LoggedRows, PredictionLog, log_columns},
@@ -70,6 +73,7 @@ pub struct Serving {
     models: Arc<ModelStore>,
     routes: Routes,
     turns: Turns,
+    mirrors: Arc<MirrorQueue>,
     /// Notified when the coordinator should hear from this worker before the next heartbeat is due.
     news: Arc<Notify>,
 }
@@ -92,6 +96,7 @@ impl Serving {
     ) -> Self {
         let ServingResources { slots, memory, onnx, streams } = resources;
         let news = Arc::<Notify>::default();
+        let mirrors = Arc::new(MirrorQueue::new(memory.clone()));
         let models = Arc::new(ModelStore::new(link.clone(), engine, onnx, slots, memory, news.clone()));
         Self {
             worker,
@@ -101,6 +106,7 @@ impl Serving {
             cache,
             models,
             turns: Turns::new(slots),
+            mirrors,
             news,
         }
     }
@@ -119,6 +125,10 @@ impl Serving {
 
     pub(crate) fn model_usage(&self) -> ModelUsage {
         self.models.usage()
+    }
+
+    pub fn mirrors(&self) -> &Arc<MirrorQueue> {
+        &self.mirrors
     }
 
     pub fn routes(&self) -> &Routes {

@@ -238,6 +238,18 @@ pub struct LoggedRows {
 }
 
 impl LoggedRows {
+    /// Returns the size in memory.
+    pub fn bytes(&self) -> usize {
+        self.ids.get_array_memory_size() + self.outputs.get_array_memory_size()
+    }
+
+    /// Logs that a shadow has failed on the same queries, with the error's code as its only output.
+    pub fn append_shadow_error(&self, version: &ModelVersion, model: &InferencePipeline, code: &str) {
+        if let Ok(errors) = RecordBatch::try_from_iter([("error", constant(code, self.ids.len()))]) {
+            self.append_shadow(version, model, &Predictions::Table(errors));
+        }
+    }
+
     /// Logs a shadow's predictions for the same queries, beside those that were served.
     pub fn append_shadow(
         &self,

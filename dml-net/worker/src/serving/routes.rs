@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     meter::Meter,
+    mirror_queue::MirrorLane,
     model_store::{ModelSlot, ModelStore},
     prediction_log::PredictionLog,
 };
@@ -44,6 +45,7 @@ pub struct ServedVersion {
     pub deployment: Key,
     pub slot: Arc<ModelSlot>,
     pub meter: Arc<Meter>,
+    pub mirror: MirrorLane,
 }
 
 /// The versions of one deployment.
@@ -230,7 +232,12 @@ impl Routes {
         let new = || {
             let slot = self.models.slot(deployment, file);
             (
-                Arc::new(ServedVersion { deployment: deployment.clone(), slot, meter: Arc::default() }),
+                Arc::new(ServedVersion {
+                    deployment: deployment.clone(),
+                    slot,
+                    meter: Arc::default(),
+                    mirror: MirrorLane::default(),
+                }),
                 Instant::now(),
             )
         };

@@ -47,6 +47,8 @@ pub struct ModelSignature<'a> {
     pub label_type: Option<ElementType>,
     /// The column that decoders append to the queries as [`REQUEST_ID_COLUMN`](super::REQUEST_ID_COLUMN).
     pub id_column: Option<&'a str>,
+    /// A further column that a request may have, although the model does not take it.
+    pub ignored_column: Option<&'a str>,
     /// Set if the queries go to a prediction log.
     pub is_logged: bool,
 }

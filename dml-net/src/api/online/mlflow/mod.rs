@@ -71,6 +71,7 @@ async fn invoke_on(
 ) -> Result<Response, Problem> {
     let encode = |target: &Target, (method, mut notes): (_, Vec<Note>), predicted, unseen: CategoryReport| {
         notes.extend(unseen.notes());
+        notes.extend_from_slice(target.routing_notes());
         target.record_warnings(&notes);
         match predicted {
             Predictions::Table(table) => {
@@ -95,7 +96,7 @@ async fn invoke_on(
     let body = RowsBody::receive(format, query, request).await?;
     let offload = body.offload(false);
     let decode = move |target: &Target| {
-        let rows = tables::read(target.signature(), body)?;
+        let rows = tables::read(target.signature(), body.clone())?;
         Ok((tables::limited(target.signature(), rows.batch)?, (method, rows.notes)))
     };
     target.predict(offload, options, decode, encode).await

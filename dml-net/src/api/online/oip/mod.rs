@@ -25,16 +25,11 @@ pub(crate) async fn infer(
 ) -> Result<Response, Problem> {
     query.allow_only(&[])?;
     let deployed = services.inference().deployment(&user, &path.name, path.version()?).await?;
-    finish(&deployed, infer_on(&deployed.target, path.name, deployed.number, request).await)
+    finish(&deployed, infer_on(&deployed.target, path.name, request).await)
 }
 
 /// The content type is ignored, because `tritonclient` sends none.
-async fn infer_on(
-    target: &Target,
-    name: String,
-    version: u64,
-    request: Request,
-) -> Result<Response, Problem> {
+async fn infer_on(target: &Target, name: String, request: Request) -> Result<Response, Problem> {
     let json_length = json_length(request.headers())?;
     let (body, offload) = body::receive(request).await?;
     let decode = move |target: &Target| {
@@ -51,9 +46,10 @@ async fn infer_on(
                        predicted,
                        unseen: CategoryReport| {
         notes.extend(unseen.notes());
+        notes.extend_from_slice(target.routing_notes());
         target.record_warnings(&notes);
         let classes = native::classes(target.signature());
-        form.respond(name, version, native::to_tensors(predicted, classes)?, classes, &notes)
+        form.respond(name, target.numbers(), native::to_tensors(predicted, classes)?, classes, &notes)
     };
     target
         .predict(offload, PredictOptions { checks_categories: true, ..Default::default() }, decode, encode)

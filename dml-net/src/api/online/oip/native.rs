@@ -77,6 +77,12 @@ pub(crate) fn to_queries(
     mut inputs: Vec<Input>,
     notes: &mut Vec<Note>,
 ) -> Result<Queries, Problem> {
+    let ignored = ids::position(ids::of_ignored(signature), inputs.iter().map(|input| input.tensor.name()));
+    if let Some(at) = ignored
+        && self::inputs(signature).iter().all(|spec| spec.name != inputs[at].tensor.name())
+    {
+        inputs.remove(at);
+    }
     let mut given = None;
     if let Some(at) = ids::position(signature, inputs.iter().map(|input| input.tensor.name())) {
         given = inputs[at].elements().ok().map(to_ids);

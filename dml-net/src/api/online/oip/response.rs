@@ -58,7 +58,7 @@ impl ResponseForm {
     pub(crate) fn respond(
         self,
         model_name: String,
-        version: u64,
+        model_version: String,
         outputs: Vec<Tensor>,
         classes: &[String],
         notes: &[Note],
@@ -75,13 +75,8 @@ impl ResponseForm {
                 data: if *is_binary { None } else { Some(tensors::elements(tensor)?) },
             });
         }
-        let document = InferResponse {
-            model_name,
-            model_version: version.to_string(),
-            id: self.id,
-            parameters: parameters(notes),
-            outputs,
-        };
+        let document =
+            InferResponse { model_name, model_version, id: self.id, parameters: parameters(notes), outputs };
         if selected.iter().all(|(_, is_binary)| !is_binary) {
             return Ok(Json(document).into_response());
         }
