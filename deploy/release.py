@@ -3,6 +3,7 @@
 
 Needs Rust, a C compiler, Python 3.10 and, on Linux, Docker. The programs are compiled once against the shared
 C library, and on Linux once more against the static one. Every artifact contains one of these two builds.
+The Python extension module is a shared library, so the static build has none.
 """
 
 from __future__ import annotations
@@ -48,11 +49,16 @@ def output(*command: str) -> str:
 
 
 def install_maturin(environment: pathlib.Path) -> pathlib.Path:
-    """Creates a Python environment with the version that the tests use, and returns its program directory."""
+    """Creates a Python environment with the versions that the tests use, and returns its program directory."""
     venv.create(environment, with_pip=True)
     tools = environment / ("Scripts" if IS_WINDOWS else "bin")
     requirements = (ROOT / ".ci/requirements.txt").read_text().split()
-    run(tools / "pip", "install", "--quiet", *(line for line in requirements if line.startswith("maturin==")))
+    run(
+        tools / "pip",
+        "install",
+        "--quiet",
+        *(line for line in requirements if line.startswith(("maturin==", "wheel=="))),
+    )
     return tools
 
 
@@ -75,8 +81,8 @@ def write_archive(out: pathlib.Path, name: str, programs: pathlib.Path) -> None:
 
 
 def write_wheels(out: pathlib.Path, tools: pathlib.Path, scratch: pathlib.Path) -> None:
-    # maturin finds the program up to date, and tags the wheel with the oldest glibc that can run it.
-    run(tools / "maturin", "build", "--profile", "dist", "--out", out)
+    path = f"{tools}{os.pathsep}{os.environ['PATH']}"
+    run(tools / "python", "-B", "deploy/wheel_backend.py", out, PATH=path)
     # setuptools writes into the source directory.
     client = shutil.copytree(ROOT / "clients/python", scratch / "client")
     run(tools / "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", out, client)

@@ -37,7 +37,7 @@ git clone --quiet "$root" repository
 (
     cd repository
     cargo vendor --quiet --locked --versioned-dirs "$work/registry" >/dev/null
-    cargo package --quiet --workspace --exclude dml-compat --locked --no-verify
+    cargo package --quiet --workspace --exclude dml-compat --exclude dml-python --locked --no-verify
 )
 for crate in target/package/*.crate; do
     tar -xzf "$crate" -C registry

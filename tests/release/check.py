@@ -13,7 +13,7 @@ from try_program import run, train_and_predict
 RELEASE = pathlib.Path(__file__).resolve().parents[2] / "dist/release"
 SUFFIX, SCRIPTS = (".exe", "Scripts") if sys.platform == "win32" else ("", "bin")
 FROM_PYTHON = """
-import dml
+import dml._native
 with dml.local() as cluster:
     training = cluster.train([{"x": x, "y": 2 * x} for x in range(20)], "y", "linear").wait()
     print(dml.__version__, round(training.best.predict([{"x": 50}])[0]["prediction"]))
@@ -24,6 +24,7 @@ checksums = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}" for
 assert (RELEASE / "SHA256SUMS").read_text().splitlines() == checksums
 [wheel] = RELEASE.glob("dml_cluster-*.whl")
 version = wheel.name.split("-")[1]
+assert "-cp310-abi3-" in wheel.name, wheel
 assert "manylinux" in wheel.name or sys.platform != "linux", wheel
 assert (RELEASE / f"dml_client-{version}-py3-none-any.whl").exists()
 

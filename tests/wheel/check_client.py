@@ -1,9 +1,12 @@
 """Uses the installed package `dml-client`, alone, against the program in the first argument."""
 
+import importlib.util
 import os
 import sys
 
 import dml
+
+assert importlib.util.find_spec("dml._native") is None
 
 try:
     dml.local()

@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import unittest.mock
 
 import dml
 import numpy as np
@@ -34,6 +35,10 @@ y = pd.Series(pd.Categorical(np.where(X["plan"] == "1.10", "1", np.where(X["spen
 fitted = DMLClassifier().fit(X, y)
 assert list(fitted.classes_) == ["1", "2", "3"]
 assert fitted.score(X, y) > 0.98
+
+# Prediction needs no program.
+with unittest.mock.patch.dict("os.environ", DML_PROGRAM="absent"):
+    assert np.array_equal(dml.load(fitted.model_file_).predict_proba(X), fitted.predict_proba(X))
 
 predict = (
     "import pickle, sys; m, X = pickle.load(sys.stdin.buffer); pickle.dump(m.predict(X), sys.stdout.buffer)"

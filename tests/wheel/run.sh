@@ -28,7 +28,7 @@ assert_no_process() {
 
 if [[ -z $wheel ]]; then
     echo "== build the wheel"
-    (cd "$root" && "$tools/maturin" build --profile dist --out "$work/dist")
+    (cd "$root" && PATH=$tools:$PATH python -B deploy/wheel_backend.py "$work/dist")
     wheel=$(echo "$work"/dist/dml_cluster-*.whl)
     has_rust=true
 fi
@@ -59,7 +59,7 @@ if [[ ${has_rust:-} ]]; then
     python3 -m venv from-git
     # This tests packaging, so nothing needs optimizing.
     CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0 from-git/bin/pip install --no-deps "git+file://$root"
-    without_rust from-git/bin/python -c 'import dml; assert dml.local().kinds()'
+    without_rust from-git/bin/python -c 'import dml._native; assert dml.local().kinds()'
     from-git/bin/python "$root/tests/release/try_program.py" from-git/bin/dml
 fi
 echo "all installations work"

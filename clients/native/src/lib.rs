@@ -63,15 +63,14 @@ impl LoadedModel {
     }
 }
 
-/// Loads a model file with its declaration in JSON. Returns `None` for an ONNX model, which needs the program.
+/// Loads a model file. Returns `None` for an ONNX model, which needs the program.
 #[pyfunction]
-fn load(py: Python<'_>, file: &[u8], spec: &str, threads: usize) -> PyResult<Option<LoadedModel>> {
-    pool::run(py, threads, |_| parse(file, spec))?.map_err(raise)
+fn load(py: Python<'_>, file: &[u8], threads: usize) -> PyResult<Option<LoadedModel>> {
+    pool::run(py, threads, |_| parse(file))?.map_err(raise)
 }
 
-fn parse(file: &[u8], spec: &str) -> Result<Option<LoadedModel>, Problem> {
-    let spec: Spec = serde_json::from_str(spec).map_err(bad_model)?;
-    let imported = import::from_bytes(file.to_vec(), &spec).map_err(bad_model)?;
+fn parse(file: &[u8]) -> Result<Option<LoadedModel>, Problem> {
+    let imported = import::from_bytes(file.to_vec(), &Spec::new()).map_err(bad_model)?;
     let notes = imported.notes.clone();
     let Ok(model) = imported.into_model() else { return Ok(None) };
     let predictor = Predictor::new(Box::new(model), &Registry::default()).map_err(bad_model)?;

@@ -164,8 +164,7 @@ pub(crate) fn run(
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.
     let marker =
         model.features.iter().map(|(name, _)| name).find(|name| name.starts_with(FEATURE_SET_MARKER));
-    let mut read_options = rows.read_options()?;
-    read_options.keep.extend(marker.cloned());
+    let read_options = rows.read_options(marker)?;
     let reader =
         RowDecoder::new(Arc::clone(predictor.signature()), read_options).reader().skipping_unused_columns();
     let mut notes = match rows.read(&reader, &mut predictions) {
@@ -178,7 +177,7 @@ pub(crate) fn run(
             if marker.is_some_and(|marker| !found.contains(marker)) =>
         {
             let detail = "the model needs the output of its feature set: apply that first, or predict in the model's cluster";
-            return Err(Problem::unprocessable("missing-columns", detail));
+            return Err(Problem::unprocessable("missing-column", detail));
         }
         Err(error) => return Err(error.into()),
     };

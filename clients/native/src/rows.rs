@@ -92,9 +92,11 @@ impl Rows {
         }
     }
 
-    pub(crate) fn read_options(&self) -> Result<ReadOptions, TableError> {
-        let Source::File(_, options) = &self.0 else { return Ok(ReadOptions::default()) };
-        ReadOptions::from_pairs(options.iter().cloned())
+    /// Returns the reading options, with a further column that the rows must have.
+    pub(crate) fn read_options(&self, keep: Option<&String>) -> Result<ReadOptions, TableError> {
+        let mut pairs = if let Source::File(_, options) = &self.0 { options.clone() } else { Vec::new() };
+        pairs.extend(keep.map(|name| ("keep".to_owned(), name.clone())));
+        ReadOptions::from_pairs(pairs)
     }
 
     /// Passes the decoded rows to `sink`, and returns the notes.

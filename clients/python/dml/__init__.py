@@ -6,6 +6,7 @@ from ._deployments import Deployment, Task
 from ._display import Listing, Plot
 from ._files import File
 from ._http import NoAnswer, Problem
+from ._loaded_model import LoadedModel, load
 from ._local import LocalCluster, connect, local
 from ._notes import DMLWarning
 from ._program import ProgramError
@@ -21,6 +22,7 @@ __all__ = [
     "Deployment",
     "File",
     "Listing",
+    "LoadedModel",
     "LocalCluster",
     "Model",
     "ModelVersion",
@@ -38,6 +40,7 @@ __all__ = [
     "TrainingFailed",
     "Workflow",
     "connect",
+    "load",
     "local",
 ]
 __version__ = "0.2.0"

@@ -7,7 +7,7 @@ import json
 import pathlib
 import subprocess
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -25,33 +25,69 @@ def predict_with_program(
     program: str, model: bytes, rows: Frame, outputs: Sequence[str], interval: float | None = None
 ) -> np.ndarray:
     """Runs `dml predict`, and returns the numeric columns `outputs`."""
-    options = [_flag(name, value) for name, value in rows.prediction_options()]
-    if interval is not None:
-        options.append(f"--interval={interval}")
+    return _columns(run_program(program, model, rows, {"interval": interval}), outputs)
+
+
+def run_program(program: str, model: bytes, rows: Frame, options: Mapping[str, Any]) -> bytes:
+    """Runs `dml predict` with the options that are set, and returns its output."""
+    flags = [_flag(name, value) for name, value in rows.prediction_options()]
+    for option, value in options.items():
+        if value is not None and value is not False:
+            flags.append(f"--{option}" if value is True else f"--{option}={value}")
     with tempfile.TemporaryDirectory(prefix="dml-predict-") as name:
         directory = pathlib.Path(name)
         (directory / "model.dml").write_bytes(model)
         with (directory / "rows").open("wb") as file:
             file.writelines(rows.prediction_chunks())
         output = "output.arrows" if has_pyarrow() else "output.ndjson"
-        command = [program, "predict", "model.dml", "rows", "--json", "--output", output, *options]
+        command = [program, "predict", "model.dml", "rows", "--json", "--output", output, *flags]
         done = subprocess.run(
             command, cwd=directory, env=_program.environment(), stdin=subprocess.DEVNULL, capture_output=True
         )
         if done.returncode != 0:
             raise _failure(program, done)
-        notes = json.loads(done.stdout).get("notes", [])
-        warn([note | {"message": without_flags(note["message"])} for note in notes])
-        return _columns((directory / output).read_bytes(), outputs)
+        warn_without_flags(json.loads(done.stdout).get("notes", []))
+        return (directory / output).read_bytes()
+
+
+def warn_without_flags(notes: Iterable[dict[str, Any]]) -> None:
+    """Issues the warnings among notes that were written for the command line."""
+    warn([note | {"message": without_flags(note["message"])} for note in notes if note.get("warning")])
+
+
+def problem_without_flags(problem: dict[str, Any]) -> Problem:
+    return Problem(problem["status"], problem | {"detail": without_flags(problem["detail"])})
 
 
 def predict_on_cluster(
     cluster: Cluster, model: bytes | str, rows: Frame, outputs: Sequence[str], interval: float | None = None
 ) -> np.ndarray:
     """Returns the numeric columns `outputs`. `model` is a model file, or the ID of a model in the cluster."""
+    return np.concatenate([_columns(part, outputs) for part in _request(cluster, model, rows, interval)])
+
+
+def columns_on_cluster(cluster: Cluster, model: bytes, rows: Frame) -> dict[str, np.ndarray]:
+    """Returns all output columns of a model file."""
+    parts = [all_columns(part) for part in _request(cluster, model, rows, None)]
+    return {name: np.concatenate([part[name] for part in parts]) for name in parts[0]}
+
+
+def all_columns(content: bytes) -> dict[str, np.ndarray]:
+    """Reads all columns of predictions."""
+    if has_pyarrow():
+        import pyarrow.ipc
+
+        table = pyarrow.ipc.open_stream(content).read_all()
+        return {name: table[name].to_numpy().copy() for name in table.column_names}
+    rows = [json.loads(line) for line in io.BytesIO(content)]
+    names = rows[0] if rows else ["prediction"]
+    return {name: np.array([np.nan if row[name] is None else row[name] for row in rows]) for name in names}
+
+
+def _request(cluster: Cluster, model: bytes | str, rows: Frame, interval: float | None) -> list[bytes]:
     accept = ARROW_STREAM if has_pyarrow() else "application/x-ndjson"
 
-    def predict(batch: Frame) -> np.ndarray:
+    def predict(batch: Frame) -> bytes:
         body: Body
         if isinstance(model, str):
             path = f"/v1/models/{model}/predict"
@@ -62,9 +98,9 @@ def predict_on_cluster(
             body, media_type = multipart([file, ("rows", batch.media_type, batch.prediction_chunks)])
         path = with_query(path, [*batch.prediction_options(), ("interval", interval)])
         with cluster._workers.send("POST", path, body, media_type, accept) as answer:
-            return _columns(read_warned(answer), outputs)
+            return read_warned(answer)
 
-    return np.concatenate(in_batches(rows, batch_size(len(rows.names)), predict))
+    return in_batches(rows, batch_size(len(rows.names)), predict)
 
 
 def _flag(name: str, value: str) -> str:
@@ -98,8 +134,7 @@ def _absent(name: str) -> float:
 def _failure(program: str, done: subprocess.CompletedProcess[bytes]) -> Exception:
     """Returns the same exception for invalid rows as a cluster would raise."""
     try:
-        problem = json.loads(done.stderr.splitlines()[-1])
-        return Problem(problem["status"], problem | {"detail": without_flags(problem["detail"])})
+        return problem_without_flags(json.loads(done.stderr.splitlines()[-1]))
     except (ValueError, LookupError, TypeError):
         reason = _program.error_message(done.stderr) or f"it exited with status {done.returncode}"
         return _program.ProgramError(f"{program} cannot predict: {reason}")

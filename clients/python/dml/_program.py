@@ -8,6 +8,7 @@ import json
 import os
 import pathlib
 import shutil
+import sys
 
 NOT_INSTALLED = (
     "the dml program is not installed: put it on PATH, set DML_PROGRAM to its path, or use the package "
@@ -28,7 +29,8 @@ def find() -> str | None:
 
 def environment() -> dict[str, str]:
     """Returns the environment without the `DML_*` variables, which the program reads as options."""
-    return {
+    # The program looks for ONNX Runtime in this environment, which need not be activated.
+    return {"VIRTUAL_ENV": sys.prefix} | {
         name: value
         for name, value in os.environ.items()
         if not name.startswith("DML_") or name.startswith("DML_ONNX_")

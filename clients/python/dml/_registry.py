@@ -9,10 +9,13 @@ from typing import TYPE_CHECKING
 from ._api import Annotated, Resource, Routes, View, flag, given, pages, write, write_body
 from ._display import Listing
 from ._http import Problem, segment, with_query
+from ._model_package import Spec, pack
 from ._notes import warned
+from ._types import ArrayLike
 
 if TYPE_CHECKING:
-    from ._cluster import Model, Training
+    from ._cluster import Dataset, Model, Training
+    from ._fitted_models import Fitted
 
 
 class ModelVersion(Resource, Annotated):
@@ -66,20 +69,32 @@ class Registry(Routes):
     def register(
         self,
         name: str,
-        model: Model | Training | str | os.PathLike[str] | bytes,
+        model: Model | Training | str | os.PathLike[str] | bytes | Fitted,
         *,
         description: str | None = None,
         tags: Mapping[str, str] | None = None,
         expect: int | None = None,
+        example: ArrayLike = None,
+        spec: Spec | None = None,
+        reference: Dataset | str | None = None,
     ) -> ModelVersion:
         """Adds a version, which outlives its training.
 
-        ``model`` is a model, a finished training, the name or ID of either, or a native or ONNX model file as
-        bytes or a ``pathlib.Path``. With ``expect``, the write fails unless that is the newest version.
+        ``model`` is one of:
+
+        - A model, a finished training, the name or ID of either, or a fitted estimator of DML.
+        - A model file as bytes or a ``pathlib.Path``, or the ``Path`` of an MLflow model directory.
+        - A fitted model of LightGBM, XGBoost, CatBoost or scikit-learn, or a URI ``models:/NAME@ALIAS`` of
+          MLflow. It is converted here, and registered only if its predictions for ``example`` stay the same.
+
+        ``spec`` declares what an imported file lacks, and ``reference`` is the dataset against which drift is
+        measured. With ``expect``, the write fails unless that is the newest version.
         """
         path = f"{_path(name)}/versions"
+        baseline = getattr(reference, "id", reference)
+        model = self._prepare(model, example, spec or {})
         if isinstance(model, (bytes, os.PathLike)):
-            query = [("description", description), ("expect", expect)]
+            query = [("description", description), ("expect", expect), ("reference", baseline)]
             path = with_query(
                 path, [*query, *(("tag", f"{key}={value}") for key, value in (tags or {}).items())]
             )
@@ -89,8 +104,8 @@ class Registry(Routes):
                 with open(model, "rb") as file:
                     added = write_body(self._workers, "POST", path, file, "application/octet-stream")
         else:
-            reference = model if isinstance(model, str) else model._reference
-            body = given(model=reference, description=description, tags=tags and dict(tags), expect=expect)
+            body = given(model=model, description=description, tags=tags and dict(tags), expect=expect)
+            body |= given(spec=spec and dict(spec), reference=baseline)
             added = write(self._workers, "POST", path, body)
         return self.get(name, warned(added)["version"])
 
@@ -135,6 +150,23 @@ class Registry(Routes):
     def share(self, name: str, reader: str, *, revoke: bool = False) -> None:
         """Grants or revokes another owner's read access."""
         write(self._workers, "DELETE" if revoke else "PUT", f"{_path(name)}/readers/{segment(reader)}")
+
+    def _prepare(self, model: Fitted, example: ArrayLike, spec: Spec) -> str | bytes | os.PathLike[str]:
+        """Returns the name of a model in the cluster, or a file to upload, which includes `spec`."""
+        model = getattr(model, "model_file_", model)
+        if isinstance(model, (bytes, os.PathLike)):
+            is_directory = not isinstance(model, bytes) and os.path.isdir(model)
+            return pack(model, spec) if spec or is_directory else model
+        if isinstance(model, str) and not model.startswith(("models:/", "runs:/")):
+            return model
+        if hasattr(model, "_reference"):
+            return model._reference
+        # This needs NumPy, which the rest of the client does not.
+        from . import _fitted_models
+
+        if isinstance(model, str):
+            return _fitted_models.from_mlflow(model, example, spec, self._cluster)
+        return _fitted_models.convert(model, example, spec, self._cluster)
 
     def _resolve(self, model: str) -> str | None:
         """Returns ``NAME@NUMBER`` if ``model`` refers to a registered version. Any name may contain @."""

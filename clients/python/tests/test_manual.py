@@ -18,6 +18,15 @@ def test_the_manual(tmp_path, monkeypatch):
     assert names["loaded"].score(names["X"], names["y"]) > 0.95
 
 
+def test_the_page_on_model_files(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    shutil.copytree(ROOT / "data", "data")
+    page = (ROOT / "docs/guides/python-models.md").read_text()
+    names = {}
+    exec("".join(re.findall(r"```python\n(.*?)```", page, re.DOTALL)), names)
+    assert list(names["species"]) == list(names["fitted"].predict(names["X"]))
+
+
 def test_the_production_page(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(ROOT / "data", "data")

@@ -1,0 +1,285 @@
+"""Converts fitted models of other libraries to files that DML imports, and verifies the result."""
+
+from __future__ import annotations
+
+import dataclasses
+import importlib
+import pathlib
+import tempfile
+import warnings
+from collections.abc import Callable, Sequence
+from types import ModuleType
+from typing import Any, TypeAlias
+
+import numpy as np
+
+from . import _model_file
+from ._cluster import Cluster
+from ._frames import is_instance
+from ._loaded_model import LoadedModel, to_frame
+from ._model_package import Spec, pack
+from ._notes import DMLWarning
+from ._program import ProgramError
+from ._tables import library_of, materialize
+from ._types import ArrayLike, Scalar
+
+Fitted: TypeAlias = Any
+"""A fitted model of LightGBM, XGBoost, CatBoost or scikit-learn."""
+
+MAX_EXAMPLE_ROWS = 10_000
+
+TREE_TOLERANCE = 1e-5
+ONNX_TOLERANCE = 1e-4
+"""ONNX computes with 32-bit floats."""
+
+
+@dataclasses.dataclass
+class _Export:
+    file: bytes
+    spec: dict[str, Any]
+    """Has at least the `columns`."""
+    rows: ArrayLike
+    """The example, with the columns in that order."""
+    predict: Callable[[ArrayLike], ArrayLike]
+    tolerance: float = TREE_TOLERANCE
+
+
+def convert(model: Fitted, example: ArrayLike, spec: Spec, cluster: Cluster) -> bytes:
+    """Returns the model as a file, if DML's predictions for the example are the model's own."""
+    exporter = _exporter(model)
+    export = exporter(model, _example_rows(example))
+    classes = getattr(model, "classes_", None)
+    labels = [] if classes is None else [_label(value) for value in classes]
+    declared = {**export.spec, **({"labels": labels} if labels else {}), **spec}
+    file = pack(export.file, declared)
+    frame = to_frame(export.rows, declared["columns"])
+    with warnings.catch_warnings():
+        # Registration repeats the warnings about the model.
+        warnings.simplefilter("ignore", DMLWarning)
+        try:
+            found = LoadedModel(file)._columns(frame)
+        except ProgramError:
+            found = _model_file.columns_on_cluster(cluster, file, frame)
+    _compare(model, export, found, dict(zip(labels, declared.get("labels", ()), strict=False)))
+    return file
+
+
+def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> bytes:
+    """Downloads a model from MLflow, and converts it. Loading it may unpickle it, in this process."""
+    mlflow = _require("mlflow", "an MLflow URI")
+    with tempfile.TemporaryDirectory(prefix="dml-mlflow-") as scratch:
+        directory = mlflow.artifacts.download_artifacts(artifact_uri=uri, dst_path=scratch)
+        logged = mlflow.models.Model.load(directory)
+        if "onnx" in logged.flavors:
+            return pack(directory, spec)
+        supported = ("lightgbm", "xgboost", "catboost", "sklearn")
+        flavor = next((name for name in supported if name in logged.flavors), None)
+        if flavor is None:
+            raise ValueError(
+                f"{uri} has the flavors {', '.join(logged.flavors)}, but DML needs {', '.join(supported)} or onnx"
+            )
+        model = importlib.import_module(f"mlflow.{flavor}").load_model(directory)
+        if example is None:
+            example = logged.load_input_example(directory)
+    inputs = logged.get_input_schema()
+    if inputs is not None and not inputs.is_tensor_spec() and inputs.has_input_names():
+        example, names = _arrange(_example_rows(example), list(map(str, inputs.input_names())), "x{}")
+        spec = {"columns": names, **spec}
+    return convert(model, example, spec, cluster)
+
+
+def _exporter(model: Fitted) -> Callable[[Fitted, ArrayLike], _Export]:
+    if is_instance(model, "lightgbm", "Booster") or is_instance(model, "lightgbm", "LGBMModel"):
+        return _lightgbm
+    if is_instance(model, "xgboost", "Booster") or is_instance(model, "xgboost", "XGBModel"):
+        return _xgboost
+    if is_instance(model, "catboost", "CatBoost"):
+        return _catboost
+    if is_instance(model, "sklearn.base", "BaseEstimator") and hasattr(model, "predict"):
+        return _sklearn
+    raise TypeError(
+        f"cannot register a {type(model).__name__}: give a model of DML, a model file, "
+        "or a fitted predictor of LightGBM, XGBoost, CatBoost or scikit-learn"
+    )
+
+
+def _example_rows(example: ArrayLike) -> ArrayLike:
+    """Returns the first rows as a pandas frame or a matrix, which all the libraries accept."""
+    library = library_of(example)
+    if library is None:
+        example = np.asarray(example)
+    elif library != "pandas":
+        example = materialize(example).to_pandas()
+    if example.ndim != 2 or not len(example):
+        raise ValueError(
+            "the converted model is verified on example rows: "
+            "pass example=X, a data frame or a dense matrix with some rows of the features"
+        )
+    return example.head(MAX_EXAMPLE_ROWS) if library else example[:MAX_EXAMPLE_ROWS]
+
+
+def _arrange(
+    rows: ArrayLike, stored: Sequence[str], pattern: str, spell: Callable[[str], str] = str
+) -> tuple[ArrayLike, list[str]]:
+    """Returns the example in the order of training, and its column names.
+
+    `stored` are the model's names, which follow `pattern` if it has none. `spell` converts a name to these.
+    """
+    is_unnamed = all(name == pattern.format(at) for at, name in enumerate(stored))
+    if not hasattr(rows, "columns"):
+        return rows, list(stored) or [pattern.format(at) for at in range(rows.shape[1])]
+    columns = {spell(str(column)): column for column in rows.columns}
+    missing = [name for name in stored if name not in columns]
+    if missing and not is_unnamed:
+        raise ValueError(f"the example lacks the model's columns {missing}")
+    if stored and not missing:
+        # LightGBM reads by position, so with another order both sides would agree on a wrong answer.
+        rows = rows[[columns[name] for name in stored]]
+    return rows, [str(column) for column in rows.columns]
+
+
+def _lightgbm(model: Fitted, rows: ArrayLike) -> _Export:
+    booster = model if is_instance(model, "lightgbm", "Booster") else model.booster_
+    rows, columns = _arrange(rows, booster.feature_name(), "Column_{}", lambda name: name.replace(" ", "_"))
+    return _Export(booster.model_to_string().encode(), {"columns": columns}, rows, model.predict)
+
+
+def _xgboost(model: Fitted, rows: ArrayLike) -> _Export:
+    import xgboost
+
+    booster = model if isinstance(model, xgboost.Booster) else model.get_booster()
+    rows, columns = _arrange(rows, booster.feature_names or [], "f{}")
+    spec: dict[str, Any] = {"columns": columns}
+    missing = getattr(model, "missing", None)
+    if missing is not None and not np.isnan(missing):
+        spec["missing"] = float(missing)
+    has_labels = tuple(map(int, xgboost.__version__.split(".")[:2])) >= (3, 1)
+    for at, feature_type in enumerate(booster.feature_types or ()):
+        labels = getattr(rows.dtypes.iloc[at], "categories", None) if hasattr(rows, "dtypes") else None
+        if feature_type == "c" and (labels is None or not has_labels):
+            categories = "codes" if labels is None else [_label(label) for label in labels]
+            spec.setdefault("categories", {})[columns[at]] = categories
+
+    def predict(rows: ArrayLike) -> ArrayLike:
+        rounds = int(booster.attr("best_iteration") or -1) + 1
+        matrix = xgboost.DMatrix(rows, enable_categorical=True)
+        return booster.predict(matrix, iteration_range=(0, rounds), validate_features=False)
+
+    return _Export(bytes(booster.save_raw("ubj")), spec, rows, predict if model is booster else model.predict)
+
+
+def _catboost(model: Fitted, rows: ArrayLike) -> _Export:
+    with tempfile.TemporaryDirectory(prefix="dml-catboost-") as directory:
+        path = pathlib.Path(directory, "model.cbm")
+        model.save_model(str(path))
+        file = path.read_bytes()
+    rows, columns = _arrange(rows, model.feature_names_, "{}")
+    # The base class predicts raw scores by default.
+    options = {"prediction_type": "Class"} if len(model.classes_) else {}
+    return _Export(file, {"columns": columns}, rows, lambda rows: model.predict(rows, **options))
+
+
+def _sklearn(model: Fitted, rows: ArrayLike) -> _Export:
+    from sklearn.utils.validation import check_is_fitted
+
+    check_is_fitted(model)
+    skl2onnx = _require("skl2onnx", "a scikit-learn model")
+    rows, columns = _arrange(rows, list(getattr(model, "feature_names_in_", ())), "x{}")
+    errors = []
+    for inputs in _onnx_inputs(model, rows, columns):
+        try:
+            graph = skl2onnx.convert_sklearn(model, "model", initial_types=inputs)
+        except (RuntimeError, ValueError, TypeError) as error:
+            errors.append(error)
+        else:
+            return _Export(
+                graph.SerializeToString(), {"columns": columns}, rows, model.predict, ONNX_TOLERANCE
+            )
+    raise ValueError(f"skl2onnx cannot convert the model: {errors[0]}") from errors[0]
+
+
+def _onnx_inputs(model: Fitted, rows: ArrayLike, columns: list[str]) -> list[list[tuple[str, Any]]]:
+    """Returns the inputs to try. Integers are floats first, since only those can be missing."""
+    from skl2onnx.common.data_types import FloatTensorType, Int64TensorType, StringTensorType
+
+    first = getattr(model, "best_estimator_", model)
+    while hasattr(first, "steps"):
+        first = first.steps[0][1]
+    if hasattr(first, "transformers_") and hasattr(rows, "columns"):
+        kinds = [getattr(dtype, "categories", rows[name]).dtype.kind for name, dtype in rows.dtypes.items()]
+        inputs = [(name, kind, 1) for name, kind in zip(columns, kinds, strict=True)]
+    else:
+        is_text = any(isinstance(value, str) for value in np.asarray(rows[:100]).flat)
+        inputs = [
+            ("features", "O" if is_text else np.asarray(rows).dtype.kind.replace("O", "f"), len(columns))
+        ]
+    candidates = []
+    for integer in (FloatTensorType, Int64TensorType):
+        types = {"f": FloatTensorType, "i": integer, "u": integer, "b": integer}
+        candidates.append(
+            [(name, types.get(kind, StringTensorType)([None, width])) for name, kind, width in inputs]
+        )
+    return candidates
+
+
+def _compare(model: Fitted, export: _Export, found: dict[str, np.ndarray], declared: dict[str, str]) -> None:
+    """Fails unless DML's columns match the model's answers. `declared` maps its classes to DML's labels."""
+    count = len(export.rows)
+    expected = np.asarray(export.predict(export.rows)).reshape(count, -1)
+    probabilities = np.array([found[name] for name in found if name.startswith("probability_")]).T
+    if declared:
+        if hasattr(model, "predict_proba"):
+            _check_close(model.predict_proba(export.rows), probabilities, export.tolerance)
+        labels = np.array([declared.get(_label(value), _label(value)) for value in expected[:, 0]])
+        agree = labels == found["prediction"]
+        if probabilities.size:
+            # Rounding may break a tie either way.
+            agree |= np.ptp(np.sort(probabilities)[:, -2:], axis=1) <= export.tolerance
+        _check(agree, labels, found["prediction"])
+    elif not probabilities.size:
+        values = np.array([found[name] for name in found if name.startswith("prediction")], dtype=float).T
+        _check_close(expected, values, export.tolerance)
+    else:
+        # A booster gives all probabilities, that of the second class, or the index of the class.
+        if expected.shape[1] == 1:
+            is_index = np.array_equal(expected, expected.round())
+            probabilities = probabilities.argmax(axis=1)[:, None] if is_index else probabilities[:, 1:]
+        _check_close(expected, probabilities, export.tolerance)
+
+
+def _check_close(expected: np.ndarray, found: np.ndarray, tolerance: float) -> None:
+    if expected.shape != found.shape:
+        raise ValueError(
+            f"the converted model's output has the shape {found.shape} instead of {expected.shape}, "
+            "so nothing was registered"
+        )
+    # A value near zero may be the difference of larger ones.
+    close = np.isclose(found, expected, rtol=tolerance, atol=tolerance * float(np.abs(expected).mean()))
+    _check(close.all(axis=1), expected, found)
+
+
+def _check(agree: ArrayLike, expected: np.ndarray, found: np.ndarray) -> None:
+    wrong = np.flatnonzero(~agree)
+    if len(wrong):
+        row = wrong[0]
+        raise ValueError(
+            f"the converted model differs on {len(wrong)} of {len(agree)} example rows, so nothing was "
+            f"registered: for row {row + 1}, it predicts {found[row]} instead of {expected[row]}. "
+            "Check for custom prediction code, and for values that need more than 32-bit floats"
+        )
+
+
+def _label(value: Scalar) -> str:
+    """Spells a class or a category as DML does."""
+    if isinstance(value, (bool, np.bool_)):
+        return str(value).lower()
+    return str(value).removesuffix(".0") if isinstance(value, (float, np.floating)) else str(value)
+
+
+def _require(module: str, purpose: str) -> ModuleType:
+    try:
+        return importlib.import_module(module)
+    except ModuleNotFoundError as error:
+        raise ModuleNotFoundError(
+            f"registering {purpose} needs {module}: run `pip install {module}`"
+        ) from error

@@ -1,0 +1,49 @@
+"""Passes rows to the extension module, with as little conversion as their form allows."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+import numpy as np
+
+from ._frames import ArrowFrame, Frame, PolarsFrame, has_pyarrow, is_instance
+from ._native import Rows
+from ._types import ArrayLike, DataFrame
+
+
+def directly(table: ArrayLike, names: Sequence[str] | None, text_features: Collection[str]) -> Rows | None:
+    """Converts a matrix of floats, or one simple row, without an Arrow array for each column."""
+    if is_instance(table, "pandas", "DataFrame") and len(table) == 1:
+        return _frame_row(table, names or list(map(str, table.columns.tolist())), text_features)
+    if type(table) is not np.ndarray or table.dtype not in (np.float32, np.float64) or not names:
+        return None
+    if len(table) == 1:
+        return Rows.single(names, table[0].tolist())
+    if not len(table) or not has_pyarrow():
+        return None
+    import pyarrow
+
+    is_row_major = not table.flags.f_contiguous
+    flat = pyarrow.array(table.ravel("C" if is_row_major else "F"))
+    return Rows.matrix(names, pyarrow.table([flat], names=["values"]), is_row_major)
+
+
+def from_frame(frame: Frame) -> Rows:
+    if isinstance(frame, ArrowFrame):
+        return Rows.arrow(frame._table)
+    if isinstance(frame, PolarsFrame) and has_pyarrow():
+        return Rows.arrow(frame._frame.to_arrow())
+    return Rows.file(b"".join(frame.prediction_chunks()), frame.prediction_options())
+
+
+def _frame_row(frame: DataFrame, names: Sequence[str], text_features: Collection[str]) -> Rows | None:
+    values = frame.to_numpy(dtype=object)[0].tolist()
+    for at, name in enumerate(names if text_features else ()):
+        value = values[at]
+        is_number = name in text_features and isinstance(value, (int, float)) and value == value
+        # The values of a categorical column are labels, even if they are numbers.
+        if is_number and frame.iloc[:, at].dtype == "category":
+            if type(value) is not int:
+                return None
+            values[at] = str(value)
+    return Rows.single(names, values) if names else None

@@ -1,0 +1,123 @@
+"""Registration of other libraries' fitted models, against their own predictions."""
+
+import catboost
+import lightgbm
+import numpy as np
+import pandas as pd
+import pytest
+import xgboost
+from sklearn.compose import make_column_transformer
+from sklearn.linear_model import LinearRegression, LogisticRegression
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import OneHotEncoder, StandardScaler
+
+rng = np.random.default_rng(0)
+X = pd.DataFrame(
+    {
+        "monthly spend": rng.random(200),
+        "visits": rng.integers(0, 5, 200),
+        "plan": pd.Categorical(rng.choice(["pro", "basic"], 200), ["pro", "basic"]),
+    }
+)
+Y = X["monthly spend"] + X.visits / 4 + X.plan.cat.codes
+CHURN = np.where(Y > Y.median(), "left", "stayed")
+NUMBERS = X.drop(columns="plan")
+LIGHTGBM = {"n_estimators": 5, "n_jobs": 1, "verbose": -1}
+XGBOOST = {"n_estimators": 5, "n_jobs": 1, "enable_categorical": True}
+CATBOOST = {"iterations": 5, "thread_count": 1, "cat_features": ["plan"], "allow_writing_files": False}
+
+
+def pipeline():
+    columns = make_column_transformer((StandardScaler(), list(NUMBERS)), (OneHotEncoder(), ["plan"]))
+    return make_pipeline(columns, LogisticRegression())
+
+
+@pytest.mark.parametrize(
+    "model, y",
+    [
+        (lightgbm.LGBMClassifier(**LIGHTGBM), CHURN),
+        (xgboost.XGBClassifier(**XGBOOST), Y.astype(int)),
+        (catboost.CatBoostClassifier(**CATBOOST), CHURN),
+        (pipeline(), CHURN),
+    ],
+)
+def test_a_classifier_keeps_its_columns_and_classes(remote, model, y):
+    model.fit(X, y)
+    found = remote.registry.register("fitted", model, example=X.iloc[:50, ::-1]).model.predict(X)
+    probabilities = found[[f"probability_{label}" for label in model.classes_]]
+    np.testing.assert_allclose(probabilities, model.predict_proba(X), atol=1e-5)
+
+
+@pytest.mark.parametrize(
+    "model, rows",
+    [
+        (xgboost.XGBRegressor(missing=2, **XGBOOST), X),
+        (catboost.CatBoostRegressor(**CATBOOST), X),
+        (make_pipeline(StandardScaler(), LinearRegression()), NUMBERS),
+    ],
+)
+def test_a_regressor_keeps_its_predictions(remote, model, rows):
+    version = remote.registry.register("fitted", model.fit(rows, Y), example=rows[:50])
+    np.testing.assert_allclose(version.model.predict(rows)["prediction"], model.predict(rows), atol=1e-5)
+
+
+def test_the_example_names_the_columns_of_a_booster(remote):
+    matrix = xgboost.DMatrix(NUMBERS.to_numpy(), CHURN == "stayed")
+    booster = xgboost.train({"objective": "binary:logistic", "nthread": 1}, matrix, 5)
+    version = remote.registry.register(
+        "fitted", booster, example=NUMBERS, spec={"labels": ["left", "stayed"]}
+    )
+    np.testing.assert_allclose(version.model.predict(X)["probability_stayed"], booster.predict(matrix), 1e-5)
+
+
+@pytest.mark.parametrize("is_pure", [False, True])
+def test_a_model_that_changes_is_not_registered(remote, request, monkeypatch, is_pure):
+    if is_pure:
+        request.getfixturevalue("without_program")
+        monkeypatch.setattr("dml._loaded_model.HAS_MODULE", False)
+
+    class Doubled(lightgbm.LGBMRegressor):
+        def predict(self, X):
+            return 2 * super().predict(X)
+
+    with pytest.raises(ValueError, match="differs on 200 of 200"):
+        remote.registry.register("changed", Doubled(**LIGHTGBM).fit(X, Y), example=X)
+    assert not remote.registry.list("changed")
+
+
+def test_a_loss_of_precision_is_found(remote):
+    rows = NUMBERS + 1e9
+    with pytest.raises(ValueError, match="32-bit floats"):
+        remote.registry.register("changed", LinearRegression().fit(rows, Y), example=rows)
+
+
+def test_bad_arguments_are_refused(remote):
+    model = lightgbm.LGBMRegressor(**LIGHTGBM).fit(X, Y)
+    with pytest.raises(ValueError, match="example=X"):
+        remote.registry.register("changed", model)
+    with pytest.raises(ValueError, match="lacks.*plan"):
+        remote.registry.register("changed", model, example=NUMBERS)
+    with pytest.raises(TypeError, match="StandardScaler"):
+        remote.registry.register("changed", StandardScaler(), example=X)
+
+
+def test_an_alias_in_mlflow(remote, tmp_path, monkeypatch):
+    monkeypatch.setenv("MLFLOW_DISABLE_TELEMETRY", "true")
+    monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")
+    for variable in ("MLFLOW_TRACKING_URI", "MLFLOW_REGISTRY_URI"):
+        monkeypatch.setenv(variable, (tmp_path / "store").as_uri())
+    import mlflow.lightgbm
+
+    model = lightgbm.LGBMClassifier(**LIGHTGBM).fit(NUMBERS, CHURN)
+    saved = tmp_path / "model"
+    mlflow.lightgbm.save_model(
+        model, saved, input_example=NUMBERS[:20], pip_requirements=[], serialization_format="cloudpickle"
+    )
+    client = mlflow.MlflowClient()
+    client.create_registered_model("churn")
+    client.set_registered_model_alias(
+        "churn", "champion", client.create_model_version("churn", str(saved)).version
+    )
+
+    version = remote.registry.register("fitted", "models:/churn@champion")
+    assert list(version.model.predict(X)["prediction"]) == list(model.predict(NUMBERS))
