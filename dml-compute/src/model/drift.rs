@@ -19,17 +19,10 @@ use self::bins::{Bins, Values};
 #[doc(hidden)]
 pub use self::comparison::{ColumnTest, Comparison, Sample, WINDOW_QUERIES};
 use super::{Model, PredictError, Predictor, concat_scores};
-use crate::{
-    error::WorkError,
-    learner::Scores,
-    metrics::decide,
-    prepare::ColumnValues,
-    table::{ColumnView, cast},
-};
+use crate::{error::WorkError, learner::Scores, metrics::decide, prepare::ColumnValues};
 
 /// The most classes whose probabilities are compared one by one. Beyond it, each row's highest probability is.
 const MAX_CLASSES: usize = 5;
-const HIGHEST_PROBABILITY: &str = "highest_probability";
 
 /// The share that an empty bin is taken to have, so that the index stays finite.
 const MIN_SHARE: f64 = 1e-4;
@@ -88,8 +81,10 @@ fn outputs<'a>(model: &'a Model, scores: &Scores, rows: &[usize]) -> Vec<(String
     let labels = rows.iter().map(|row| model.classes.get(decide(p.row(*row), threshold)).map(Cow::from));
     let mut outputs = vec![("prediction".to_owned(), Values::Strings(labels.collect()))];
     if model.classes.len() > MAX_CLASSES {
-        outputs
-            .push((HIGHEST_PROBABILITY.into(), numbers(&|row| p.row(row).iter().copied().reduce(f64::max))));
+        outputs.push((
+            "highest_probability".into(),
+            numbers(&|row| p.row(row).iter().copied().reduce(f64::max)),
+        ));
         return outputs;
     }
     for (at, class) in model.classes.iter().enumerate().skip(usize::from(model.classes.len() == 2)) {
@@ -106,25 +101,7 @@ fn all_outputs<'a>(model: &'a Model, scores: &Scores) -> Vec<(String, Values<'a>
     if rows == 0 { Vec::new() } else { outputs(model, scores, &Vec::from_iter(0..rows)) }
 }
 
-fn highest_probabilities(predictions: &RecordBatch) -> Values<'static> {
-    let columns = predictions.schema_ref().fields().iter().zip(predictions.columns());
-    let columns = columns.filter(|(field, _)| field.name().starts_with("probability_"));
-    let columns: Vec<_> =
-        columns.filter_map(|(_, array)| ColumnView::new(array.as_ref())).map(ColumnValues::Column).collect();
-    let highest = |row: usize| columns.iter().filter_map(|column| column.number(row)).reduce(f64::max);
-    Values::Numbers((0..predictions.num_rows()).filter_map(highest).map(Some).collect())
-}
-
 impl Distribution {
-    fn count_in(&self, table: &RecordBatch) -> Vec<u64> {
-        let count = |table: &RecordBatch| {
-            let column = ColumnValues::by_name(table, &self.name, self.r#type).ok()?;
-            Some(self.bins.count(&Values::of_column(&column, self.r#type, table.num_rows())))
-        };
-        let counts = count(table).or_else(|| count(&cast(table, &[(self.name.clone(), self.r#type)]).ok()?));
-        counts.unwrap_or_else(|| vec![0; self.counts.len()])
-    }
-
     fn of_feature(name: &str, r#type: ColumnType, values: &Values, is_time_column: bool) -> Self {
         let bins =
             Bins::fit(&[values], is_time_column || matches!(r#type, ColumnType::Date | ColumnType::DateTime));
@@ -290,29 +267,6 @@ impl Baseline {
     ) -> Result<Vec<Vec<u64>>, PredictError> {
         let mut counts = self.tally(predictor, rows, scores, limit, 0)?;
         counts.truncate(1 + self.features.len());
-        Ok(counts)
-    }
-
-    /// Like [`Self::tally`], for a model that returns a table. A column that cannot be found counts no rows.
-    #[doc(hidden)]
-    pub fn tally_tables(
-        &self,
-        inputs: &RecordBatch,
-        predictions: &RecordBatch,
-        limit: usize,
-        seed: u64,
-    ) -> Result<Vec<Vec<u64>>, PredictError> {
-        let drawn = draw(inputs.num_rows().min(predictions.num_rows()), limit, seed);
-        let inputs = take(inputs, &drawn)?;
-        let predictions = take(predictions, &drawn)?;
-        let mut counts = vec![self.prediction.count_in(&predictions)];
-        counts.extend(self.features.iter().map(|feature| feature.count_in(&inputs)));
-        for column in &self.probabilities {
-            counts.push(match column.name.as_str() {
-                HIGHEST_PROBABILITY => column.bins.count(&highest_probabilities(&predictions)),
-                _ => column.count_in(&predictions),
-            });
-        }
         Ok(counts)
     }
 

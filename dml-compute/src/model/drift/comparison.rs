@@ -135,9 +135,7 @@ impl Distribution {
         let exponent = libm::log(columns as f64 / FALSE_ALARM_BOUND);
         let quantile = degrees + 2.0 * (degrees * exponent).sqrt() + 2.0 * exponent;
         let noise = quantile * (1.0 / rows + 1.0 / baseline_rows);
-        let exemption = counts.iter().all(|count| *count == 0).then_some("not found in the queries");
-        let psi = if exemption.is_some() { 0.0 } else { psi };
-        ColumnTest { column: self, psi, noise, exemption, expected, observed }
+        ColumnTest { column: self, psi, noise, exemption: None, expected, observed }
     }
 }
 
@@ -152,9 +150,7 @@ impl Baseline {
         let features: Vec<_> = tests.by_ref().take(self.features.len()).collect();
         outputs.extend(tests);
         // Outputs also move with a trend in time, and a refitted model's differ from those of its validation models.
-        if !self.is_truncated
-            && features.iter().all(|test| test.psi <= test.noise && test.exemption.is_none())
-        {
+        if !self.is_truncated && !features.iter().any(ColumnTest::differs) {
             for output in outputs.iter_mut().filter(|output| output.differs() && output.psi >= MODERATE) {
                 output.exemption = Some("no feature has changed");
             }

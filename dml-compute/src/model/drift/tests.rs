@@ -1,8 +1,7 @@
 //! False alarms and detection on known distributions.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
 
-use arrow_array::{ArrayRef, Float64Array};
 use dml_core::serving::BinCounts;
 
 use super::*;
@@ -121,20 +120,6 @@ fn a_sorted_table_is_not_drift_and_earlier_traffic_hides_none() {
     let traffic = [numbers(0..1000, |row| normal(row) + 1.0), numbers(2000..90_000, normal)];
     let latest = training.compare_latest(traffic.iter().map(|values| sample(&training, values)).collect());
     assert_eq!((latest.queries, latest.features[0].is_alarm()), (1000, true));
-}
-
-#[test]
-fn tables_are_counted_by_name_and_an_absent_column_is_reported() {
-    let values = numbers(0..500, normal);
-    let training = baseline(ColumnType::Float, &values);
-    let column: ArrayRef = Arc::new(Float64Array::from_iter_values((0..500).map(normal)));
-    let table = |name: &str| RecordBatch::try_from_iter([(name, column.clone())]).unwrap();
-    let tally = |name: &str| {
-        let counts = training.tally_tables(&table(name), &table("prediction"), 500, 0).unwrap();
-        Sample::new(500, &BinCounts::new(counts), 1)
-    };
-    assert_eq!(tally("x"), sample(&training, &values));
-    assert_eq!(training.compare(&tally("other")).features[0].exemption, Some("not found in the queries"));
 }
 
 #[test]

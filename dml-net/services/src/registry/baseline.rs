@@ -29,7 +29,7 @@ const TIMED_ROWS: usize = 32;
 const SAMPLE_CHUNKS: usize = 64;
 
 /// The maximum size of a baseline, which is held in the memory of every db node.
-pub(super) const MAX_BASELINE_BYTES: usize = 32 << 10;
+const MAX_BASELINE_BYTES: usize = 32 << 10;
 
 /// Returns the distributions of a model's features and predictions on a dataset.
 pub(crate) async fn measure(
@@ -63,7 +63,7 @@ pub(crate) async fn measure(
 }
 
 /// Returns a random sample of a dataset's rows.
-pub(super) async fn sample(cx: &Context, id: Digest) -> Result<Vec<RecordBatch>, Problem> {
+async fn sample(cx: &Context, id: Digest) -> Result<Vec<RecordBatch>, Problem> {
     let dataset = cx.dataset(id).await?;
     let count = dataset.chunks.len().min(SAMPLE_CHUNKS);
     let position = |n: usize| n * (dataset.chunks.len() - 1) / (count - 1).max(1);

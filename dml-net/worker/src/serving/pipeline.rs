@@ -14,8 +14,8 @@ use dml_compute::{
     model::{CategoryReport, OutputOptions, drift::Baseline},
     table::InputSignature,
 };
-use dml_core::{IntervalCoverage, serving::BinCounts};
-use dml_net_protocol::{problem::Problem, random::random};
+use dml_core::IntervalCoverage;
+use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
@@ -137,8 +137,6 @@ impl InferencePipeline {
             explanation_limit::check(&*self.runtime, count)?;
         }
         let graph_inputs = (!self.is_blocking() && self.baseline().is_some()).then(|| queries.clone());
-        // A runtime in another process does not return the queries.
-        let kept = (!self.is_blocking() && self.baseline().is_some()).then(|| queries.clone());
         let output = self.runtime.run(queries, call.categories).await?;
         let is_online = matches!(call.meter, Some((_, Mode::Online)));
         // Online requests queue for a model in another process, so their time is not the model's cost.
@@ -146,8 +144,21 @@ impl InferencePipeline {
             self.observe(count, started);
         }
         let Some((meter, _)) = call.meter else { return Ok(output) };
-        if let Some(baseline) = self.baseline() {
-            self.sample(meter, baseline, kept, &output)?;
+        if let RuntimeOutput::Scored(rows, scores) = &output
+            && let Some(baseline) = self.baseline()
+        {
+            let tally = |limit| self.runtime.sample(baseline, rows, scores, limit);
+            meter.drift.observe(baseline, rows.num_rows() as u64, tally)?;
+        }
+        if let (Some(queries), RuntimeOutput::Final(predictions)) = (graph_inputs, &output)
+            && let Some(baseline) = self.baseline()
+            && let Some((rows, scores)) = self.rows_and_scores(queries, predictions)
+        {
+            let tally = |limit| self.runtime.sample(baseline, &rows, &scores, limit);
+            // Tensors can hold values that no table can, which must not fail their request.
+            if let Err(error) = meter.drift.observe(baseline, count as u64, tally) {
+                tracing::debug!(%error, "a request was not sampled for drift");
+            }
         }
         // A task counts its queries with their slot time, once it has isolated those that fail.
         if is_online {
@@ -167,34 +178,6 @@ impl InferencePipeline {
             _ => return None,
         };
         Some((rows, self.runtime.signature().described?.scores_of(&predicted).ok()?))
-    }
-
-    /// Adds the queries of one call and their outputs to the sample for drift.
-    fn sample(
-        &self,
-        meter: &Meter,
-        baseline: &Baseline,
-        queries: Option<Queries>,
-        output: &RuntimeOutput,
-    ) -> Result<(), Problem> {
-        let count = queries.as_ref().map_or(0, Queries::count);
-        let tables = match (queries, output) {
-            (_, RuntimeOutput::Scored(rows, scores)) => {
-                let tally = |limit| self.runtime.sample(baseline, rows, scores, limit);
-                return meter.drift.observe(baseline, rows.num_rows() as u64, tally);
-            }
-            (Some(Queries::Rows(rows)), RuntimeOutput::Final(Predictions::Table(table))) => {
-                Some((rows, table.clone()))
-            }
-            (Some(Queries::Tensors(inputs)), RuntimeOutput::Final(Predictions::Tensors(outputs))) => {
-                self.runtime.input_table(&inputs, count).zip(self.runtime.output_table(outputs, count))
-            }
-            (_, RuntimeOutput::Final(_)) => None,
-        };
-        let Some((rows, predictions)) = tables else { return Ok(()) };
-        let tally =
-            |limit| Ok(BinCounts::new(baseline.tally_tables(&rows, &predictions, limit, random())?));
-        meter.drift.observe(baseline, count as u64, tally)
     }
 
     /// Predicts queries. See [`Self::is_blocking`] before calling this on an async thread.
