@@ -13,6 +13,7 @@ mod groups;
 mod logs;
 mod models;
 mod names;
+pub(crate) mod prediction_log;
 mod prune;
 mod quotas;
 mod requirements;

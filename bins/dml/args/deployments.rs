@@ -8,6 +8,7 @@ use dml_net::view::MaxFailed;
 
 use super::{
     names::{DeclarationArgs, NamesArgs},
+    prediction_log::{OutcomesArgs, PredictionLogArgs, QualityArgs},
     table::ReadArgs,
 };
 
@@ -137,6 +138,9 @@ An index within the noise of sampling counts as low.")]
         /// The version, as NAME@NUMBER
         model: String,
     },
+    Log(PredictionLogArgs),
+    Outcomes(OutcomesArgs),
+    Quality(QualityArgs),
     /// Stop a rollout, or else remove the canary or the shadow, or else return to the previous version
     #[command(after_help = "Example:\n  dml deployment rollback penguins")]
     Rollback {
@@ -146,7 +150,7 @@ An index within the noise of sampling counts as low.")]
         #[arg(long)]
         detach: bool,
     },
-    /// Remove a deployment, keeping its models and the outputs of its tasks
+    /// Remove a deployment and its log, keeping its models and the outputs of its tasks
     #[command(after_help = "Example:\n  dml deployment rm penguins")]
     Rm {
         /// The deployment

@@ -2,6 +2,8 @@
 
 mod compare;
 mod drift;
+mod prediction_log;
+mod quality;
 mod query;
 
 use std::time::Duration;
@@ -68,6 +70,9 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         }
         DeploymentCommand::Compare(args) => compare::run(session, args).await,
         DeploymentCommand::Withdraw { name, model } => deploy::withdraw(session, &name, &model).await,
+        DeploymentCommand::Log(args) => prediction_log::read(session, args).await,
+        DeploymentCommand::Outcomes(args) => prediction_log::add_outcomes(session, args).await,
+        DeploymentCommand::Quality(args) => quality::run(session, args).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {
             client.remove_deployment(&name).await?;
@@ -109,6 +114,7 @@ fn describe(console: &Console, deployment: &DeploymentView) -> String {
         ("failed", failure.map(|failure| format!("{}: {}", failure.model, failure.reason))),
         ("follows", deployment.follows.clone()),
         ("inputs", deployment.strict_inputs.then(|| "strict".into())),
+        ("log", deployment.log.as_ref().map(prediction_log::describe)),
         ("previous", deployment.previous.clone()),
         ("queries/s", Some(rates)),
         (

@@ -20,6 +20,7 @@ mod interval;
 mod jackknife;
 mod leaderboard;
 mod learning_curve;
+mod live;
 mod objective;
 mod paired;
 mod part;
@@ -49,6 +50,8 @@ pub(crate) use jackknife::JACKKNIFE_BLOCKS;
 pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
 pub use learning_curve::{LearningCurve, LearningPoint};
 pub(crate) use learning_curve::{LearningTally, is_curve_step};
+#[doc(hidden)]
+pub use live::LiveTally;
 pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
 pub(crate) use part::PartTally;
 pub(crate) use permutation::add_loss;

@@ -17,6 +17,7 @@ const MAX_MEMORY_BYTES: usize = 256 << 20;
 pub struct ChunkSpool {
     in_memory: Vec<RecordBatch>,
     memory_bytes: usize,
+    max_memory_bytes: Option<usize>,
     file: Option<File>,
     /// The length of each chunk in the file.
     lengths: Vec<usize>,
@@ -24,6 +25,11 @@ pub struct ChunkSpool {
 }
 
 impl ChunkSpool {
+    /// Creates a spool that keeps only about this many bytes in memory.
+    pub fn within(max_memory_bytes: usize) -> Self {
+        Self { max_memory_bytes: Some(max_memory_bytes), ..Self::default() }
+    }
+
     /// Returns the number of rows.
     pub fn rows(&self) -> u64 {
         self.rows
@@ -62,7 +68,7 @@ impl ChunkSpool {
 
 impl ChunkSink for ChunkSpool {
     fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
-        self.push_within(chunk, MAX_MEMORY_BYTES).map_err(|error| {
+        self.push_within(chunk, self.max_memory_bytes.unwrap_or(MAX_MEMORY_BYTES)).map_err(|error| {
             let why =
                 format!("cannot write a temporary file: {error}; set TMPDIR to a directory with free space");
             io::Error::new(error.kind(), why)
@@ -70,7 +76,7 @@ impl ChunkSink for ChunkSpool {
     }
 
     fn restart(&mut self) {
-        *self = Self::default();
+        *self = Self { max_memory_bytes: self.max_memory_bytes, ..Self::default() };
     }
 }
 

@@ -51,13 +51,19 @@ impl Services {
 }
 
 fn selection(query: &AuditQuery) -> Result<Selection, Problem> {
-    let since_ms = query.since.as_deref().map(|text| time("since", text)).transpose()?;
-    let until_ms = query.until.as_deref().map(|text| time("until", text)).transpose()?;
+    let range = time_range(query.since.as_deref(), query.until.as_deref())?;
+    let after = query.cursor.as_deref().map(|text| position(text).ok_or_else(bad_cursor)).transpose()?;
+    Ok(Selection { after, newest_first: true, ..range })
+}
+
+/// Parses the bounds of a read from a stream.
+pub(crate) fn time_range(since: Option<&str>, until: Option<&str>) -> Result<Selection, Problem> {
+    let since_ms = since.map(|text| time("since", text)).transpose()?;
+    let until_ms = until.map(|text| time("until", text)).transpose()?;
     if since_ms.zip(until_ms).is_some_and(|(since, until)| since > until) {
         return Err(Problem::of(ErrorCode::BadQuery, "since is later than until: swap them"));
     }
-    let after = query.cursor.as_deref().map(|text| position(text).ok_or_else(bad_cursor)).transpose()?;
-    Ok(Selection { since_ms, until_ms, after, newest_first: true })
+    Ok(Selection { since_ms, until_ms, ..Selection::default() })
 }
 
 fn time(field: &str, text: &str) -> Result<i64, Problem> {

@@ -39,6 +39,7 @@ impl Services {
             reports: ReportCache::default(),
             pending_bytes: PendingBytes::default(),
             allowances: Allowances::default(),
+            quality_permit: Arc::default(),
         }))
     }
 
@@ -112,4 +113,6 @@ pub(crate) struct SharedState {
     pub reports: ReportCache,
     pub(crate) pending_bytes: PendingBytes,
     pub(crate) allowances: Allowances,
+    /// Held while the quality of a large log is computed.
+    pub(crate) quality_permit: Arc<tokio::sync::Mutex<()>>,
 }

@@ -7,7 +7,9 @@ use dml_core::{Feature, FeatureLevel};
 use crate::{
     Step,
     command::Command,
-    models::{Alias, Compare, Deploy, Evaluate, Predict, Promote, Register, Train, Tune},
+    models::{
+        Alias, Compare, Deploy, Evaluate, LogStep, OutcomesStep, Predict, Promote, Register, Train, Tune,
+    },
     quality::CheckStep,
     registry::{StepKind, StepKinds},
     set::Set,
@@ -17,6 +19,9 @@ use crate::{
 
 /// Returns the feature level that a worker needs for a kind, unless every release with workflows has it.
 pub(super) fn level_of(kind: &str) -> Option<FeatureLevel> {
+    if [LogStep::NAME, OutcomesStep::NAME].contains(&kind) {
+        return Some(Feature::Monitoring.level());
+    }
     [CheckStep::NAME, Compare::NAME].contains(&kind).then_some(Feature::CheckAndCompare.level())
 }
 
@@ -32,6 +37,8 @@ pub(super) fn built_in() -> &'static StepKinds {
             StepKind::entry(ExportStep),
             StepKind::entry(HttpStep),
             StepKind::entry(ImportStep),
+            StepKind::entry(LogStep),
+            StepKind::entry(OutcomesStep),
             StepKind::entry(Predict),
             StepKind::entry(Promote),
             StepKind::entry(Register),

@@ -20,6 +20,7 @@ mod log_search;
 mod login;
 #[doc(hidden)]
 pub mod outage;
+mod prediction_log;
 mod predictions;
 mod prune;
 mod registry;

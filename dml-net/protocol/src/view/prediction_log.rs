@@ -38,6 +38,17 @@ pub enum PredictionLogView {
     Shadow,
 }
 
+impl PredictionLogView {
+    /// Returns the name used in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Predictions => "predictions",
+            Self::Training => "training",
+            Self::Shadow => "shadow",
+        }
+    }
+}
+
 /// The part of a prediction log to read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[serde(deny_unknown_fields)]
@@ -117,7 +128,7 @@ pub struct QualityQuery {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema, Literal)]
 #[non_exhaustive]
 pub struct QualityView {
-    /// The versions, in the order of their first logged predictions.
+    /// The versions, in the order of their first logged predictions. Shadows come last.
     pub versions: Vec<VersionQuality>,
     /// The length of each period in milliseconds: an hour, or a number of days.
     pub period_ms: u64,

@@ -48,7 +48,7 @@ pub(super) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Re
     annotate(cx, id, annotation).await
 }
 
-pub(super) async fn record_formats(cx: &Context, id: Digest, formats: &InputFormats) -> Result<(), Problem> {
+pub(crate) async fn record_formats(cx: &Context, id: Digest, formats: &InputFormats) -> Result<(), Problem> {
     let annotation = Metadata::formats_name(formats);
     annotate(cx, id, annotation).await
 }

@@ -100,7 +100,7 @@ impl TableImport {
     }
 
     /// Creates a dataset from the bytes of a table.
-    pub(super) async fn of_bytes(
+    pub(crate) async fn of_bytes(
         self,
         cx: &Context,
         bytes: ByteStream,

@@ -2,9 +2,16 @@
 
 mod differences;
 mod drift;
+mod join;
 mod lifecycle;
 mod lineage;
+mod log_outputs;
+mod log_settings;
+mod log_table;
 pub(crate) mod metrics;
+mod outcomes;
+mod quality;
+mod quality_tally;
 pub(crate) mod review;
 pub(crate) mod status;
 mod submission;

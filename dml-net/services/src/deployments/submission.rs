@@ -16,13 +16,13 @@ use dml_net_protocol::{
     serving::StatusQuery,
     view::{NameQuery, NewTask, read_options},
 };
-use dml_net_worker::streams::now_ms;
 use dml_net_worker::{
     ChunkOwner,
     serving::{
         InferencePipeline, Queries, TaskRows,
         task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskLog, TaskPart},
     },
+    streams::now_ms,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;

@@ -51,7 +51,7 @@ fn declare_deployments(api: &mut Operations) {
         .stale_option()
         .json::<DeploymentView>("200", "The deployment.");
     api.delete("/v1/deployments/{name}", Write, remove, "Removes a deployment")
-        .description("It must have no unfinished tasks. Its models and the outputs of its tasks stay.")
+        .description("It must have no unfinished tasks. Its models and the outputs of its tasks stay, and its log is deleted.")
         .idempotency_key()
         .no_content("The deployment was removed.");
     api.post("/v1/deployments/{name}/rollback", Write, roll_back, "Undoes the latest step of a deployment")

@@ -15,6 +15,7 @@ mod ledger;
 mod login;
 mod long_running;
 mod models;
+mod prediction_log;
 mod predictions;
 mod prune;
 mod quotas;
@@ -38,6 +39,7 @@ pub(super) fn declare(api: &mut Operations) {
     api.group("Files", files::declare);
     api.group("Registry", registry::declare);
     api.group("Deployments", deployments::declare);
+    api.group("Deployments", prediction_log::declare);
     api.group("Online inference", inference::declare);
     api.group("Workflows", workflows::declare);
     api.group("Annotations", annotations::declare);

@@ -7,6 +7,7 @@ mod evaluate;
 mod lineage;
 mod once;
 mod predict;
+mod prediction_log;
 mod promote;
 mod recency;
 mod register;
@@ -20,8 +21,16 @@ use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
 
 pub(crate) use self::{
-    alias::Alias, compare::Compare, deploy::Deploy, evaluate::Evaluate, predict::Predict, promote::Promote,
-    register::Register, train::Train, tune::Tune,
+    alias::Alias,
+    compare::Compare,
+    deploy::Deploy,
+    evaluate::Evaluate,
+    predict::Predict,
+    prediction_log::{LogStep, OutcomesStep},
+    promote::Promote,
+    register::Register,
+    train::Train,
+    tune::Tune,
 };
 use dml_net_client::ClientError;
 

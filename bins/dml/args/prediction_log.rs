@@ -1,0 +1,79 @@
+//! Arguments of `dml deployment log`, `outcomes` and `quality`.
+
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+
+use super::table::ReadArgs;
+
+/// Download a deployment's logged predictions with their outcomes, or store them as a dataset
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  dml deployment log churn --since 7d -o log.parquet
+  dml deployment log churn --dataset served                     For `dml dataset sql`
+  dml deployment log churn --view training --dataset recent     For `dml train`")]
+pub(crate) struct PredictionLogArgs {
+    /// The deployment
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) range: PredictionRange,
+    /// Select the rows and columns
+    #[arg(long, value_enum, default_value = "predictions")]
+    pub(crate) view: LogTable,
+    /// Write to this file, in the format of its extension [default: stdout]
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+    /// Store the table as a dataset with this name
+    #[arg(long, value_name = "NAME", conflicts_with = "output")]
+    pub(crate) dataset: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum LogTable {
+    /// Each query's time, ID, version, inputs, outputs and outcome
+    Predictions,
+    /// The inputs and the outcome of each query that has one
+    Training,
+    /// The predictions of shadow versions, beside the served ones
+    Shadow,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct PredictionRange {
+    /// Skip the predictions before this age, date or time, such as 7d or 2026-01-02
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Skip the predictions after this age, date or time
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+}
+
+/// Add the true values of a deployment's logged predictions
+///
+/// Each row replaces any earlier outcome of its ID, so a table can be sent again or corrected.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  dml deployment outcomes churn cancellations.csv")]
+pub(crate) struct OutcomesArgs {
+    /// The deployment
+    pub(crate) name: String,
+    /// A file, a URL, a dataset or - for stdin, with the ID column and the target
+    pub(crate) table: String,
+    /// Read the true values from this column [default: the model's target, or outcome]
+    #[arg(long)]
+    pub(crate) column: Option<String>,
+    #[command(flatten)]
+    pub(crate) read: Box<ReadArgs>,
+}
+
+/// Show each version's metrics on its outcomes, beside those of its training
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  dml deployment quality churn --since 7d --history")]
+pub(crate) struct QualityArgs {
+    /// The deployment
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) range: PredictionRange,
+    /// Also show the metrics of each hour or day
+    #[arg(long)]
+    pub(crate) history: bool,
+}

@@ -1,0 +1,212 @@
+//! A prediction log as a user's table: a download or a dataset.
+
+use std::collections::BTreeSet;
+
+use arrow_array::{ArrayRef, BooleanArray, RecordBatch, new_empty_array};
+use arrow_select::filter::filter_record_batch;
+use bytes::Bytes;
+use dml_compute::table::{InputFormats, OutputFormat, TableWriter, data_type};
+use dml_core::{ColumnType, Scope};
+use dml_net_protocol::{
+    compile_once,
+    problem::Problem,
+    view::{DatasetDetails, NewLogDataset, PredictionLogQuery, PredictionLogView},
+};
+use dml_net_worker::{
+    audit,
+    serving::{
+        LogPart,
+        log_columns::{ID, INPUT, MODEL, OUTPUT, SERVED_MODEL, SERVED_OUTPUT},
+    },
+    streams::{Selection, TIME_COLUMN},
+};
+use futures_util::{StreamExt, stream};
+
+use super::{
+    Deployments,
+    join::{DeploymentLog, Join, JoinedBatch},
+};
+use crate::{
+    Requester,
+    audit::time_range,
+    byte_stream::ByteStream,
+    datasets::{dataset_record::record_formats, import::TableImport},
+    idempotency::IdempotencyKey,
+    lookup::{check_name, internal_error},
+    registry::contract::Contract,
+};
+
+#[compile_once]
+impl Deployments<'_> {
+    /// Streams a deployment's logged predictions with their outcomes.
+    pub async fn prediction_log(
+        &self,
+        user: &Requester,
+        name: &str,
+        query: &PredictionLogQuery,
+        format: OutputFormat,
+    ) -> Result<ByteStream, Problem> {
+        let log = DeploymentLog::open(&self.0.ledger(user, Scope::Read)?, name).await?;
+        let range = time_range(query.since.as_deref(), query.until.as_deref())?;
+        encode(&log, &log.serving_contract().await?, range, query.view, format).await
+    }
+
+    /// Stores the same table as a dataset.
+    pub async fn store_prediction_log(
+        &self,
+        user: &Requester,
+        name: &str,
+        new: NewLogDataset,
+    ) -> Result<DatasetDetails, Problem> {
+        let log = DeploymentLog::open(&self.0.ledger(user, Scope::Write)?, name).await?;
+        let range = time_range(new.since.as_deref(), new.until.as_deref())?;
+        let import =
+            TableImport { name: new.name.as_deref().map(check_name).transpose()?, ..TableImport::default() };
+        let contract = log.serving_contract().await?;
+        let bytes = encode(&log, &contract, range, new.view, OutputFormat::Arrow).await?;
+        let mut dataset = import.of_bytes(&log.cx, bytes, false, &IdempotencyKey::default()).await?;
+        audit::note("dataset", dataset.id.short());
+        // A model that is trained on the log must read requests as the serving one does.
+        let mut formats = InputFormats::default();
+        formats.missing.clone_from(&contract.missing);
+        for column in contract.columns {
+            formats.set_column(&column.name, column.r#type, column.format);
+        }
+        if formats != dataset.formats {
+            record_formats(&log.cx, dataset.id, &formats).await?;
+            dataset.formats = formats;
+        }
+        Ok(dataset)
+    }
+}
+
+async fn encode(
+    log: &DeploymentLog,
+    contract: &Contract,
+    range: Selection,
+    view: PredictionLogView,
+    format: OutputFormat,
+) -> Result<ByteStream, Problem> {
+    let part = if view == PredictionLogView::Shadow { LogPart::Shadow } else { LogPart::Predictions };
+    let join = log.join(part, range, true).await?;
+    let is_training = view == PredictionLogView::Training;
+    let outcome = join.outcome_type().or(is_training.then_some(ColumnType::Float));
+    let outcome = outcome.map(|r#type| Column { source: None, name: contract.target.clone(), r#type });
+    let columns = layout(join.columns(), log.id_column(), outcome, is_training);
+    let encoder = Encoder { writer: TableWriter::new(format), columns, is_training, has_rows: false };
+    Ok(stream::try_unfold(Some((join, encoder)), next_bytes).boxed())
+}
+
+type Download = Option<(Join, Encoder)>;
+
+async fn next_bytes(state: Download) -> Result<Option<(Bytes, Download)>, Problem> {
+    let Some((mut join, mut encoder)) = state else { return Ok(None) };
+    let Some(batch) = join.next_batch().await? else { return Ok(Some((encoder.finish()?.into(), None))) };
+    let (bytes, encoder) = tokio::task::spawn_blocking(move || (encoder.write(&batch), encoder))
+        .await
+        .map_err(internal_error)?;
+    Ok(Some((bytes?.into(), Some((join, encoder)))))
+}
+
+struct Column {
+    /// The stored column, or `None` for the outcome.
+    source: Option<String>,
+    name: String,
+    r#type: ColumnType,
+}
+
+/// Orders and names the columns. Inputs and the target keep their names, and the others yield to them.
+fn layout(
+    stored: &[(String, ColumnType)],
+    id_column: &str,
+    outcome: Option<Column>,
+    is_training: bool,
+) -> Vec<Column> {
+    let column =
+        |source: &str, name: &str, r#type| Column { source: Some(source.into()), name: name.into(), r#type };
+    let group = |prefix: &str, new_prefix: &str| -> Vec<Column> {
+        let members = stored.iter().filter_map(|(source, r#type)| {
+            Some(column(source, &format!("{new_prefix}{}", source.strip_prefix(prefix)?), *r#type))
+        });
+        members.collect()
+    };
+    let mut columns = group(INPUT, "");
+    columns.retain(|input| is_training || input.name != id_column);
+    if !is_training {
+        let leading = vec![
+            column(TIME_COLUMN, "predicted_at", ColumnType::DateTime),
+            column(ID, id_column, ColumnType::Text),
+            column(MODEL, "model_version", ColumnType::Text),
+        ];
+        let served = [group(SERVED_MODEL, "served_version"), group(SERVED_OUTPUT, "served_")];
+        columns = [leading, columns, group(OUTPUT, "")].into_iter().chain(served).flatten().collect();
+    }
+    columns.extend(outcome);
+    let mut by_priority: Vec<&mut Column> = columns.iter_mut().collect();
+    by_priority.sort_by_key(|column| {
+        column.source.as_deref().map(|source| source != ID && !source.starts_with(INPUT))
+    });
+    let mut taken = BTreeSet::new();
+    for column in by_priority {
+        while !taken.insert(column.name.clone()) {
+            column.name.push('_');
+        }
+    }
+    columns
+}
+
+struct Encoder {
+    writer: TableWriter,
+    columns: Vec<Column>,
+    is_training: bool,
+    has_rows: bool,
+}
+
+impl Encoder {
+    fn table(&self, values: impl Fn(&Column) -> Option<ArrayRef>) -> Result<RecordBatch, Problem> {
+        let columns = self.columns.iter().filter_map(|column| Some((&column.name, values(column)?, true)));
+        RecordBatch::try_from_iter_with_nullable(columns).map_err(internal_error)
+    }
+
+    fn write(&mut self, batch: &JoinedBatch) -> Result<Vec<u8>, Problem> {
+        let mut rows = self.table(|column| match &column.source {
+            Some(source) => batch.rows.column_by_name(source).cloned(),
+            None => Some(batch.stored.clone()),
+        })?;
+        if self.is_training {
+            let has_outcome: BooleanArray =
+                batch.outcomes.iter().map(|outcome| Some(outcome.is_some())).collect();
+            rows = filter_record_batch(&rows, &has_outcome).map_err(internal_error)?;
+        }
+        if rows.num_rows() == 0 {
+            return Ok(Vec::new());
+        }
+        self.has_rows = true;
+        Ok(self.writer.write(&rows)?)
+    }
+
+    fn finish(mut self) -> Result<Vec<u8>, Problem> {
+        let empty = self.table(|column| Some(new_empty_array(&data_type(column.r#type))))?;
+        let mut bytes = if self.has_rows { Vec::new() } else { self.writer.write(&empty)? };
+        bytes.extend(self.writer.finish()?);
+        Ok(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn inputs_and_the_target_keep_their_names() {
+        let stored = ["id", "model", "input.order", "input.model_version", "output.prediction"]
+            .map(|name| (name.to_string(), ColumnType::Text));
+        let names = |is_training| {
+            let outcome = Column { source: None, name: "prediction".into(), r#type: ColumnType::Float };
+            let columns = layout(&stored, "order", Some(outcome), is_training);
+            Vec::from_iter(columns.into_iter().map(|column| column.name)).join(",")
+        };
+        assert_eq!(names(false), "predicted_at,order,model_version_,model_version,prediction_,prediction");
+        assert_eq!(names(true), "order,model_version,prediction");
+    }
+}

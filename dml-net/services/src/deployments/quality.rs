@@ -1,0 +1,220 @@
+//! A deployment's metrics on its outcomes. The latest report is stored, and is reused while the log is unchanged.
+
+use std::sync::Arc;
+
+use arrow_array::{ArrayRef, RecordBatch, StringArray};
+use dml_core::{Digest, Note, Scope};
+use dml_net_protocol::{
+    compile_once,
+    format::counted,
+    problem::Problem,
+    view::{QualityQuery, QualityView},
+};
+use dml_net_worker::{
+    serving::LogPart,
+    streams::{Selection, now_ms},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Deployments,
+    join::{DeploymentLog, Side, update},
+    log_outputs::{strings, text},
+    quality_tally::{QualityTally, VersionTally},
+};
+use crate::{Requester, audit::time_range, lookup::internal_error};
+
+const HOUR_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 24 * HOUR_MS;
+
+/// The most periods that a report's time is divided into.
+const MAX_PERIODS: i64 = 72;
+
+/// The number of rows up to which even a page waits for a current report.
+const SMALL_LOG_ROWS: u64 = 20_000;
+
+/// The pause between updates in the background, as a multiple of the time that one takes.
+const PAUSE_FACTOR: i64 = 20;
+
+/// The column of the stored report. Its name has the format's version, and a report that cannot be read is computed again.
+const REPORT: &str = "report_1";
+
+#[derive(Serialize, Deserialize)]
+struct StoredReport {
+    /// The [`Extent::digest`] of the log.
+    source: Digest,
+    /// The time from which a stale read starts an update.
+    due_ms: i64,
+    report: QualityView,
+}
+
+/// The size of a range of a log, which is known without reading it.
+#[derive(Clone, Copy)]
+struct Extent {
+    range: Selection,
+    rows: u64,
+    period_ms: i64,
+    has_shadow: bool,
+    /// Changes whenever rows are added or expire.
+    digest: Digest,
+}
+
+#[compile_once]
+impl Deployments<'_> {
+    /// Returns each version's metrics on the logged predictions that have an outcome.
+    pub async fn quality(
+        &self,
+        user: &Requester,
+        name: &str,
+        query: &QualityQuery,
+    ) -> Result<QualityView, Problem> {
+        let log = DeploymentLog::open(&self.0.ledger(user, Scope::Read)?, name).await?;
+        let extent = measure(&log, time_range(query.since.as_deref(), query.until.as_deref())?).await?;
+        let mut report = if query.since.is_some() || query.until.is_some() {
+            compute(&log, extent).await?
+        } else if extent.rows <= SMALL_LOG_ROWS {
+            current(&log, extent).await?
+        } else if query.stale {
+            stale(&log, extent).await?
+        } else {
+            let permit = log.cx.quality_permit.clone().lock_owned().await;
+            let log = log.clone();
+            // The report is still stored if the client gives up.
+            let finish = async move {
+                let _permit = permit;
+                current(&log, extent).await
+            };
+            tokio::spawn(finish).await.map_err(internal_error)??
+        };
+        if query.until.is_none() {
+            report.dropped += log.cx.worker.streams.unreported_drops(&log.stream(LogPart::Predictions));
+        }
+        add_warnings(&mut report);
+        if log.key.owner() != log.cx.own() {
+            report
+                .versions
+                .iter_mut()
+                .for_each(|version| version.model = format!("{}:{}", log.key.owner(), version.model));
+        }
+        Ok(report)
+    }
+}
+
+fn add_warnings(report: &mut QualityView) {
+    if report.dropped > 0 {
+        let message = format!(
+            "{} could not be logged: check the db nodes and the storage quota, or log a sample",
+            counted(report.dropped, "prediction")
+        );
+        report.notes.push(Note::warning("dropped-predictions", message));
+    }
+    if report.unmatched_outcomes > 0 && report.versions.iter().all(|version| version.outcomes == 0) {
+        let message =
+            "no outcome has the ID of one of these predictions: compare them with `dml deployment log`";
+        report.notes.push(Note::warning("unmatched-outcomes", message));
+    }
+}
+
+async fn measure(log: &DeploymentLog, range: Selection) -> Result<Extent, Problem> {
+    let (predictions, shadow, outcomes) = tokio::try_join!(
+        log.read(LogPart::Predictions, range),
+        log.read(LogPart::Shadow, range),
+        log.read(LogPart::Outcomes, Selection::default())
+    )?;
+    let parts = [&predictions, &shadow, &outcomes].map(|reader| (reader.max_rows(), reader.bounds()));
+    let span_ms = predictions.bounds().map_or(0, |(first, last)| last[0] - first[0]);
+    Ok(Extent {
+        range,
+        rows: parts.iter().map(|(rows, _)| *rows).sum(),
+        period_ms: if span_ms < MAX_PERIODS * HOUR_MS {
+            HOUR_MS
+        } else {
+            (1 + span_ms / (MAX_PERIODS * DAY_MS)) * DAY_MS
+        },
+        has_shadow: shadow.max_rows() > 0,
+        digest: Digest::of_value(&parts),
+    })
+}
+
+async fn load(log: &DeploymentLog) -> Result<Option<StoredReport>, Problem> {
+    let mut reader =
+        log.read(LogPart::Quality, Selection { newest_first: true, ..Selection::default() }).await?;
+    let rows = reader.next_batch().await?;
+    Ok(rows.and_then(|rows| serde_json::from_str(text(strings(&rows, REPORT), 0)?).ok()))
+}
+
+/// Returns the stored report, and starts an update if one is due.
+async fn stale(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Problem> {
+    let stored = load(log).await?;
+    let is_due =
+        stored.as_ref().is_none_or(|stored| stored.source != extent.digest && stored.due_ms <= now_ms());
+    if is_due && let Ok(permit) = log.cx.quality_permit.clone().try_lock_owned() {
+        let log = log.clone();
+        tokio::spawn(async move {
+            let _permit = permit;
+            if let Err(error) = current(&log, extent).await {
+                tracing::warn!(%error, deployment = %log.key, "failed to update the quality report");
+            }
+        });
+    }
+    let is_outdated = stored.as_ref().is_none_or(|stored| stored.source != extent.digest);
+    let mut report = stored.map(|stored| stored.report).unwrap_or_default();
+    if is_outdated {
+        report
+            .notes
+            .push(Note::info("stale-report", "the latest predictions and outcomes are not included yet"));
+    }
+    Ok(report)
+}
+
+/// Returns the report on the whole log, and stores it if it is new.
+async fn current(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Problem> {
+    if let Some(stored) = load(log).await?.filter(|stored| stored.source == extent.digest) {
+        return Ok(stored.report);
+    }
+    let report = compute(log, extent).await?;
+    let due_ms = now_ms() + PAUSE_FACTOR * (now_ms() - report.computed_ms as i64);
+    let stored = StoredReport { source: extent.digest, due_ms, report };
+    let json: ArrayRef =
+        Arc::new(StringArray::from(vec![serde_json::to_string(&stored).map_err(internal_error)?]));
+    let row = RecordBatch::try_from_iter([(REPORT, json)]).map_err(internal_error)?;
+    if let Err(error) = log.cx.worker.streams.replace(&log.stream(LogPart::Quality), Some(row)).await {
+        tracing::warn!(%error, deployment = %log.key, "failed to store the quality report");
+    }
+    Ok(stored.report)
+}
+
+async fn compute(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Problem> {
+    let mut report = QualityView::default();
+    report.computed_ms = now_ms() as u64;
+    report.period_ms = extent.period_ms as u64;
+    report.unmatched_outcomes = add_part(log, LogPart::Predictions, extent, &mut report).await?;
+    if extent.has_shadow {
+        add_part(log, LogPart::Shadow, extent, &mut report).await?;
+    }
+    Ok(report)
+}
+
+/// Adds the versions of one stream. Returns the number of outcomes that have no prediction in it.
+async fn add_part(
+    log: &DeploymentLog,
+    part: LogPart,
+    extent: Extent,
+    report: &mut QualityView,
+) -> Result<u64, Problem> {
+    let mut join = log.join(part, extent.range, false).await?;
+    let mut tally = QualityTally::default();
+    while let Some(batch) = join.next_batch().await? {
+        let outputs = batch.side(Side::Own);
+        for row in 0..batch.rows.num_rows() {
+            let model = outputs.model(row);
+            if !tally.versions.contains_key(model) {
+                let version = VersionTally::new(log.contract(model).await?, log.lineage(model).await?);
+                tally.versions.insert(model.into(), version);
+            }
+        }
+        update(&mut tally, move |tally| tally.record(&batch, extent.period_ms)).await?;
+    }
+    update(report, move |report| tally.finish(part == LogPart::Shadow, report)).await?;
+    Ok(join.unmatched)
+}

@@ -1,0 +1,157 @@
+//! The operations on a deployment's prediction log, outcomes and quality.
+
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{HeaderMap, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use dml_compute::table::OutputFormat;
+use dml_core::ErrorCode;
+use dml_net_protocol::{
+    json::{Json, JsonBody},
+    literal,
+    permission::Permission::{Read, Write},
+    problem::Problem,
+    view::{
+        DatasetDetails, NewLogDataset, OutcomesQuery, OutcomesView, PredictionLogQuery, PredictionLogView,
+        QualityQuery, QualityView,
+    },
+};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::api::{
+    call::Call,
+    extract::{PathParams, QueryParams},
+    negotiation::negotiate_format,
+    operations::{
+        Operations,
+        content::{JSON, download_formats, input_formats, json_table, text, upload_form},
+    },
+    responses::JsonResult,
+    table_query::TableQuery,
+    upload::{byte_stream, receive_table},
+};
+
+const SINCE: &str = "The earliest time of a prediction: an age such as `7d`, a date, or a time.";
+const UNTIL: &str = "The latest time of a prediction, in the same forms.";
+
+pub(super) fn declare(api: &mut Operations) {
+    api.path_parameter("name", text(), "The deployment's name.");
+    api.get(
+        "/v1/deployments/{name}/log",
+        Read,
+        download,
+        "Downloads the logged predictions with their outcomes",
+    )
+    .query("since", text(), SINCE)
+    .query("until", text(), UNTIL)
+    .query(
+        "view",
+        json!({ "type": "string", "enum": ["predictions", "training", "shadow"] }),
+        "The rows and columns.",
+    )
+    .query("format", text(), "A file extension such as `parquet`, instead of the header `Accept`.")
+    .response("200", "The table.", download_formats());
+    api.post(
+        "/v1/deployments/{name}/log/datasets",
+        Write,
+        store,
+        "Stores the logged predictions as a dataset",
+    )
+    .json_request::<NewLogDataset>()
+    .json::<DatasetDetails>("201", "The dataset.");
+    api.post(
+        "/v1/deployments/{name}/outcomes",
+        Write,
+        add_outcomes,
+        "Adds the true values of logged predictions",
+    )
+    .body_limit(usize::MAX)
+    .description(
+        "The table has the ID column and the target. Each row replaces any earlier outcome of its ID.",
+    )
+    .query(
+        "column",
+        text(),
+        "The column with the true values. Defaults to the model's target, or to `outcome`.",
+    )
+    .query("dataset", text(), "A dataset, or a versioned file as `file:NAME`, to read instead of the body.")
+    .read_options()
+    .request_body(input_formats().chain([(JSON, json_table()), ("multipart/form-data", upload_form())]))
+    .optional_body()
+    .json::<OutcomesView>("200", "The number of outcomes.");
+    api.get("/v1/deployments/{name}/quality", Read, quality, "Shows each version's metrics on its outcomes")
+        .query("since", text(), SINCE)
+        .query("until", text(), UNTIL)
+        .query(
+            "stale",
+            json!({ "type": "boolean" }),
+            "For a large log, return the stored report and update it later.",
+        )
+        .json::<QualityView>("200", "The metrics, in all and per period.");
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DownloadQuery {
+    since: Option<String>,
+    until: Option<String>,
+    #[serde(default)]
+    view: PredictionLogView,
+    format: Option<String>,
+}
+
+async fn download(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(DownloadQuery { since, until, view, format }): QueryParams<DownloadQuery>,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let unknown =
+        || Problem::of(ErrorCode::BadQuery, "the format must be csv, tsv, json, ndjson, parquet or feather");
+    let format = match format {
+        Some(extension) => OutputFormat::from_extension(&extension).ok_or_else(unknown)?,
+        None => negotiate_format(&headers, OutputFormat::Csv)?,
+    };
+    let query = literal!(PredictionLogQuery { since, until, view });
+    let bytes = services.deployments().prediction_log(&user, &name, &query, format).await?;
+    Ok(([(header::CONTENT_TYPE, format.media_type())], Body::from_stream(bytes)).into_response())
+}
+
+async fn store(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    JsonBody(new): JsonBody<NewLogDataset>,
+) -> Result<Response, Problem> {
+    let dataset = services.deployments().store_prediction_log(&user, &name, new).await?;
+    Ok((StatusCode::CREATED, Json(dataset)).into_response())
+}
+
+async fn add_outcomes(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    query: TableQuery,
+    request: Request,
+) -> JsonResult<OutcomesView> {
+    query.deny_unknown(&["column", "dataset"])?;
+    let column = query.get("column")?.map(String::from);
+    let dataset = query.get("dataset")?.map(String::from);
+    let source = literal!(OutcomesQuery { column, dataset });
+    let (head, body) = request.into_parts();
+    let unpack = |bytes| receive_table(head, bytes);
+    services
+        .deployments()
+        .add_outcomes(&user, &name, source, query.read_options()?, byte_stream(body), unpack)
+        .await
+        .map(Json)
+}
+
+async fn quality(
+    Call(services, user): Call,
+    PathParams(name): PathParams<String>,
+    QueryParams(query): QueryParams<QualityQuery>,
+) -> JsonResult<QualityView> {
+    services.deployments().quality(&user, &name, &query).await.map(Json)
+}

@@ -1,0 +1,99 @@
+//! The steps `log` and `outcomes`.
+
+use async_trait::async_trait;
+use dml_net_protocol::{
+    format::counted,
+    literal,
+    view::{NewLogDataset, OutcomesQuery, PredictionLogView},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{Step, StepContext, StepError};
+
+/// Reads a prediction log.
+pub(crate) struct LogStep;
+
+/// Stores a deployment's logged predictions, with their outcomes, as a dataset.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LogArguments {
+    /// The deployment's name.
+    deployment: String,
+    /// The earliest time of a prediction: an age such as `7d`, a date, or a time.
+    since: Option<String>,
+    /// The latest time of a prediction, in the same forms.
+    until: Option<String>,
+    /// `predictions` for all columns, `training` for the inputs and outcomes of the queries that have one, or `shadow`.
+    #[serde(default)]
+    view: PredictionLogView,
+    /// The dataset's name. Defaults to `WORKFLOW.STEP`.
+    name: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct LogOutputs {
+    /// The dataset's ID.
+    dataset: String,
+    /// The number of rows.
+    rows: u64,
+}
+
+#[async_trait]
+impl Step for LogStep {
+    const NAME: &'static str = "log";
+    type Arguments = LogArguments;
+    type Outputs = LogOutputs;
+
+    async fn run(&self, arguments: LogArguments, context: &StepContext) -> Result<LogOutputs, StepError> {
+        let LogArguments { deployment, since, until, view, name } = arguments;
+        let name = name.or_else(|| Some(context.default_name()));
+        context.progress(format!("reading the log of {deployment}"));
+        let new = literal!(NewLogDataset { name, since, until, view });
+        let dataset = context.client().store_prediction_log(&deployment, &new).await?;
+        context.log(format!("stored {} of {deployment}", counted(dataset.rows, "row")));
+        Ok(LogOutputs { dataset: dataset.id.to_string(), rows: dataset.rows })
+    }
+}
+
+/// Adds outcomes.
+pub(crate) struct OutcomesStep;
+
+/// Adds the true values of a deployment's logged predictions. Each replaces any earlier outcome of its ID.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct OutcomesArguments {
+    /// The deployment's name.
+    deployment: String,
+    /// A table with the ID column and the target: a dataset's ID or name, or a versioned file as `file:NAME[@VERSION]`.
+    dataset: String,
+    /// The column with the true values. Defaults to the model's target, or to `outcome`.
+    column: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct OutcomesOutputs {
+    /// The number of outcomes that were added.
+    outcomes: u64,
+}
+
+#[async_trait]
+impl Step for OutcomesStep {
+    const NAME: &'static str = "outcomes";
+    type Arguments = OutcomesArguments;
+    type Outputs = OutcomesOutputs;
+
+    async fn run(
+        &self,
+        arguments: OutcomesArguments,
+        context: &StepContext,
+    ) -> Result<OutcomesOutputs, StepError> {
+        let OutcomesArguments { deployment, dataset, column } = arguments;
+        let query = literal!(OutcomesQuery { column, dataset: Some(dataset) });
+        context.progress(format!("adding outcomes to {deployment}"));
+        let added = context.client().add_outcomes(&deployment, &query, Default::default()).await?;
+        context.add_notes(&added.notes);
+        context.log(format!("added {} to {deployment}", counted(added.outcomes, "outcome")));
+        Ok(OutcomesOutputs { outcomes: added.outcomes })
+    }
+}
