@@ -1,7 +1,8 @@
 //! Fast prediction from [planes](super::planes).
 //!
-//! Blocks of rows pass through small trees with [QuickScorer](crate::kernels::quickscorer). Large trees and single
-//! rows use interleaved traversals without branches. All paths add the trees in order, so they are bit-identical.
+//! Blocks of rows use [QuickScorer](crate::kernels::quickscorer), for which a tree with more than 256 leaves is cut
+//! into parts. Very large trees and single rows use interleaved traversals without branches. All paths add the
+//! trees in order, so they are bit-identical.
 
 use std::{
     array,
@@ -14,11 +15,17 @@ use super::{
 };
 use crate::{
     kernels::quickscorer::{LANES, SplitNode, exit_leaves},
-    tree::{Node, Tree},
+    tree::{MAX_DEPTH, Node, Tree},
 };
 
 /// The number of leaves that a byte can index.
 const MAX_SMALL_LEAVES: usize = 256;
+
+/// The number of splits that QuickScorer evaluates in the time in which a traversal descends one level.
+const SPLITS_PER_LEVEL: usize = 127;
+
+// The leaves of a tree in parts have 16-bit indices.
+const _: () = assert!(SPLITS_PER_LEVEL * MAX_DEPTH <= 1 << 16);
 
 /// The number of rows from which evaluating a whole block pays off.
 const MIN_BLOCK_ROWS: usize = 12;
@@ -53,12 +60,20 @@ impl Float for f64 {}
 
 #[derive(Debug)]
 struct TreeLayout {
-    is_small: bool,
-    has_masks: bool,
-    /// Empty unless the tree is small.
-    splits: Range<usize>,
+    /// In pre-order. A small tree has one part, and a tree that is faster to traverse has none.
+    parts: Vec<Part>,
     root: u32,
     first_value: usize,
+}
+
+/// A small subtree, or a single split above such subtrees.
+#[derive(Debug)]
+struct Part {
+    splits: Range<usize>,
+    has_masks: bool,
+    first_leaf: u16,
+    /// The number of the tree's leaves between two exits of the part.
+    stride: u16,
 }
 
 /// A node for traversal.
@@ -151,14 +166,18 @@ impl Layout {
         let mut rest = &self.trees[output][..];
         while let Some(tree) = rest.first() {
             if let Some((trees, after)) = rest.split_first_chunk::<FUSED_TREES>()
-                && trees.iter().all(|tree| tree.is_small)
+                && trees.iter().all(|tree| tree.parts.len() == 1)
             {
                 self.add_small_trees(trees, values, planes, &mut sums);
                 rest = after;
                 continue;
             }
-            if tree.is_small {
+            if tree.parts.len() == 1 {
                 self.add_small_trees(array::from_ref(tree), values, planes, &mut sums);
+            } else if !tree.parts.is_empty() {
+                for (sum, leaf) in sums.iter_mut().zip(self.leaves_of_parts(&tree.parts, planes)) {
+                    *sum = *sum + values[tree.first_value + usize::from(leaf)];
+                }
             } else {
                 for first in (0..rows).step_by(INTERLEAVED) {
                     let leaves =
@@ -180,12 +199,7 @@ impl Layout {
     ) {
         let mut leaves = [[0; LANES]; N];
         for (leaves, tree) in leaves.iter_mut().zip(trees) {
-            let splits = &self.splits[tree.splits.clone()];
-            *leaves = if tree.has_masks {
-                exit_leaves::<true>(splits, planes)
-            } else {
-                exit_leaves::<false>(splits, planes)
-            };
+            *leaves = self.exits(&tree.parts[0], planes);
         }
         let values: [&[T; MAX_SMALL_LEAVES]; N] = array::from_fn(|tree| {
             values[trees[tree].first_value..].first_chunk().expect("the values are padded")
@@ -193,6 +207,29 @@ impl Layout {
         for (row, sum) in sums.iter_mut().enumerate() {
             *sum = (0..N).fold(*sum, |sum, tree| sum + values[tree][usize::from(leaves[tree][row])]);
         }
+    }
+
+    #[inline]
+    fn exits(&self, part: &Part, planes: &[[i8; LANES]]) -> [u8; LANES] {
+        let splits = &self.splits[part.splits.clone()];
+        if part.has_masks {
+            exit_leaves::<true>(splits, planes)
+        } else {
+            exit_leaves::<false>(splits, planes)
+        }
+    }
+
+    /// Returns the leaf that each row reaches. Like a split, a part moves only the rows at its leftmost leaf.
+    fn leaves_of_parts(&self, parts: &[Part], planes: &[[i8; LANES]]) -> [u16; LANES] {
+        let mut leaves = [0_u16; LANES];
+        for part in parts {
+            let exits = self.exits(part, planes);
+            for (leaf, exit) in leaves.iter_mut().zip(&exits) {
+                *leaf +=
+                    (u16::from(*exit) * part.stride) & u16::from(*leaf == part.first_leaf).wrapping_neg();
+            }
+        }
+        leaves
     }
 
     /// Returns the index of the value that each lane reaches. `byte` takes a plane and a lane.
@@ -223,7 +260,6 @@ impl TreeLayout {
         values: &mut Vec<f64>,
     ) -> Self {
         let first_value = values.len();
-        let first_split = splits.len();
         let root = steps.len();
         let mut leaves_before = Vec::with_capacity(tree.nodes.len());
         for node in &tree.nodes {
@@ -232,7 +268,6 @@ impl TreeLayout {
                 values.push(*value);
             }
         }
-        let is_small = values.len() - first_value <= MAX_SMALL_LEAVES;
         let mut positions = vec![root; tree.nodes.len()];
         steps.push(Step::default());
         for (index, (node, &test)) in tree.nodes.iter().zip(tests).enumerate() {
@@ -242,18 +277,43 @@ impl TreeLayout {
                 positions[left] = next;
                 positions[right] = next + 1;
                 steps.extend([Step::default(); 2]);
-                splits.extend(is_small.then_some(SplitNode {
-                    ranks: test.plane,
-                    rank: test.rank,
-                    mask: test.mask,
-                    first_leaf: leaves_before[index] as u8,
-                    left_leaves: (leaves_before[right] - leaves_before[index]) as u8,
-                }));
             }
             steps[positions[index]] =
                 Step { test, next: next as u32, value: (first_value + leaves_before[index]) as u32 };
         }
-        let has_masks = tests.iter().any(|test| test.mask > 0);
-        Self { is_small, has_masks, splits: first_split..splits.len(), root: root as u32, first_value }
+        let is_traversed = values.len() - first_value > SPLITS_PER_LEVEL * tree.depth.max(1);
+        let parts = if is_traversed { Vec::new() } else { cut(tree, tests, &leaves_before, splits) };
+        Self { parts, root: root as u32, first_value }
     }
+}
+
+/// Cuts a tree into parts and appends their splits, given the number of leaves that precede each node.
+fn cut(tree: &Tree, tests: &[ByteTest], leaves_before: &[usize], splits: &mut Vec<SplitNode>) -> Vec<Part> {
+    let mut parts = Vec::new();
+    let mut subtrees = vec![(0, tree.nodes.len())];
+    while let Some((top, mut end)) = subtrees.pop() {
+        let mut stride = 1;
+        if let Node::Split { children: [left, right], .. } = tree.nodes[top]
+            && end - top >= 2 * MAX_SMALL_LEAVES
+        {
+            subtrees.extend([(right, end), (left, right)].into_iter().filter(|(top, end)| end - top > 1));
+            stride = leaves_before[right] - leaves_before[top];
+            end = top + 1;
+        }
+        let first_split = splits.len();
+        for index in top..end {
+            let Node::Split { children: [_, right], .. } = tree.nodes[index] else { continue };
+            let ByteTest { plane, rank, mask } = tests[index];
+            let first_leaf = (leaves_before[index] - leaves_before[top]) as u8;
+            let left_leaves = ((leaves_before[right] - leaves_before[index]) / stride) as u8;
+            splits.push(SplitNode { ranks: plane, rank, mask, first_leaf, left_leaves });
+        }
+        parts.push(Part {
+            splits: first_split..splits.len(),
+            has_masks: tests[top..end].iter().any(|test| test.mask > 0),
+            first_leaf: leaves_before[top] as u16,
+            stride: stride as u16,
+        });
+    }
+    parts
 }

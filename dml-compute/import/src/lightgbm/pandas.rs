@@ -69,25 +69,33 @@ pub(super) fn inputs(
         serde_json::from_str(json).map_err(|error| ImportError::corrupt(format!("{PREFIX} {error}")))?;
     let lists = lists.unwrap_or_default();
 
-    let mut owners: Vec<_> = (0..features.len()).filter(|index| features[*index].is_categorical).collect();
-    let all_fit = owners.iter().zip(&lists).all(|(owner, list)| features[*owner].score(list).is_some());
-    if !lists.is_empty() && (owners.len() != lists.len() || !all_fit) {
-        owners = align(&features, &lists).ok_or_else(|| {
-            ImportError::unsupported(
-                "a LightGBM file that does not determine which columns its pandas_categorical describes",
-                "train with unordered category columns as the only categorical features, or with integer codes",
-            )
-        })?;
-        let names: Vec<_> = owners.iter().map(|owner| &names[*owner]).collect();
-        warnings.push(format!(
-            "the model file does not name its pandas category columns; check that they were {names:?}, as the \
-             ranges of their values indicate"
-        ));
-    }
     let kinds =
         features.iter().map(|info| if info.is_categorical { InputKind::Codes } else { InputKind::Numeric });
     let mut inputs: Vec<_> = names.into_iter().zip(kinds).map(|(name, kind)| Input { name, kind }).collect();
-    for (owner, list) in owners.into_iter().zip(lists) {
+
+    let categorical = (0..features.len()).filter(|index| features[*index].is_categorical);
+    let mut candidates: Vec<_> = categorical.map(|index| vec![index]).collect();
+    let all_fit =
+        candidates.iter().zip(&lists).all(|(owners, list)| features[owners[0]].score(list).is_some());
+    if !lists.is_empty() && (candidates.len() != lists.len() || !all_fit) {
+        candidates = align(&features, &lists).ok_or_else(|| {
+            ImportError::unsupported(
+                "a LightGBM file whose pandas_categorical cannot be matched with its features",
+                "train with unordered category columns as the only categorical features, or with integer codes",
+            )
+        })?;
+        let names: BTreeSet<_> = candidates.iter().flatten().map(|owner| &inputs[*owner].name).collect();
+        warnings.push(format!(
+            "the model file does not name its pandas category columns; check that they were among {names:?}, as the \
+             ranges of their values indicate"
+        ));
+    }
+    for (owners, list) in candidates.into_iter().zip(lists) {
+        let [owner] = owners[..] else {
+            // Only the user knows which of these columns has the categories.
+            owners.iter().for_each(|owner| inputs[*owner].kind = InputKind::Codes);
+            continue;
+        };
         let values = list.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         // pandas turns an unseen category into a missing value.
         let categories = Categories::new(values.collect(), list.iter().any(Value::is_string), f64::NAN);
@@ -96,8 +104,8 @@ pub(super) fn inputs(
     Ok(inputs)
 }
 
-/// Returns the feature of each list in the order-preserving assignment with the best score, if that is unique.
-fn align(features: &[FeatureInfo], lists: &[Vec<Value>]) -> Option<Vec<usize>> {
+/// Returns the features that each list gets in the order-preserving assignments with the best score.
+fn align(features: &[FeatureInfo], lists: &[Vec<Value>]) -> Option<Vec<Vec<usize>>> {
     if features.len().checked_mul(lists.len())? > MAX_ALIGNMENT_CELLS {
         return None;
     }
@@ -112,14 +120,22 @@ fn align(features: &[FeatureInfo], lists: &[Vec<Value>]) -> Option<Vec<usize>> {
             best[list][feature] = if_paired(&best, list, feature).max(best[list][feature + 1]);
         }
     }
-    let mut owners = Vec::new();
-    for list in 0..lists.len() {
-        let first = owners.last().map_or(0, |owner| owner + 1);
-        let score = best[list][first]?;
-        let mut optimal =
-            (first..features.len()).filter(|feature| if_paired(&best, list, *feature) == Some(score));
-        let (Some(owner), None) = (optimal.next(), optimal.next()) else { return None };
-        owners.push(owner);
+    best[0][0]?;
+    let mut candidates = Vec::new();
+    // The features at which some best assignment continues with the current list.
+    let mut starts = BTreeSet::from([0]);
+    for (list, scores) in best[..lists.len()].iter().enumerate() {
+        let mut owners = Vec::new();
+        while let Some(feature) = starts.pop_first() {
+            if if_paired(&best, list, feature) == scores[feature] {
+                owners.push(feature);
+            }
+            if scores[feature + 1] == scores[feature] {
+                starts.insert(feature + 1);
+            }
+        }
+        starts.extend(owners.iter().map(|owner| owner + 1));
+        candidates.push(owners);
     }
-    Some(owners)
+    Some(candidates)
 }
