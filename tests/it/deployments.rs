@@ -65,7 +65,7 @@ async fn answering(client: &Client, name: &str) -> String {
     client.query(name, &house()).await.unwrap().model_version.unwrap()
 }
 
-fn worker(cluster: &TestCluster, name: &str, registry: Registry) -> Worker {
+pub(crate) fn worker(cluster: &TestCluster, name: &str, registry: Registry) -> Worker {
     let options = Options { name: name.into(), slots: 1, ..Options::default() };
     Worker::new(Link::new([Peer::router(cluster.db.router())]), Arc::new(Engine::new(registry)), options)
 }

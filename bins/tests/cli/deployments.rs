@@ -297,3 +297,27 @@ fn deployments_of_format_1_restore() {
     ];
     assert_eq!(settings(at, ".dml"), expected);
 }
+
+#[test]
+fn a_shadow_and_its_comparison_survive_the_command_and_a_snapshot() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "deploy birds/logistic --log-predictions --sticky island").done();
+    assert_contains(
+        &run(at, "deploy birds/gaussian_nb --shadow").done(),
+        &["mirrors the online requests to birds@2"],
+    );
+    fs::write(at.join("new.csv"), [HEADER, GENTOO, ADELIE].concat()).unwrap();
+    run(at, "deployment query birds new.csv").done();
+    assert_contains(
+        &run(at, "deployment compare birds").done(),
+        &["birds@2 against birds@1", "disagreement"],
+    );
+
+    run(at, "snapshot backup").done();
+    run(at, "--data restored restore backup").done();
+    assert_eq!(run(at, "--data restored --json deployment compare birds").json()["pairs"], 2);
+    let withdrawn = run(at, "--data restored --json deployment withdraw birds birds@2").json();
+    assert_eq!(withdrawn["shadow"], Value::Null);
+    assert_eq!(withdrawn["sticky"], "island");
+}

@@ -66,6 +66,7 @@ GET /trainings/{id}/rerun
 GET /tune?dataset=<datasets>&target=y
 GET /usage
 GET /usage?owner=<owners>
+GET /v1/deployments/{name}/comparison?challenger=absent@9
 GET /v1/lineage?deployment=<deployments>
 GET /v1/lineage?model=<registry>@1
 GET /v1/models/{id}/dependence
@@ -95,6 +96,7 @@ POST /tune dataset=<datasets>&target=y&kind=ridge&trials=2
 POST /v1/datasets/{id}/retype {"column": "x", "type": "float"}
 POST /v1/deployments/{name}/tasks {"dataset": "<datasets>"}
 POST /v1/deployments/{name}/tasks {"files": ["<files>"]}
+POST /v1/deployments/{name}/withdraw {"model": "absent@9"}
 POST /v1/ml-distributed/evaluate?name=<ensembles>
 POST /v1/ml-distributed/fit {"dataset": "<datasets>", "target": "y", "features": ["x"], "members": 2}
 POST /v1/ml-distributed/predict?name=<ensembles> {"x": 1}

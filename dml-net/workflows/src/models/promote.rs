@@ -178,7 +178,12 @@ impl PromoteArguments {
                 context.add_notes(&[Note::warning("not-compared", message)]);
             }
         }
-        ComparisonVerdict::of(metric, interval, self.margin)
+        let verdict = ComparisonVerdict::of(metric, interval, self.margin);
+        if verdict == ComparisonVerdict::Better && comparison.failures > 0 {
+            context.log("the challenger is better, but would fail requests that succeed now");
+            return ComparisonVerdict::Undecided;
+        }
+        verdict
     }
 
     async fn promote(
