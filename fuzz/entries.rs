@@ -111,6 +111,19 @@ pub(crate) fn model(bytes: &[u8]) {
     }
 }
 
+/// Reads a LightGBM, XGBoost or CatBoost model, and checks that a row scores the same alone as in a batch.
+pub(crate) fn tree_model(bytes: &[u8]) {
+    let Ok(model) = dml_import::TreeModel::parse(bytes) else { return };
+    let cells = [Some("1"), None, Some("-0.5"), Some("x")].into_iter().cycle();
+    let inputs = model.inputs().iter().zip(cells);
+    let row: Vec<f64> = inputs.map(|(input, cell)| input.encode(cell).unwrap_or(0.0)).collect();
+    for (alone, batched) in model.predict(&row).into_iter().zip(model.predict(&row.repeat(16))) {
+        assert!(alone == batched || alone.is_nan() && batched.is_nan());
+    }
+    assert_eq!(model.importance().len(), row.len());
+    let _ = model.shap(&row);
+}
+
 /// Imports the input as an archive, and as the manifest and the ONNX file of an MLflow directory.
 pub(crate) fn model_package(bytes: &[u8]) {
     let spec = dml_compute::import::Spec::new();

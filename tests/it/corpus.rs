@@ -141,6 +141,11 @@ fn model_packages() {
 }
 
 #[test]
+fn tree_models() {
+    fuzz_corpus("tree_model", entries::tree_model);
+}
+
+#[test]
 fn profiles() {
     let (inputs, prepare) = entries::training_fixture(Task::Regression);
     let seed = Engine::new(Registry::default()).unit(&prepare, 0, 0, None, &inputs).unwrap();
