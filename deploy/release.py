@@ -49,7 +49,7 @@ def output(*command: str) -> str:
 
 
 def install_maturin(environment: pathlib.Path) -> pathlib.Path:
-    """Creates a Python environment with the versions that the tests use, and returns its program directory."""
+    """Creates a Python environment with the tested build tools, and returns its program directory."""
     venv.create(environment, with_pip=True)
     tools = environment / ("Scripts" if IS_WINDOWS else "bin")
     requirements = (ROOT / ".ci/requirements.txt").read_text().split()

@@ -76,7 +76,8 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
         flavor = next((name for name in supported if name in logged.flavors), None)
         if flavor is None:
             raise ValueError(
-                f"{uri} has the flavors {', '.join(logged.flavors)}, but DML needs {', '.join(supported)} or onnx"
+                f"{uri} has the flavors {', '.join(logged.flavors)}, "
+                f"but DML needs {', '.join(supported)} or onnx"
             )
         model = importlib.import_module(f"mlflow.{flavor}").load_model(directory)
         if example is None:
@@ -138,10 +139,22 @@ def _arrange(
     return rows, [str(column) for column in rows.columns]
 
 
+def _categories(rows: ArrayLike, column: int) -> list[str] | None:
+    """Returns the labels of a categorical column of pandas, in the order of their codes."""
+    labels = getattr(rows.dtypes.iloc[column], "categories", None) if hasattr(rows, "dtypes") else None
+    return None if labels is None else list(map(_label, labels))
+
+
 def _lightgbm(model: Fitted, rows: ArrayLike) -> _Export:
     booster = model if is_instance(model, "lightgbm", "Booster") else model.booster_
     rows, columns = _arrange(rows, booster.feature_name(), "Column_{}", lambda name: name.replace(" ", "_"))
-    return _Export(booster.model_to_string().encode(), {"columns": columns}, rows, model.predict)
+    spec: dict[str, Any] = {"columns": columns}
+    # The file lists the categories of pandas, but not the columns that they belong to.
+    categorical = [name for at, name in enumerate(columns) if _categories(rows, at) is not None]
+    stored = [list(map(_label, labels)) for labels in booster.pandas_categorical or ()]
+    if len(stored) == len(categorical):
+        spec["categories"] = dict(zip(categorical, stored, strict=True))
+    return _Export(booster.model_to_string().encode(), spec, rows, model.predict)
 
 
 def _xgboost(model: Fitted, rows: ArrayLike) -> _Export:
@@ -155,10 +168,10 @@ def _xgboost(model: Fitted, rows: ArrayLike) -> _Export:
         spec["missing"] = float(missing)
     has_labels = tuple(map(int, xgboost.__version__.split(".")[:2])) >= (3, 1)
     for at, feature_type in enumerate(booster.feature_types or ()):
-        labels = getattr(rows.dtypes.iloc[at], "categories", None) if hasattr(rows, "dtypes") else None
-        if feature_type == "c" and (labels is None or not has_labels):
-            categories = "codes" if labels is None else [_label(label) for label in labels]
-            spec.setdefault("categories", {})[columns[at]] = categories
+        labels = _categories(rows, at)
+        # XGBoost truncates the labels that it saves unless they are ASCII.
+        if feature_type == "c" and not (has_labels and labels and "".join(labels).isascii()):
+            spec.setdefault("categories", {})[columns[at]] = labels or "codes"
 
     def predict(rows: ArrayLike) -> ArrayLike:
         rounds = int(booster.attr("best_iteration") or -1) + 1
@@ -202,7 +215,7 @@ def _onnx_inputs(model: Fitted, rows: ArrayLike, columns: list[str]) -> list[lis
     """Returns the inputs to try. Integers are floats first, since only those can be missing."""
     from skl2onnx.common.data_types import FloatTensorType, Int64TensorType, StringTensorType
 
-    first = getattr(model, "best_estimator_", model)
+    first: Fitted = getattr(model, "best_estimator_", model)
     while hasattr(first, "steps"):
         first = first.steps[0][1]
     if hasattr(first, "transformers_") and hasattr(rows, "columns"):

@@ -9,8 +9,10 @@ mod target;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dml_core::{ErrorCode, Scope};
+use dml_compute::import::{self, Spec};
+use dml_core::{ErrorCode, Note, Scope};
 use dml_net_protocol::problem::Problem;
+use dml_net_transport::memory::Reservation;
 use dml_net_worker::serving::InferencePipeline;
 
 use crate::{
@@ -53,13 +55,16 @@ impl Inference<'_> {
     /// Returns the model in a file. It is not cached, where it would evict those that the cluster serves.
     pub async fn model_file(&self, user: &Requester, file: Bytes) -> Result<Target, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
+        let (file, notes) = import_foreign(file).await?;
         let loaded = cx.worker.serving.model_cache().decode_uncached(file).await.map_err(|problem| {
             let why = problem.detail;
             let detail = format!("cannot load the model: {why}; send a file that `dml model download` wrote");
             Problem::of(ErrorCode::BadModel, detail)
         })?;
         let pipeline = Arc::new(InferencePipeline::undeployed(loaded, None));
-        Ok(Target::new(pipeline, None, false))
+        let mut target = Target::new(pipeline, None, false);
+        target.routing_notes = notes;
+        Ok(target)
     }
 
     /// Picks a deployment's serving version or its canary, or the one of them that has the number `version`.
@@ -101,4 +106,20 @@ impl Inference<'_> {
         }
         Ok(())
     }
+}
+
+/// Converts another library's tree model to the native format, with its warnings. Any other file is unchanged.
+async fn import_foreign(file: Bytes) -> Result<(Bytes, Vec<Note>), Problem> {
+    if !import::is_foreign(&file) {
+        return Ok((file, Vec::new()));
+    }
+    Reservation::of_request().grow_to(import::working_bytes(&file)).await?;
+    let convert = move || {
+        let imported = import::from_bytes(file.into(), &Spec::new())?;
+        let notes = imported.notes.clone();
+        imported.into_model().map(|model| (Bytes::from(model.to_bytes()), notes))
+    };
+    let converted =
+        tokio::task::spawn_blocking(convert).await.map_err(|error| Problem::internal(error.to_string()))?;
+    converted.map_err(|error| Problem::of(ErrorCode::BadModel, format!("cannot import the model: {error}")))
 }

@@ -103,7 +103,7 @@ impl Target {
         Vec::from_iter(versions.map(|version| version.slot.file.version.number.to_string())).join(",")
     }
 
-    /// Returns the notes on the choice of the version, for the response.
+    /// Returns the notes on the choice of the version, or of an imported file's columns and classes, for the response.
     pub fn routing_notes(&self) -> &[Note] {
         &self.routing_notes
     }

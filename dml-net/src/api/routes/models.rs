@@ -119,7 +119,7 @@ fn declare_model_files(api: &mut Operations) {
         .audited(false)
         .body_limit(model_file::MAX_FORM_BYTES)
         .description(
-            "The form has a native model file in `model`, and a body of `POST /v1/models/{id}/predict` with its \
+            "The form has a native or tree model file in `model`, and a body of `POST /v1/models/{id}/predict` with its \
              media type in `rows`. It may be up to 192 MiB. Nothing is stored.",
         )
         .read_options()
