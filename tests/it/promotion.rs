@@ -114,7 +114,7 @@ async fn a_shadow_changes_no_response_and_is_promoted_only_on_evidence() {
     assert_eq!(compared(client, ROWS).await.disagreement, Some(1.0));
     assert_eq!(promote(client, "metric = 'mae'").await, ["undecided", "m@1"]);
 
-    let truth = |row| 3.0 * x(row) + (row % 7) as f64;
+    let truth = |row: usize| 3.0 * x(row) + (row % 7) as f64;
     add_outcomes(client, csv("id,y", |row| format!("{row},{}", truth(row)))).await;
     let mae = compared(client, ROWS).await.metrics["mae"];
     for (model, found) in [("m@1", mae.champion), ("m@2", mae.challenger)] {

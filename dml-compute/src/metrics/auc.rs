@@ -53,6 +53,11 @@ impl ScoreHistogram {
         Self(rest.filter(|(_, counts)| *counts != [0, 0]).collect())
     }
 
+    /// Returns the number of occupied levels.
+    pub(super) fn levels(&self) -> usize {
+        self.0.len()
+    }
+
     /// Returns each occupied level with its negative and positive counts, from the highest.
     pub(super) fn descending(&self) -> impl Iterator<Item = (u16, [u64; 2])> {
         self.0.iter().rev().map(|(level, counts)| (*level, *counts))

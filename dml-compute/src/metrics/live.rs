@@ -88,6 +88,28 @@ impl LiveTally {
         self.rankings.iter().map(|ranking| ranking.exact.len()).sum()
     }
 
+    /// Returns the number of occupied bins in the histograms of the scores.
+    pub fn histogram_bins(&self) -> usize {
+        self.rankings.iter().map(|ranking| ranking.histogram.levels()).sum()
+    }
+
+    /// Adds the rows of another tally. Either all the tallies that are merged must be quantized, or none.
+    pub fn merge(&mut self, other: Self) {
+        self.rows += other.rows;
+        self.regression.add(other.regression);
+        self.confusion.add(other.confusion);
+        self.classes = self.classes.max(other.classes);
+        for (name, (rows, sum, squares)) in other.losses {
+            let total = self.losses.entry(name).or_default();
+            *total = (total.0 + rows, total.1 + sum, total.2 + squares);
+        }
+        self.rankings.resize_with(self.rankings.len().max(other.rankings.len()), Ranking::default);
+        for (own, other) in self.rankings.iter_mut().zip(other.rankings) {
+            own.exact.extend(other.exact);
+            own.histogram.add(other.histogram);
+        }
+    }
+
     /// Bounds the memory from now on, by computing ROC AUC and average precision from histograms.
     pub fn quantize(&mut self) {
         self.is_quantized = true;
@@ -211,6 +233,30 @@ mod tests {
         tally.quantize();
         assert_eq!(tally.exact_scores(), 0);
         assert_metrics(tally, &expected, 0.05);
+    }
+
+    #[test]
+    fn merged_tallies_have_the_metrics_of_all_rows() {
+        for is_quantized in [false, true] {
+            let [whole, mut first, second] = [0..90_u32, 0..40, 40..90].map(|rows| {
+                let mut tally = LiveTally::default();
+                for n in rows {
+                    let p = f64::from(n % 9 + 1) / 10.0;
+                    tally.record_class(u32::from(p > 0.5), u32::from(n % 7 <= n % 9), &[1.0 - p, p]);
+                }
+                if is_quantized {
+                    tally.quantize();
+                }
+                tally
+            });
+            first.merge(second);
+            let whole = whole.into_metrics().values;
+            assert_metrics(
+                first,
+                &Vec::from_iter(whole.iter().map(|(name, value)| (name.as_str(), *value))),
+                1e-12,
+            );
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::{
 
 /// Returns the feature level that a worker needs for a kind, unless every release with workflows has it.
 pub(super) fn level_of(kind: &str) -> Option<FeatureLevel> {
-    if [LogStep::NAME, OutcomesStep::NAME].contains(&kind) {
+    if [LogStep::NAME, OutcomesStep::NAME, Promote::NAME].contains(&kind) {
         return Some(Feature::Monitoring.level());
     }
     [CheckStep::NAME, Compare::NAME].contains(&kind).then_some(Feature::CheckAndCompare.level())

@@ -66,7 +66,7 @@ GET /trainings/{id}/rerun
 GET /tune?dataset=<datasets>&target=y
 GET /usage
 GET /usage?owner=<owners>
-GET /v1/deployments/{name}/comparison?challenger=absent@9
+GET /v1/deployments/{name}/comparison?challenger=<registry>@1
 GET /v1/lineage?deployment=<deployments>
 GET /v1/lineage?model=<registry>@1
 GET /v1/models/{id}/dependence

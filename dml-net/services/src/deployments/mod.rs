@@ -1,5 +1,6 @@
 //! Deployments and their tasks.
 
+mod comparison;
 mod differences;
 mod drift;
 mod join;
