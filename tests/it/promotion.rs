@@ -205,10 +205,11 @@ async fn classifiers_with_different_classes_are_compared_under_generated_ids() {
     let TestCluster { client, api, .. } = &cluster;
     let size = |row: usize, sizes: [&'static str; 4]| sizes[row % 40 / 10];
     let three = ["small", "small", "medium", "large"];
-    for (name, sizes) in [("two", ["small", "small", "large", "large"]), ("three", three)] {
-        register(client, name, "decision_tree", csv("x,y", |row| format!("{},{}", x(row), size(row, sizes))))
-            .await;
-    }
+    let two = ["small", "small", "large", "large"];
+    let table = csv("x,noise,y", |row| format!("{},{},{}", x(row), row % 3, size(row, two)));
+    register(client, "two", "decision_tree", table).await;
+    let table = csv("x,y", |row| format!("{},{}", x(row), size(row, three)));
+    register(client, "three", "decision_tree", table).await;
     deploy(client, json!({"model": "m@1", "log_predictions": true})).await;
     let sticky = serde_json::from_value(json!({"model": "m@2", "canary": 5, "sticky": "x"})).unwrap();
     assert_eq!(refusal(client.deploy("d", &sticky).await), (409, "inputs-changed".into()));
@@ -226,6 +227,11 @@ async fn classifiers_with_different_classes_are_compared_under_generated_ids() {
     assert_eq!(accuracy.champion, share(&|row| old[*row] == size(*row, three)));
     assert_eq!(accuracy.challenger, share(&|row| new[*row] == size(*row, three)));
     assert_eq!(accuracy.verdict, ComparisonVerdict::Better);
+
+    // A better version is not promoted if it rejects a request that succeeds now.
+    post(api, PREDICT, json!([{"x": 1, "noise": 1}])).await;
+    assert_eq!(compared(client, ROWS + 1).await.failures, 1);
+    assert_eq!(promote(client, "metric = 'accuracy'").await, ["undecided", "m@1"]);
     assert_eq!(promote(client, "metric = 'accuracy', max_disagreement = 0.1").await, ["rolled_back", "m@1"]);
     assert_eq!(client.deployment("d", WAIT).await.unwrap().shadow, None);
 }

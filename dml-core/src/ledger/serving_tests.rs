@@ -353,6 +353,7 @@ fn other_owners_and_other_namespaces_are_out_of_reach() {
 #[test]
 fn a_withdrawal_never_changes_the_serving_version() {
     let withdraw = |number| DeploymentChange::Withdraw(version(number));
+    assert_eq!(Operation::Deployment(withdraw(1)).level(), Feature::Monitoring.level());
     let mut harness = Harness::new();
     harness.serve("1");
     harness.serve("2");
