@@ -5,7 +5,7 @@ GATE=(
     # Clippy locks the build directory, which the tests need only as they start.
     "tests, python-lint dependencies clippy docs"
     # Each of these keeps about one core busy. Steps with fixed ports must not share any.
-    "console external-tools s3 storage transfers book manifests simulation fuzz,
+    "console external-tools s3 storage transfers import book manifests simulation fuzz,
      openapi python onnx clients examples portability balancer sso"
     "fair-scaling"
 )
@@ -26,6 +26,7 @@ gate_tools() {
     conda_tools actionlint=1.7.12
     conda_tools mdbook=0.5.2
     bash tests/clients/venv.sh clients tests/clients/requirements.txt
+    bash tests/import/previous.sh
     python_tools
 }
 
@@ -109,6 +110,7 @@ gate_fair-scaling() {
 gate_book() { conda_tools mdbook=0.5.2 && docs/build.sh; }
 gate_portability() { bash tests/baseline/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
+gate_import() { bash tests/import/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }
 gate_console() { bash tests/console/run.sh; }
 gate_openapi() { bash tests/openapi/run.sh 10; }

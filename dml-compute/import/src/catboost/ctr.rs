@@ -73,10 +73,18 @@ impl Table {
         entry.map_or(&[], |(_, start)| &self.statistics[*start..][..self.stride])
     }
 
-    /// Computes a CTR from the result of [`Table::get`], in float32 as CatBoost does.
+    /// Computes a CTR from results of [`Table::get`], in float32 as CatBoost does.
+    pub(super) fn values<const N: usize>(&self, ctr: &Ctr, entries: &[&[f64]; N]) -> [f32; N] {
+        let fractions = entries.map(|statistics| self.fraction(ctr, statistics));
+        fractions.map(|(count, total)| {
+            let smoothed = (count as f32 + ctr.prior_numerator) / (total as f32 + ctr.prior_denominator);
+            (smoothed + ctr.shift) * ctr.scale
+        })
+    }
+
     #[inline]
-    pub(super) fn value(&self, ctr: &Ctr, statistics: &[f64]) -> f32 {
-        let (count, total) = match (ctr.ctr_type, statistics) {
+    fn fraction(&self, ctr: &Ctr, statistics: &[f64]) -> (f64, f64) {
+        match (ctr.ctr_type, statistics) {
             (CtrType::Counter, _) => (statistics.first().copied().unwrap_or(0.0), self.denominator),
             (_, []) => (0.0, 0.0),
             (CtrType::Borders, [negative, positive]) => (*positive, negative + positive),
@@ -85,8 +93,6 @@ impl Table {
             }
             (CtrType::Buckets, _) => (statistics[ctr.target_border_idx], statistics.iter().sum()),
             (CtrType::Mean, _) => (statistics[0], statistics[1]),
-        };
-        ((count as f32 + ctr.prior_numerator) / (total as f32 + ctr.prior_denominator) + ctr.shift)
-            * ctr.scale
+        }
     }
 }

@@ -6,7 +6,7 @@
 use super::{
     BLOCK, Ensemble, Result,
     features::Source,
-    trees::{MAX_DEPTH, NodeTree, Split, Tree},
+    trees::{Bin, MAX_DEPTH, NodeTree, Split, Tree},
 };
 use crate::ImportError;
 
@@ -24,7 +24,7 @@ struct Player<'a> {
 struct Traversal<'a> {
     model: &'a Ensemble,
     tree: &'a NodeTree,
-    columns: &'a [[f32; BLOCK]],
+    columns: &'a [[Bin; BLOCK]],
     path: Vec<Player<'a>>,
     values: &'a mut [f64],
 }

@@ -1,18 +1,23 @@
-//! Computes the float32 columns that splits compare: numeric inputs, one-hot indicators and CTRs.
+//! Computes the binned columns that splits compare: numeric inputs, one-hot indicators and CTRs.
 
 use std::collections::HashMap;
+
+use multiversion::multiversion;
 
 use super::{
     Result,
     ctr::{self, Table},
     ensure,
     stored::{self, Ctr, Feature},
-    trees::Split,
+    trees::{Bin, Split},
 };
 use crate::{ImportError, Input, InputKind, error::check_limit, model::MAX_INPUTS};
 
-/// The maximum number of columns, which bounds a block of rows to 64 MiB.
+/// The maximum number of columns, which bounds a block of rows to 32 MiB.
 const MAX_COLUMNS: usize = 1 << 18;
+
+/// Up to this many borders, a vectorized scan is faster than a binary search.
+const MAX_SCANNED_BORDERS: usize = 128;
 
 /// The spellings of false and true. CatBoost turns Python's booleans into the first.
 const BOOLEANS: [[&str; 2]; 4] = [["0", "1"], ["False", "True"], ["false", "true"], ["FALSE", "TRUE"]];
@@ -25,6 +30,8 @@ pub(super) struct Features {
     pub(super) splits: Vec<Split>,
     /// The inputs behind each column.
     pub(super) sources: Vec<Source>,
+    /// The borders of each column, in ascending order.
+    borders: Vec<Vec<f32>>,
     numeric: Vec<Numeric>,
     one_hot: Vec<(usize, i32)>,
     combinations: Vec<Combination>,
@@ -134,8 +141,15 @@ impl Features {
     fn add_column(&mut self, source: Source, borders: &[f32]) -> Result<usize> {
         let column = self.sources.len();
         check_limit(column + 1, MAX_COLUMNS, "numeric, one-hot and CTR features in its splits")?;
-        ensure(!borders.iter().any(|border| border.is_nan()), "a border is not a number")?;
-        self.splits.extend(borders.iter().map(|&border| Split { column: column as u32, border }));
+        check_limit(borders.len(), u16::MAX.into(), "borders in a feature")?;
+        ensure(
+            borders.is_sorted() && !borders.iter().any(|border| border.is_nan()),
+            "borders are out of order",
+        )?;
+        self.borders.push(borders.to_vec());
+        self.splits.extend(
+            (Bin::MIN..Bin::MAX).take(borders.len()).map(|border| Split { column: column as u32, border }),
+        );
         self.sources.push(source);
         Ok(column)
     }
@@ -192,17 +206,19 @@ impl Features {
     }
 
     /// Computes the columns of up to `N` rows.
-    pub(super) fn compute<const N: usize>(&self, rows: &[f64], columns: &mut Vec<[f32; N]>) {
-        columns.resize(self.sources.len(), [0.0; N]);
+    pub(super) fn compute<const N: usize>(&self, rows: &[f64], columns: &mut Vec<[Bin; N]>) {
+        columns.resize(self.sources.len(), [0; N]);
         let rows = rows.chunks_exact(self.width);
-        for (column, numeric) in columns.iter_mut().zip(&self.numeric) {
-            for (value, row) in column.iter_mut().zip(rows.clone()) {
+        let mut values = [0.0; N];
+        for (column, numeric) in self.numeric.iter().enumerate() {
+            for (value, row) in values.iter_mut().zip(rows.clone()) {
                 *value = numeric.value(row);
             }
+            columns[column] = binarize(&values, &self.borders[column]);
         }
         for (column, (input, hash)) in columns[self.numeric.len()..].iter_mut().zip(&self.one_hot) {
-            for (value, row) in column.iter_mut().zip(rows.clone()) {
-                *value = (row[*input] == f64::from(*hash)).into();
+            for (bin, row) in column.iter_mut().zip(rows.clone()) {
+                *bin = Bin::MIN + Bin::from(row[*input] == f64::from(*hash));
             }
         }
         for Combination { elements, table, ctrs } in &self.combinations {
@@ -214,12 +230,32 @@ impl Features {
             }
             let entries = hashes.map(|hash| table.get(hash));
             for (column, ctr) in ctrs {
-                for (value, statistics) in columns[*column].iter_mut().zip(&entries) {
-                    *value = table.value(ctr, statistics);
-                }
+                columns[*column] = binarize(&table.values(ctr, &entries), &self.borders[*column]);
             }
         }
     }
+}
+
+/// Counts the borders below each value.
+#[multiversion(targets("x86_64+avx2"))]
+fn binarize<const N: usize>(values: &[f32; N], borders: &[f32]) -> [Bin; N] {
+    let mut counts = [0_u32; N];
+    if borders.len() <= MAX_SCANNED_BORDERS {
+        for border in borders {
+            for row in 0..N {
+                counts[row] += u32::from(values[row] > *border);
+            }
+        }
+    } else {
+        for row in 0..N {
+            counts[row] = borders.partition_point(|border| values[row] > *border) as u32;
+        }
+    }
+    let mut bins = [0; N];
+    for row in 0..N {
+        bins[row] = Bin::MIN.wrapping_add_unsigned(counts[row] as u16);
+    }
+    bins
 }
 
 /// Returns the number of inputs, after checking that each position has one feature.

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::{
     Result, ctr, ensure,
     objective::Metadata,
-    stored::{self, Features, Model, Node, Tree, nullable},
+    stored::{self, Ctr, Features, Model, Node, Tree, nullable},
     trees::MAX_TREES,
 };
 use crate::{ImportError, error::check_limit};
@@ -59,6 +59,22 @@ struct Subtree<'a> {
     weight: f64,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct CtrSettings<'a> {
+    #[serde(borrow)]
+    simple_ctrs: Vec<CtrSetting<'a>>,
+    combinations_ctrs: Vec<CtrSetting<'a>>,
+    per_feature_ctrs: BTreeMap<String, Vec<CtrSetting<'a>>>,
+}
+
+#[derive(Deserialize)]
+struct CtrSetting<'a> {
+    ctr_type: &'a str,
+    #[serde(borrow)]
+    target_binarization: Option<&'a RawValue>,
+}
+
 /// Recognizes the first key, because its value alone may be longer than the prefix.
 pub(super) fn detect(prefix: &[u8]) -> bool {
     let start: Vec<u8> = prefix.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).take(32).collect();
@@ -70,6 +86,11 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model> {
     let file: File<'_> = serde_json::from_slice(bytes).map_err(ImportError::corrupt)?;
     stored::refuse_features("text", file.features_info.text_features.len())?;
     stored::refuse_features("embedding", file.features_info.embedding_features.len())?;
+    if has_lost_tables(&file)? {
+        let what =
+            "CatBoost's JSON with several CTR tables of one type for a feature, of which it keeps only one";
+        return Err(ImportError::unsupported(what, "save the model as .cbm"));
+    }
     let mut trees = Vec::new();
     let mut outputs = 0;
     for tree in file.oblivious_trees.unwrap_or_default() {
@@ -98,6 +119,34 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model> {
         scale,
         bias: stored::bias_per_output(numbers(bias)?, outputs)?,
     })
+}
+
+/// Returns whether different CTR tables had the same key, which consists of only the type and the features.
+fn has_lost_tables(file: &File<'_>) -> Result<bool> {
+    let ctrs = &file.features_info.ctrs;
+    let Some(settings) =
+        file.model_info.params.as_ref().and_then(|params| params.cat_feature_params.as_ref())
+    else {
+        // A sum of models has no settings, but the CTRs of each table are in ascending order.
+        let order = |ctr: &Ctr| {
+            (ctr.target_border_idx, ctr.prior_numerator, ctr.prior_denominator, ctr.shift, ctr.scale)
+        };
+        return Ok(ctrs
+            .windows(2)
+            .any(|pair| pair[0].identifier == pair[1].identifier && order(&pair[0]) >= order(&pair[1])));
+    };
+    let settings: CtrSettings<'_> = serde_json::from_str(settings.get()).map_err(ImportError::corrupt)?;
+    for list in settings.per_feature_ctrs.values().chain([&settings.simple_ctrs, &settings.combinations_ctrs])
+    {
+        let mut by_type = BTreeMap::new();
+        for setting in list {
+            let binarization = setting.target_binarization.map(RawValue::get);
+            if *by_type.entry(setting.ctr_type).or_insert(binarization) != binarization {
+                return Ok(!ctrs.is_empty());
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Reads a list of numbers, a single number or `null`.

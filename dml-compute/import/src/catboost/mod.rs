@@ -4,6 +4,7 @@
 
 mod cbm;
 mod ctr;
+mod evaluate;
 mod explain;
 mod features;
 mod flatbuffer;
@@ -14,12 +15,12 @@ mod stored;
 mod tests;
 mod trees;
 
-use self::{features::Features, objective::Objective, trees::Tree};
+use self::{evaluate::PackedTrees, features::Features, objective::Objective, trees::Tree};
 use crate::{ImportError, Input, InputKind, Library, TreeModel, model::Scorer};
 
 type Result<T> = std::result::Result<T, ImportError>;
 
-/// The number of rows that are evaluated together. Their leaf indices fill half of AVX2's registers.
+/// The number of rows that are evaluated together. Their leaf indices stay in vector registers.
 const BLOCK: usize = 64;
 
 /// Fewer rows than this are faster one by one than in a partly filled block.
@@ -50,7 +51,13 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<TreeModel> {
         classes: objective.classes,
         link: objective.link,
         outputs,
-        scorer: Box::new(Ensemble { features, trees, scale: stored.scale, bias: stored.bias }),
+        scorer: Box::new(Ensemble {
+            features,
+            packed: PackedTrees::new(&trees),
+            trees,
+            scale: stored.scale,
+            bias: stored.bias,
+        }),
     })
 }
 
@@ -76,6 +83,7 @@ fn ensure(condition: bool, problem: &str) -> Result<()> {
 struct Ensemble {
     features: Features,
     trees: Vec<Tree>,
+    packed: Option<PackedTrees>,
     scale: f64,
     bias: Vec<f64>,
 }
@@ -86,7 +94,10 @@ impl Ensemble {
         let mut columns = Vec::new();
         for (rows, scores) in rows.chunks(N * self.features.width).zip(scores.chunks_mut(N * outputs)) {
             self.features.compute::<N>(rows, &mut columns);
-            trees::add_leaves(&self.trees, &columns, outputs, scores);
+            match &self.packed {
+                Some(trees) => scores.copy_from_slice(&evaluate::sum_packed(trees, &columns)[..scores.len()]),
+                None => evaluate::add_leaves(&self.trees, &columns, outputs, scores),
+            }
             for (score, bias) in scores.iter_mut().zip(self.bias.iter().cycle()) {
                 *score = *score * self.scale + bias;
             }

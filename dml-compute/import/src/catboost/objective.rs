@@ -21,6 +21,7 @@ pub(super) struct Metadata {
 #[derive(Deserialize)]
 pub(super) struct Params {
     loss_function: Option<Loss>,
+    pub(super) cat_feature_params: Option<Box<RawValue>>,
 }
 
 #[derive(Clone, Deserialize)]

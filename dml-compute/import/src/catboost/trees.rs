@@ -1,8 +1,6 @@
-//! Validated trees, and their evaluation on a block of rows.
+//! Validated trees, oblivious or with explicit nodes.
 
 use std::borrow::Cow;
-
-use multiversion::multiversion;
 
 use super::{Result, ensure, stored};
 use crate::{ImportError, error::check_limit};
@@ -13,11 +11,14 @@ pub(super) const MAX_TREES: usize = 1 << 20;
 /// The maximum depth of a non-symmetric tree.
 pub(super) const MAX_DEPTH: usize = 64;
 
-/// Sends a row right if its value in the column is greater than the border.
+/// The number of borders below a value, counted from `Bin::MIN` because AVX2 compares only signed integers.
+pub(super) type Bin = i16;
+
+/// Sends a row right if its bin in the column is greater than the border's.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Split {
     pub(super) column: u32,
-    pub(super) border: f32,
+    pub(super) border: Bin,
 }
 
 #[derive(Debug)]
@@ -39,14 +40,14 @@ pub(super) struct NodeTree {
     pub(super) values: Vec<f64>,
     /// The weight of the training rows that reached each node.
     pub(super) weights: Vec<f64>,
-    depth: usize,
+    pub(super) depth: usize,
 }
 
 /// A leaf is its own child, so that all rows of a block can take the same number of steps.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Node {
     pub(super) split: Split,
-    children: [u32; 2],
+    pub(super) children: [u32; 2],
 }
 
 impl Node {
@@ -168,61 +169,4 @@ impl NodeTree {
     pub(super) fn share(&self, node: usize, child: usize) -> f64 {
         if self.weights[node] > 0.0 { self.weights[child] / self.weights[node] } else { 0.5 }
     }
-}
-
-/// Adds the leaf values of all trees to the row-major `scores` of up to `N` rows.
-#[multiversion(targets("x86_64+avx2"))]
-pub(super) fn add_leaves<const N: usize>(
-    trees: &[Tree],
-    columns: &[[f32; N]],
-    outputs: usize,
-    scores: &mut [f64],
-) {
-    for tree in trees {
-        let (leaves, values) = match tree {
-            Tree::Oblivious { splits, values, .. } => {
-                let mut leaves = [0_u32; N];
-                for split in splits.iter().rev() {
-                    for (leaf, value) in leaves.iter_mut().zip(&columns[split.column as usize]) {
-                        *leaf = 2 * *leaf + u32::from(*value > split.border);
-                    }
-                }
-                (leaves, values)
-            }
-            Tree::NonSymmetric(tree) => {
-                let mut leaves = [0_u32; N];
-                for _ in 0..tree.depth {
-                    for (row, leaf) in leaves.iter_mut().enumerate() {
-                        let Node { split, children } = &tree.nodes[*leaf as usize];
-                        *leaf = children[usize::from(columns[split.column as usize][row] > split.border)];
-                    }
-                }
-                (leaves, &tree.values)
-            }
-        };
-        match outputs {
-            1 => gather::<1>(values, &leaves, scores),
-            2 => gather::<2>(values, &leaves, scores),
-            3 => gather::<3>(values, &leaves, scores),
-            4 => gather::<4>(values, &leaves, scores),
-            _ => {
-                for (scores, leaf) in scores.chunks_exact_mut(outputs).zip(&leaves) {
-                    add(scores, &values[*leaf as usize * outputs..][..outputs]);
-                }
-            }
-        }
-    }
-}
-
-#[inline(always)]
-fn gather<const OUTPUTS: usize>(values: &[f64], leaves: &[u32], scores: &mut [f64]) {
-    let values = values.as_chunks::<OUTPUTS>().0;
-    for (scores, leaf) in scores.as_chunks_mut::<OUTPUTS>().0.iter_mut().zip(leaves) {
-        add(scores, &values[*leaf as usize]);
-    }
-}
-
-#[inline(always)]
-fn add(scores: &mut [f64], values: &[f64]) {
-    scores.iter_mut().zip(values).for_each(|(score, value)| *score += value);
 }
