@@ -176,7 +176,7 @@ The final training has the study's name, so you can pass that name to `dml predi
 
 With --json, the rows are printed under the `results` key, unless -o writes them to a file.")]
     Predict(PredictArgs),
-    Deploy(DeployArgs),
+    Deploy(Box<DeployArgs>),
     /// Upload, inspect and remove datasets
     Dataset {
         #[command(subcommand)]

@@ -39,6 +39,7 @@ mod openapi;
 mod outages;
 mod permissions;
 mod plan;
+mod prediction_log;
 mod promotion;
 mod proxies;
 mod quotas;

@@ -321,3 +321,25 @@ fn a_shadow_and_its_comparison_survive_the_command_and_a_snapshot() {
     assert_eq!(withdrawn["shadow"], Value::Null);
     assert_eq!(withdrawn["sticky"], "island");
 }
+
+#[test]
+fn a_classifiers_log_and_outcomes_outlast_each_command() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "deploy birds/logistic --log-predictions --id-column id").done();
+    run(at, "deployment query birds new.csv").done();
+    fs::write(at.join("seen.csv"), "id,species\ng,gentoo\na,Emperor\n").unwrap();
+    let added = run(at, "deployment outcomes birds seen.csv");
+    assert_contains(&added.err, &["no class", "Emperor"]);
+    assert_eq!(added.done(), "added 2 outcomes to birds\n");
+    let report = run(at, "--json deployment quality birds").json();
+    assert_eq!(report["versions"][0]["metrics"]["accuracy"], 0.5);
+    assert_contains(
+        &run(at, "deployment quality birds --history").done(),
+        &["birds@1: 2 predictions", "log loss"],
+    );
+    run(at, "deployment log birds --since 7d -o log.csv").done();
+    let log = fs::read_to_string(at.join("log.csv")).unwrap();
+    assert_eq!([column(&log, "id"), column(&log, "species")], [["g", "a"], ["Gentoo", "Emperor"]]);
+    assert_contains(&run(at, "deployment log birds --dataset served").done(), &["2 rows"]);
+}

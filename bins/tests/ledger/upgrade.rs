@@ -100,6 +100,10 @@ fn from_0_2_0() {
             request(*old_api, "GET", "/v1/deployments/early?wait=80s", b"").unwrap();
         }
         wait_for_voters(*new_api, 3);
+        let logged = br#"{"model": "early@1", "log_predictions": true}"#;
+        let refused =
+            http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", logged, TIMEOUT);
+        assert_eq!(refused.unwrap().0, 503);
         let strict = br#"{"model": "early@1", "strict_inputs": true}"#;
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", strict, TIMEOUT);

@@ -368,3 +368,24 @@ fn a_withdrawal_never_changes_the_serving_version() {
     harness.deploy("3", None).unwrap();
     assert_eq!(harness.change(withdraw(3)), Err(Rejection::RollingOut));
 }
+
+#[test]
+fn monitoring_settings_keep_their_format_and_outlast_rollouts() {
+    // Never change this file. A new format gets one of its own.
+    let fixture: serde_json::Value = serde_json::from_str(include_str!("monitoring-3.json")).unwrap();
+    let change: DeploymentChange = serde_json::from_value(fixture[0].clone()).unwrap();
+    assert_eq!(serde_json::to_value(&change).unwrap(), fixture[0]);
+    assert_eq!(Operation::Deployment(change.clone()).level(), Feature::Monitoring.level());
+    let mut h = Harness::new();
+    assert_eq!(h.change(change.clone()), Err(Rejection::NotServing));
+    h.serve("1");
+    h.counter = 1000;
+    let number = h.change(change).unwrap();
+    h.settle(None);
+    assert_eq!((h.numbers(), h.deployment().shadow.clone()), ([1, 0, 0], Some(version(number))));
+    h.change(DeploymentChange::RollBack).unwrap();
+    assert_eq!((h.numbers(), h.deployment().shadow.clone()), ([1, 0, 0], None));
+    h.serve("2");
+    let stored = serde_json::to_value(h.deployment()).unwrap();
+    assert_eq!((&stored["log"], stored["sticky"].as_str()), (&fixture[1], Some("user")));
+}

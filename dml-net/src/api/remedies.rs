@@ -90,7 +90,9 @@ fn route_options(path: &str) -> Option<(Syntax, &'static [OptionGroup])> {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     Some(match segments[..] {
         ["v2", ..] | ["v1", "deployments", _, "invocations"] => (Syntax::Query, &[]),
-        ["v1", "datasets"] | ["v1", "datasets", _] => (Syntax::Query, &[Reading]),
+        ["v1", "datasets"] | ["v1", "datasets", _] | ["v1", "deployments", _, "outcomes"] => {
+            (Syntax::Query, &[Reading])
+        }
         ["v1", "models" | "deployments", _, "predict" | "inputs"]
         | ["v1", "model-files" | "ml-distributed", "predict"] => (Syntax::Query, &[Reading, MaxFailed]),
         ["v1", "deployments", _, "tasks"] | ["v1", "tasks", ..] => (Syntax::Json, &[Reading, MaxFailed]),
@@ -110,7 +112,10 @@ fn has_data(path: &str) -> bool {
     // A resource may be named like an action.
     let is_name = matches!(parent, "/v1/datasets" | "/v1/trainings" | "/v1/studies" | "/v1/deployments");
     !is_name
-        && matches!(action, "predict" | "invocations" | "infer" | "rows" | "results" | "content" | "download")
+        && matches!(
+            action,
+            "predict" | "invocations" | "infer" | "rows" | "results" | "content" | "download" | "log"
+        )
 }
 
 /// Replaces the body with the result of `change`, if it has one.

@@ -119,7 +119,7 @@ pub fn page(worker: &WorkerState) -> MetricsPage {
     add_certificate_metrics(&mut page, metrics.identity.as_ref());
     page.counter(
         "dml_stream_dropped_rows_total",
-        "Audit events and other rows that were lost because their buffer was full",
+        "Audit events and logged predictions that were lost to a full buffer, an outage or a quota",
         worker.streams.dropped_rows(),
     );
     metrics.requests.add_to(&mut page);

@@ -212,7 +212,7 @@ impl Team {
         self.user
             .ok("PUT", &format!("/v1/registry/{registered}/aliases/champion {}", json!({"version": 1})))
             .await;
-        let body = json!({"model": format!("{registered}@1")});
+        let body = json!({"model": format!("{registered}@1"), "log_predictions": true, "id_column": "x"});
         self.create("deployments", "PUT", format!("/v1/deployments/{deployment} {body}")).await;
         self.create(
             "tasks",

@@ -246,6 +246,7 @@ fn as_admin(router: Router) -> Client {
 
 fn remove_measurements(value: &mut Value) {
     if let Some(fields) = value.as_object_mut() {
+        fields.remove("computed_ms");
         let is_deployment = fields.contains_key("assignments");
         fields.retain(|name, _| !(is_deployment && MEASURED.contains(&name.as_str())));
         fields.values_mut().for_each(remove_measurements);

@@ -19,6 +19,12 @@ pub(super) async fn populate(api: &Api, seed: u64) -> Vec<String> {
     api.deploy(&api.train("base", "base", 100).await).await;
     api.ok("PUT", "/v1/deployments/strict", json!({"model": "live@1", "strict_inputs": true})).await;
     api.get("/v1/deployments/strict?wait=60s").await;
+    let logged = json!({"model": "live@1", "log_predictions": true, "id_column": "id"});
+    api.ok("PUT", "/v1/deployments/logged", logged).await;
+    api.get("/v1/deployments/logged?wait=60s").await;
+    api.ok("POST", "/v1/deployments/logged/predict", "id,x\na,1\nb,2\n".into()).await;
+    api.ok("POST", "/v1/deployments/logged/outcomes", "id,y\na,3.5\n".into()).await;
+    assert_eq!(api.get("/v1/deployments/logged/quality").await["versions"][0]["outcomes"], 1);
     if seed % 3 == 2 {
         api.client.isolate().await.unwrap();
         api.upload("private", 26).await;

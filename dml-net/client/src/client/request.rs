@@ -277,7 +277,17 @@ const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Returns the time to wait for a worker before trying the next one.
 fn timeout_for(method: &Method, path: &str) -> Duration {
     // Any request for a model loads the entire model.
-    let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/", "/v1/backup/", "/v1/space"];
+    let slow_paths = [
+        "?wait=",
+        "/content",
+        "/results",
+        "/notes",
+        "/v1/models/",
+        "/v1/backup/",
+        "/v1/space",
+        "/log?",
+        "/quality",
+    ];
     let is_slow = slow_paths.iter().any(|pattern| path.contains(pattern));
     // The ledger remembers a limited number of outcomes, so a change to a name must be retried soon.
     let is_name_change =

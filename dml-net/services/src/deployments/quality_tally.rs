@@ -103,8 +103,10 @@ impl VersionTally {
         let Some((contract, lineage)) = contract.zip(lineage) else { return Self::default() };
         let positive = Recipe::from_params(&lineage.params).and_then(|recipe| recipe.positive);
         let report = lineage.metrics.and_then(|metrics| serde_json::from_value::<Report>(metrics).ok());
-        let mut expected = report.map(|report| report.values).unwrap_or_default();
-        expected.retain(|name, _| !["sample_fraction", "threshold"].contains(&name.as_str()));
+        let metrics_of = |report: Report| {
+            BTreeMap::from_iter(report.metric_names().map(|name| (name.to_string(), report.values[name])))
+        };
+        let expected = report.map(metrics_of).unwrap_or_default();
         let mut version = Self { is_classifier: Some(contract.is_classifier), expected, ..Self::default() };
         let mut classes = contract.classes;
         classes.sort_by_key(|class| Some(class) == positive.as_ref());

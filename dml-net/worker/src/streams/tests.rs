@@ -222,3 +222,15 @@ async fn earlier_nodes_get_only_what_they_hide_and_are_not_trusted_to_list_it() 
         assert_eq!(column(open(&connect(&db)).await, "n").await, expected);
     }
 }
+
+#[tokio::test]
+async fn rows_that_two_workers_write_under_one_id_appear_once_and_can_be_replaced() {
+    let db = Db::in_memory().unwrap();
+    let [a, b] = [connect(&db), connect(&db)];
+    let now = now_ms();
+    a.write_as(&log("hr"), now, 7, numbers(0..2)).await;
+    b.write_as(&log("hr"), now, 7, numbers(0..3)).await;
+    assert_eq!(column(open(&a).await, "n").await, [0, 1, 2]);
+    b.replace(&log("hr"), Some(numbers([9]))).await.unwrap();
+    assert_eq!(column(open(&a).await, "n").await, [9]);
+}
