@@ -202,7 +202,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Train(options) => train::run(session, options).await,
         Command::Tune(options) => study::tune(session, options).await,
         Command::Predict(options) => predict::run(session, options).await,
-        Command::Deploy(options) => deploy::run(session, options).await,
+        Command::Deploy(options) => deploy::run(session, *options).await,
         Command::Deployment { command } => deployment::run(session, command).await,
         Command::Task { command } => task::run(session, command).await,
         Command::Workflow { command } => workflow::run(session, command).await,

@@ -7,7 +7,7 @@ use dml::{
     Client, Peer, Registry, Worker,
     compute::Engine,
     net::{link::Link, worker::Options},
-    view::{NewModel, NewModelVersion, NewTask, NewTraining, QualityQuery, QualityView, SpaceQuery},
+    view::{NewModel, NewModelVersion, NewTask, NewTraining, QualityQuery, QualityView},
 };
 use serde_json::{Value, json};
 
@@ -159,10 +159,8 @@ async fn settings_decide_what_is_logged_and_a_quota_drops_rows_but_fails_no_requ
     assert!(String::from_utf8_lossy(&output).contains(log[2]["prediction_id"].as_str().unwrap()));
     assert!(log.iter().all(|row| row["x"].is_number() && row.get("k").is_none()));
 
-    let has_log = async || {
-        let space = s.0.client.space(&SpaceQuery::default()).await.unwrap();
-        json!(space).to_string().contains("/predictions")
-    };
+    let has_log =
+        async || s.ok("GET", "/v1/space?limit=1000", "".into()).await.to_string().contains("/predictions");
     assert!(has_log().await);
     s.0.client.remove_deployment("d").await.unwrap();
     assert!(!has_log().await);

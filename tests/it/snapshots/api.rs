@@ -47,6 +47,8 @@ const NOT_STATE: &[&str] = &[
     "/v1/timelines",
     "/v1/usage",
     "/v1/deployments/{name}/drift",
+    // It needs a challenger, and derives from the log, which is compared.
+    "/v1/deployments/{name}/comparison",
 ];
 
 /// The fields that show a deployment's workers and its recent traffic.

@@ -147,31 +147,24 @@ impl OutcomeTable {
             notes.push(Note::warning("incomplete-outcomes", message));
         }
         notes.extend(self.unknown_classes());
-        Handle::current().block_on(self.store(log, &mut spool, outcomes))?;
+        self.store(log, &mut spool, outcomes)?;
         Ok(literal!(OutcomesView { outcomes, notes }))
     }
 
-    async fn store(
-        &mut self,
-        log: &DeploymentLog,
-        spool: &mut ChunkSpool,
-        outcomes: u64,
-    ) -> Result<(), Problem> {
+    fn store(&mut self, log: &DeploymentLog, spool: &mut ChunkSpool, outcomes: u64) -> Result<(), Problem> {
         /// The usual size of a compressed outcome.
         const STORED_BYTES: u64 = 16;
-        let _space = match StorageQuota::of(&log.cx, log.key.owner()).await? {
-            Some(quota) => Some(quota.reserve(&log.cx, outcomes * STORED_BYTES).await?),
-            None => None,
-        };
+        let runtime = Handle::current();
+        let quota = runtime.block_on(StorageQuota::of(&log.cx, log.key.owner()))?;
+        let _space = quota
+            .map(|quota| runtime.block_on(quota.reserve(&log.cx, outcomes * STORED_BYTES)))
+            .transpose()?;
         // A correction must follow what it corrects, even if this worker's clock is behind.
-        let earlier = log.read(LogPart::Outcomes, Selection::default()).await?.bounds();
+        let earlier = runtime.block_on(log.read(LogPart::Outcomes, Selection::default()))?.bounds();
         let time_ms = now_ms().max(earlier.map_or(0, |(_, last)| last[0] + 1));
         for chunk in spool.chunks() {
-            log.cx
-                .worker
-                .streams
-                .write(&log.stream(LogPart::Outcomes), time_ms, self.convert(&chunk?)?)
-                .await?;
+            let rows = self.convert(&chunk?)?;
+            runtime.block_on(log.cx.worker.streams.write(&log.stream(LogPart::Outcomes), time_ms, rows))?;
         }
         Ok(())
     }
