@@ -32,7 +32,7 @@ pub enum InputKind {
     Hashed(fn(Option<&str>) -> f64),
 }
 
-/// The categories of an input. A category's code is its position.
+/// The categories of an input. A category's code is its position. An unseen one is a missing value, as in pandas.
 #[derive(Debug, Clone)]
 pub struct Categories {
     values: Vec<String>,
@@ -40,12 +40,11 @@ pub struct Categories {
     /// The codes by [`number_key`], since a table may hold `"01"` as 1, or `True` as `true`. `None` if ambiguous.
     codes_by_number: HashMap<u64, Option<usize>>,
     are_strings: bool,
-    unseen: f64,
 }
 
 impl Categories {
-    /// Lists categories, which were strings in training or else numbers or booleans. Others are encoded as `unseen`.
-    pub(crate) fn new(values: Vec<String>, are_strings: bool, unseen: f64) -> Self {
+    /// Lists categories, which were strings in training or else numbers or booleans.
+    pub(crate) fn new(values: Vec<String>, are_strings: bool) -> Self {
         let mut codes_by_number = HashMap::new();
         for (code, value) in values.iter().enumerate() {
             if let Some(number) = parse_number(value) {
@@ -55,13 +54,7 @@ impl Categories {
                     .or_insert(Some(code));
             }
         }
-        Self {
-            codes: values.iter().cloned().zip(0..).collect(),
-            values,
-            codes_by_number,
-            are_strings,
-            unseen,
-        }
+        Self { codes: values.iter().cloned().zip(0..).collect(), values, codes_by_number, are_strings }
     }
 
     /// Returns the categories in the order of their codes.
@@ -84,14 +77,14 @@ impl Input {
             }
             (InputKind::Categories(categories), Some(text)) => match categories.codes.get(text) {
                 Some(code) => Ok(*code as f64),
-                None if categories.are_strings => Ok(categories.unseen),
+                None if categories.are_strings => Ok(f64::NAN),
                 None => match parse_number(text) {
                     // Integers of this size differ even if they round to the same float.
                     Some(number) if number.abs() >= 2_f64.powi(53) && text.parse::<i128>().is_ok() => {
-                        Ok(categories.unseen)
+                        Ok(f64::NAN)
                     }
                     Some(number) => self.encode_number(number),
-                    None => Ok(categories.unseen),
+                    None => Ok(f64::NAN),
                 },
             },
         }
@@ -110,7 +103,7 @@ impl Input {
                     Err(self
                         .invalid(value, "the model's categories are strings; pass those, not their codes"))
                 }
-                None => Ok(categories.unseen),
+                None => Ok(f64::NAN),
             },
         }
     }

@@ -55,6 +55,7 @@ fn predictions_shap_values_and_importances_match_the_libraries() {
     for (name, expected) in cases {
         let model = parse(fixture(&name));
         assert_eq!(model.inputs()[0].name, model.stored_name("a b"));
+        assert!(model.inputs()[1].encode(Some("unseen")).unwrap().is_nan());
         let cells = expected.cells.iter().zip(model.inputs().iter().cycle());
         let rows: Vec<_> = cells.map(|(cell, input)| input.encode(cell.as_deref()).unwrap()).collect();
         for (actual, expected) in [

@@ -297,7 +297,5 @@ fn categories(Encoding { integer_type, offsets, values }: &Encoding) -> Option<C
         Some(offsets) => offsets.windows(2).map(string).collect::<Option<_>>()?,
         None => values.iter().map(integer).collect(),
     };
-    // An unseen category gets a code that no split lists.
-    let unseen = names.len() as f64;
-    Some(Categories::new(names, offsets.is_some(), unseen))
+    Some(Categories::new(names, offsets.is_some()))
 }

@@ -97,8 +97,7 @@ pub(super) fn inputs(
             continue;
         };
         let values = list.iter().map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-        // pandas turns an unseen category into a missing value.
-        let categories = Categories::new(values.collect(), list.iter().any(Value::is_string), f64::NAN);
+        let categories = Categories::new(values.collect(), list.iter().any(Value::is_string));
         inputs[owner].kind = InputKind::Categories(categories);
     }
     Ok(inputs)
