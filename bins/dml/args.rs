@@ -45,7 +45,7 @@ pub(crate) use self::{
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand, VersionComparisonArgs},
     fit::FitArgs,
     logs::LogsArgs,
-    models::{ModelCommand, ModelFormat},
+    models::{CompareArgs, ModelCommand, ModelFormat},
     names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs, VersionCommand},
     prune::PruneArgs,
     quotas::{QuotaCommand, UsageArgs},

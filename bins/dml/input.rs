@@ -39,7 +39,7 @@ pub(crate) fn is_file(table: &str) -> bool {
 }
 
 /// Returns `NAME[@VERSION]` if `table` is `file:NAME[@VERSION]`, unless a local file has that very name.
-fn versioned_file(table: &str) -> Option<&str> {
+pub(crate) fn versioned_file(table: &str) -> Option<&str> {
     table.strip_prefix(FILE_PREFIX).filter(|_| !Path::new(table).exists())
 }
 

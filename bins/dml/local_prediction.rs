@@ -27,6 +27,21 @@ const SLICE_COST: u64 = 1 << 31;
 const SLICE_CELLS: usize = 1 << 20;
 const MIN_SLICE_ROWS: usize = 64;
 
+/// Decodes the rows of a dataset. Also returns the warnings.
+pub(crate) fn decode_rows(
+    decoder: &RowDecoder,
+    mut rows: ChunkSpool,
+) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+    let mut spool = ChunkSpool::default();
+    let mut notes = Vec::new();
+    for chunk in rows.chunks() {
+        let decoded = decoder.decode_batch(&chunk?, spool.rows())?;
+        notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
+        spool.push(decoded.rows).map_err(TableError::from)?;
+    }
+    Ok((spool, condense(notes)))
+}
+
 /// A model that is loaded with the options of `dml predict`.
 pub(crate) struct LocalPredictor {
     predictor: Predictor<Box<Model>>,
@@ -99,19 +114,12 @@ impl LocalPredictor {
     /// Decodes the rows of a dataset that was uploaded with these missing markers. Also returns the warnings.
     pub(crate) fn decode(
         &self,
-        mut rows: ChunkSpool,
+        rows: ChunkSpool,
         markers: &[String],
     ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
         let decoder =
             self.decoder(ReadOptions::from_pairs(markers.iter().map(|marker| ("missing", marker)))?);
-        let mut spool = ChunkSpool::default();
-        let mut notes = Vec::new();
-        for chunk in rows.chunks() {
-            let decoded = decoder.decode_batch(&chunk?, spool.rows())?;
-            notes.extend(decoded.notes.into_iter().filter(|note| note.warning));
-            spool.push(decoded.rows).map_err(TableError::from)?;
-        }
-        Ok((spool, condense(notes)))
+        decode_rows(&decoder, rows)
     }
 
     /// Returns the number of failed rows, unless they are too many.

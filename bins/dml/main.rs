@@ -33,6 +33,7 @@ mod login;
 mod logs;
 mod man_pages;
 mod model;
+mod model_comparison;
 mod model_file;
 mod offline;
 mod output;
@@ -145,6 +146,9 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         Command::Workflow { command: WorkflowCommand::Schema } => workflow::definition::print_schema(console),
         Command::Predict(options) if model_file::exists(&options.model) => {
             offline::run(console, &options).await
+        }
+        Command::Model { command: ModelCommand::Compare(args) } if model_comparison::is_offline(&args) => {
+            model_comparison::run(console, None, &args).await
         }
         Command::Model { command: ModelCommand::Pull { source, output } } => {
             s3::pull(console, &source, output).await

@@ -19,7 +19,7 @@ use crate::{
     connect::Session,
     console::{Console, ago, counted, number, right_aligned, size},
     error::CliError,
-    leaderboard, listing, registry, s3,
+    leaderboard, listing, model_comparison, registry, s3,
 };
 
 /// Maximum number of features in an importance chart.
@@ -75,6 +75,7 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
                 None => show(),
             }
         }
+        ModelCommand::Compare(args) => model_comparison::run(console, Some(session), &args).await,
         ModelCommand::Get { model, format, output } => download(session, &model, format, output).await,
         ModelCommand::Push { model, destination, all } => s3::push(session, &model, &destination, all).await,
         ModelCommand::Pull { source, output } => s3::pull(console, &source, output).await,

@@ -203,14 +203,21 @@ async fn download_model(
     Ok((LocalPredictor::new(combined, options)?, name))
 }
 
-async fn download_rows(session: &Session<'_>, dataset: &DatasetView) -> Result<ChunkSpool, CliError> {
+pub(crate) async fn download_rows(
+    session: &Session<'_>,
+    dataset: &DatasetView,
+) -> Result<ChunkSpool, CliError> {
     let spinner = progress::spinner(session.console, "downloading the rows".into());
     let on_progress = move |rows| spinner.set_message(format!("downloaded {}", counted(rows, "row")));
     Ok(session.client.spool_dataset(dataset, on_progress).await?)
 }
 
 /// Returns `true` if `text`, which resolves to `model`, names a whole training that is an ensemble.
-async fn names_an_ensemble(session: &Session<'_>, text: &str, model: &ModelView) -> Result<bool, CliError> {
+pub(crate) async fn names_an_ensemble(
+    session: &Session<'_>,
+    text: &str,
+    model: &ModelView,
+) -> Result<bool, CliError> {
     match session.client.training(text).await {
         Ok(latest) if latest.id == model.training => Ok(latest.ensemble.is_some()),
         // The name is being reused, and still stands for an earlier training.

@@ -228,6 +228,7 @@ error_codes! {
         BadEnsemble "bad-ensemble" [422]
             "The members, method, validation or other options are not valid for an ensemble. `detail` says what is \
              required."
+        NotComparable "not-comparable" [422] "Two models differ in their task, target or classes, or read the table differently."
         NotFitted "not-fitted" [409] "No ensemble with this name is fitted. Call `POST /v1/ml-distributed/fit`."
         NotAnEnsemble "not-an-ensemble" [409] "The training with this name is not an ensemble."
         TooFewMembers "too-few-members" [409, 503]

@@ -118,6 +118,8 @@ fn is_for_nodes(route: &Route) -> bool {
 fn is_online(route: &Route) -> bool {
     let action = route.path.strip_prefix("/v1/deployments/{name}/");
     route.path.starts_with("/v2")
+        || route.path.starts_with("/kserve")
+        || route.method == "POST" && route.path == "/v1/models/{id}"
         || route.path == "/v1/whoami"
         || matches!(action, Some("predict" | "invocations" | "ping" | "health" | "version"))
 }

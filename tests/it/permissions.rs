@@ -13,7 +13,7 @@ use crate::{common::cluster, console_names::user, openapi::send};
 pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     match (method, &segments[..]) {
-        (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["v1", "login", ..]) => None,
+        (_, ["healthz" | "readyz"] | ["v2", "health", _] | ["kserve", ""] | ["v1", "login", ..]) => None,
         (_, ["login", ..] | ["logout"]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
         (_, ["audit"] | ["usage", "quota"]) => Some(Scope::Admin),
@@ -22,7 +22,9 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
         (_, ["v1", "ledger" | "cluster" | "backup" | "quotas", ..]) => Some(Scope::Admin),
         (
             "POST",
-            ["v1", "models" | "ml-distributed", .., "predict" | "evaluate"]
+            ["v1", "models" | "ml-distributed", .., "predict" | "evaluate" | "compare"]
+            | ["v1", "models", _]
+            | ["kserve", "v1", "models", _]
             | ["v1", "deployments", _, "predict" | "invocations"]
             | ["v2", "models", .., "infer"]
             | ["models", _],

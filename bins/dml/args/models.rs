@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 
-use super::{ListArgs, VersionCommand, names::NamesArgs};
+use super::{ListArgs, ReadArgs, VersionCommand, names::NamesArgs};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ModelCommand {
@@ -26,6 +26,11 @@ pub(crate) enum ModelCommand {
         #[arg(long, value_name = "FILE.svg")]
         plot: Option<PathBuf>,
     },
+    /// Score two models on the same rows, with an interval for each difference
+    #[command(after_help = "Examples:
+  dml model compare churn@champion churn@latest --on march.csv
+  dml model compare lightgbm.txt churn.dml --on march.csv --target churned")]
+    Compare(Box<CompareArgs>),
     /// Save a model to a file
     #[command(after_help = "Examples:
   dml model get penguins-species
@@ -85,6 +90,33 @@ The endpoint and credentials come from the environment, as for `dml model push`.
     Registry(NamesArgs),
     #[command(flatten)]
     Registered(VersionCommand),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct CompareArgs {
+    /// The champion: a model, a training, a registered version or a model file
+    #[arg(value_name = "A")]
+    pub(crate) champion: String,
+    /// The challenger, in the same forms
+    #[arg(value_name = "B")]
+    pub(crate) challenger: String,
+    /// A table file or a dataset on which neither model was trained
+    #[arg(long, value_name = "TABLE")]
+    pub(crate) on: String,
+    /// The column with the true values [default: the models' target]
+    #[arg(short, long, value_name = "COLUMN")]
+    pub(crate) target: Option<String>,
+    /// Leave out rows that are invalid for either model, up to this share, such as 0.01 or 1%
+    #[arg(long, value_name = "SHARE")]
+    pub(crate) max_failed: Option<dml_net::view::MaxFailed>,
+    /// Declare the labels or columns of A, if it is another library's file
+    #[arg(long, value_name = "FILE.json")]
+    pub(crate) spec_a: Option<PathBuf>,
+    /// Declare the labels or columns of B, if it is another library's file
+    #[arg(long, value_name = "FILE.json")]
+    pub(crate) spec_b: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
 }
 
 /// The file format of a downloaded model.

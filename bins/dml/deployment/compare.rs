@@ -1,13 +1,13 @@
 //! `dml deployment compare`: the disagreement of two versions, and a paired test of each metric.
 
-use comfy_table::Cell;
 use dml_net::view::{VersionComparison, VersionComparisonQuery};
 
 use crate::{
     args::VersionComparisonArgs,
     connect::Session,
-    console::{Console, count, field_list, number, right_aligned},
+    console::{Console, count, field_list, number},
     error::CliError,
+    model_comparison::metrics_table,
 };
 
 pub(super) async fn run(session: &Session<'_>, args: VersionComparisonArgs) -> Result<(), CliError> {
@@ -36,24 +36,5 @@ fn describe(console: &Console, comparison: &VersionComparison) -> String {
     if comparison.metrics.is_empty() {
         return summary;
     }
-    let mut table = console.table(&[
-        "metric",
-        champion.as_str(),
-        challenger.as_str(),
-        "difference",
-        "95% interval",
-        "verdict",
-    ]);
-    for (name, metric) in &comparison.metrics {
-        let interval = metric.interval.map(|[low, high]| format!("{} to {}", number(low), number(high)));
-        table.add_row([
-            Cell::new(name),
-            right_aligned(number(metric.champion)),
-            right_aligned(number(metric.challenger)),
-            right_aligned(number(metric.difference)),
-            right_aligned(interval.unwrap_or_default()),
-            Cell::new(metric.verdict.name()),
-        ]);
-    }
-    format!("{summary}\n\n{}", table.trim_fmt())
+    format!("{summary}\n\n{}", metrics_table(console, champion, challenger, &comparison.metrics))
 }

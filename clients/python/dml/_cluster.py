@@ -575,6 +575,31 @@ class Model(_Thing):
         with self._cluster._workers.send("POST", path, body, "application/json", "application/json") as answer:
             return json.loads(read_warned(answer))
 
+    def compare(
+        self,
+        challenger: Model | str,
+        dataset: Dataset | Table,
+        *,
+        target: str | None = None,
+        max_failed: float | None = None,
+        **reading: Any,
+    ) -> dict[str, Any]:
+        """Scores this model and ``challenger`` on the same held-out rows.
+
+        Each entry of ``metrics`` has both values, the challenger's ``difference``, its paired 95% ``interval`` and a ``verdict``.
+        """
+        other = self._cluster.model(challenger) if isinstance(challenger, str) else challenger
+        request = {
+            "challenger": other._reference,
+            "dataset": self._input(dataset, reading, max_failed),
+            "target": target,
+            "max_failed": max_failed,
+        }
+        # Each model reads the table by its own signature, unless it can be read only once.
+        if not hasattr(dataset, "read") and not hasattr(dataset, "__next__"):
+            request["challenger_dataset"] = other._input(dataset, reading, max_failed)
+        return warned(self._cluster._workers.json("POST", f"/v1/models/{segment(self._reference)}/compare", request))
+
     def plot(self) -> Plot:
         """Plots the evaluation, such as ROC curves or predicted against actual values."""
         return self._plot()

@@ -63,7 +63,7 @@ pub(super) fn set_intervals(
 }
 
 /// Appends the metrics of `outside` and all `blocks` but one, for each block. Halving takes O(n log n) merges.
-fn leave_each_out(
+pub(super) fn leave_each_out(
     scoring: &Scoring,
     blocks: &[PartTally],
     outside: PartTally,

@@ -23,6 +23,7 @@ mod learning_curve;
 mod live;
 mod objective;
 mod paired;
+mod paired_tally;
 mod part;
 mod permutation;
 mod precision_recall;
@@ -53,6 +54,7 @@ pub(crate) use learning_curve::{LearningTally, is_curve_step};
 #[doc(hidden)]
 pub use live::LiveTally;
 pub use paired::{PAIRED_BLOCKS, PairedDifference, paired_differences};
+pub(crate) use paired_tally::PairedTally;
 pub(crate) use part::PartTally;
 pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};

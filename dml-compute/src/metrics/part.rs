@@ -154,6 +154,17 @@ impl ValueStatistics {
 impl ClassStatistics {
     fn record(&mut self, scoring: &Scoring, p: ArrayView1<f64>, class: usize, weight: Weight) {
         let prediction = decide(p, scoring.fixed_threshold(), &scoring.decision_weights);
+        self.record_decision(scoring, p, prediction, class, weight);
+    }
+
+    pub(super) fn record_decision(
+        &mut self,
+        scoring: &Scoring,
+        p: ArrayView1<f64>,
+        prediction: usize,
+        class: usize,
+        weight: Weight,
+    ) {
         self.weights.record(class as u32, weight);
         self.confusion.record(class as u32, prediction as u32, weight.sum);
         self.row_confusion.record(class as u32, prediction as u32, weight.rows);

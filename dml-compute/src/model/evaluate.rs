@@ -70,7 +70,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let mut scoring = Scoring::new(model.task, &model.classes, &model.params).with_threshold(threshold);
         scoring.decision_weights = model.decision_weights().to_vec();
         let mut tally = PartTally::new(&scoring);
-        let mut weights = WeightReader { column: weight_column, ..WeightReader::default() };
+        let mut weights = WeightReader::new(weight_column);
         let mut has_others = false;
         for batch in batches {
             let batch = batch?;
@@ -92,7 +92,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
 /// Reads the sample weights of successive batches.
 #[derive(Default)]
-struct WeightReader<'a> {
+pub(super) struct WeightReader<'a> {
     column: Option<&'a str>,
     /// The mean positive weight of the first batch that has one. It stands in for the mean of the table.
     mean: Option<f64>,
@@ -100,9 +100,18 @@ struct WeightReader<'a> {
     rows: usize,
 }
 
-impl WeightReader<'_> {
+impl<'a> WeightReader<'a> {
+    pub(super) fn new(column: Option<&'a str>) -> Self {
+        Self { column, ..Self::default() }
+    }
+
+    /// Returns the column's name, if any weights were read from it.
+    pub(super) fn used_column(&self) -> Option<&'a str> {
+        self.column.filter(|_| self.mean.is_some())
+    }
+
     /// Returns the weight of each row, or `None` for one whose weight is missing or 0.
-    fn read(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Weight>>, PredictError> {
+    pub(super) fn read(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Weight>>, PredictError> {
         let Some(name) = self.column.filter(|name| batch.column_by_name(name).is_some()) else {
             return Ok(vec![Some(Weight::unweighted(1)); batch.num_rows()]);
         };
@@ -146,6 +155,11 @@ impl Model {
         }
         let names = column_names(batch);
         let name = self.find_target(&names).map_or(self.target.as_str(), |at| names[at]);
+        self.truth_in(batch, name)
+    }
+
+    /// Like [`Self::truth`], for the column `name`.
+    pub(super) fn truth_in(&self, batch: &RecordBatch, name: &str) -> Result<Array1<f64>, PredictError> {
         let column = |as_type| cast(batch, &[(name.into(), as_type)]);
         if self.task == Task::Regression {
             let target = column(ColumnType::Float)?;

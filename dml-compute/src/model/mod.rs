@@ -21,6 +21,8 @@
 
 pub(crate) mod batches;
 mod categories;
+#[doc(hidden)]
+pub mod comparison;
 mod dependence;
 pub mod drift;
 mod ensemble;
@@ -143,6 +145,13 @@ pub enum PredictError {
         kind: String,
         /// The reason.
         reason: ExplainError,
+    },
+    /// Two models cannot be compared on these rows.
+    #[error("cannot compare the models: {reason}")]
+    #[non_exhaustive]
+    NotComparable {
+        /// The reason, with a remedy.
+        reason: String,
     },
     /// An imported model cannot score or evaluate these rows.
     #[error("{reason}")]

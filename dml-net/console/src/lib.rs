@@ -27,6 +27,7 @@ mod list;
 mod live;
 pub mod login;
 mod logs;
+mod model_comparison;
 mod model_version;
 mod models;
 mod names;
@@ -97,6 +98,7 @@ fn pages() -> Router {
         .route("/trainings/{id}/delete", post(trainings::delete))
         .route("/trainings/{id}/rerun", get(training_form::rerun_page))
         .route("/models", get(models::list))
+        .route("/models/{id}/compare", get(model_comparison::page))
         .route("/models/{id}/dependence", get(dependence::page))
         .route("/models/{id}/inputs", post(predictions::create_from_file))
         .route("/models/{id}/plot.svg", get(models::plot))

@@ -153,8 +153,9 @@ async fn render(
         }
         (threshold::section(&model, &reference, query.cut))
         (feature_importance(&model))
-        @if model.features.is_some() {
-            div.actions { a.button.secondary href={ "models/" (escape(&reference)) "/dependence" } { "Partial dependence" } }
+        div.actions {
+            @if model.features.is_some() { a.button.secondary href={ "models/" (escape(&reference)) "/dependence" } { "Partial dependence" } }
+            a.button.secondary href={ "models/" (escape(&reference)) "/compare" } { "Test a challenger" }
         }
         (unused_features(&model))
         (hyperparameters(&model.params))

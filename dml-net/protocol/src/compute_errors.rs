@@ -26,6 +26,9 @@ impl From<PredictError> for Problem {
         if let PredictError::NoIntervals { .. } = error {
             return Self::of(ErrorCode::NoIntervals, error.to_string());
         }
+        if let PredictError::NotComparable { .. } = error {
+            return Self::of(ErrorCode::NotComparable, error.to_string());
+        }
         if let PredictError::Imported { .. } = error {
             return Self::of(ErrorCode::InferenceFailed, error.to_string());
         }

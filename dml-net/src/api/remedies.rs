@@ -89,7 +89,9 @@ impl Wording {
 fn route_options(path: &str) -> Option<(Syntax, &'static [OptionGroup])> {
     let segments: Vec<&str> = path.split('/').skip(1).collect();
     Some(match segments[..] {
-        ["v2", ..] | ["v1", "deployments", _, "invocations"] => (Syntax::Query, &[]),
+        ["v1", "models", name] if name.ends_with(":predict") => (Syntax::Query, &[]),
+        ["v1", "models", _, "compare"] => (Syntax::Json, &[Upload, MaxFailed]),
+        ["v2" | "kserve", ..] | ["v1", "deployments", _, "invocations"] => (Syntax::Query, &[]),
         ["v1", "datasets"] | ["v1", "datasets", _] | ["v1", "deployments", _, "outcomes"] => {
             (Syntax::Query, &[Reading])
         }
@@ -109,6 +111,9 @@ fn route_options(path: &str) -> Option<(Syntax, &'static [OptionGroup])> {
 /// Returns `true` if a route responds with rows or a file, which must be neither buffered nor changed.
 fn has_data(path: &str) -> bool {
     let Some((parent, action)) = path.rsplit_once('/') else { return false };
+    if parent.ends_with("/v1/models") && action.ends_with(":predict") {
+        return true;
+    }
     // A resource may be named like an action.
     let is_name = matches!(parent, "/v1/datasets" | "/v1/trainings" | "/v1/studies" | "/v1/deployments");
     !is_name

@@ -57,6 +57,7 @@ const EXAMPLES: &str = r#"
 GET /compare?id=<trainings>&model=<models>
 GET /compare/plot.svg?id=<ensembles>&model=<models>
 GET /login/callback?state=unknown&code=unknown
+GET /models/{id}/compare?challenger=<models>&dataset=<datasets>
 GET /models/{id}/dependence
 GET /models/{id}/dependence?feature=x&dataset=<datasets>
 GET /tasks
@@ -80,6 +81,7 @@ POST /deployments name=<deployments>&model=<registry>@1
 POST /deployments/{name}/tasks dataset=<datasets>&format=csv
 POST /files --b|content-disposition: form-data; name="name"||<files>|FILE
 POST /files/{name}/readers reader={reader}&is_granted=true
+POST /kserve/v1/models/{name}:predict {"instances": [{"x": 1}]}
 POST /login/owner owner=<owners>
 POST /models/{id} x=1
 POST /models/{id}/inputs FILE
@@ -103,6 +105,8 @@ POST /v1/ml-distributed/evaluate?name=<ensembles>
 POST /v1/ml-distributed/fit {"dataset": "<datasets>", "target": "y", "features": ["x"], "members": 2}
 POST /v1/ml-distributed/predict?name=<ensembles> {"x": 1}
 POST /v1/ml-distributed/predict?name=<ensembles>&dataset=<datasets>
+POST /v1/models/{id}:predict {"instances": [{"x": 1}]}
+POST /v1/models/{id}/compare {"challenger": "<models>", "dataset": "<datasets>", "challenger_dataset": "<datasets>"}
 POST /v1/predictions {"model": "<models>", "dataset": "<datasets>"}
 POST /v1/predictions {"model": "<registry>@1", "dataset": "file:<files>"}
 POST /v1/runs {"workflow": "<workflows>"}
@@ -154,7 +158,7 @@ impl Route {
 /// Returns the method, the path and the template of each example.
 fn examples<'a>() -> impl Iterator<Item = (&'a str, &'a str, &'a str)> {
     let lines = EXAMPLES.lines().filter_map(|line| line.split_once(' '));
-    lines.map(|(method, template)| (method, template.split([' ', '?']).next().unwrap(), template))
+    lines.map(|(method, template)| (method, template.split([' ', '?', ':']).next().unwrap(), template))
 }
 
 fn templates(document: &Value, method: &str, path: &str) -> Vec<Vec<String>> {
@@ -208,7 +212,8 @@ fn derive(document: &Value, operation: &Value, path: &str) -> Vec<String> {
 fn fill(template: &str, path: &str) -> Vec<String> {
     let segment = path.split('/').find(|segment| !matches!(*segment, "" | "v1")).unwrap_or_default();
     let collections = match segment {
-        "v2" => vec!["deployments"],
+        "v2" | "kserve" => vec!["deployments"],
+        _ if template.contains(":predict") => vec!["deployments"],
         "models" => vec!["models", "trainings", "versions"],
         _ if segment.starts_with("file-") => vec!["files"],
         _ if COLLECTIONS.contains(&segment) => vec![segment],

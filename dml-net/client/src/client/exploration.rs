@@ -1,9 +1,12 @@
-//! The [`Client`] calls for retyping a column, editing a training, and partial dependence.
+//! The [`Client`] calls for retyping a column, editing a training, comparing models, and partial dependence.
 
 use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
-    view::{DatasetDetails, DependenceQuery, DependenceView, RetypeRequest, TrainingRequest},
+    view::{
+        ComparisonRequest, DatasetDetails, DependenceQuery, DependenceView, ModelComparison, RetypeRequest,
+        TrainingRequest,
+    },
 };
 
 use crate::{Client, ClientError};
@@ -22,6 +25,15 @@ impl Client {
     /// Returns a request that repeats a training, and that leaves to defaults what it can.
     pub async fn get_training_request(&self, id: &str) -> Result<TrainingRequest, ClientError> {
         self.get(&format!("/v1/trainings/{}/request", escape(id))).await
+    }
+
+    /// Scores `champion` and a challenger on the same rows, with a paired interval for each difference.
+    pub async fn compare_models(
+        &self,
+        champion: &str,
+        request: &ComparisonRequest,
+    ) -> Result<ModelComparison, ClientError> {
+        self.post(&format!("/v1/models/{}/compare", escape(champion)), request).await
     }
 
     /// Returns the partial dependence of a model on a feature.

@@ -24,6 +24,8 @@ mod max_failed;
 #[cfg(feature = "compute")]
 mod model;
 #[cfg(feature = "compute")]
+mod model_comparison;
+#[cfg(feature = "compute")]
 mod owner;
 mod page;
 #[cfg(feature = "compute")]
@@ -99,6 +101,8 @@ pub use login::{LoginView, NewSession, SessionView, UserView};
 pub use max_failed::MaxFailed;
 #[cfg(feature = "compute")]
 pub use model::{FeatureView, ModelDetails, ModelView};
+#[cfg(feature = "compute")]
+pub use model_comparison::{ComparisonRequest, ModelComparison};
 #[cfg(feature = "compute")]
 pub use owner::{TokenDetails, TokenRequest};
 pub use page::{Page, Paging};

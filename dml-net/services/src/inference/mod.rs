@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dml_compute::import::{self, Spec};
 use dml_core::{ErrorCode, Note, Scope};
-use dml_net_protocol::problem::Problem;
+use dml_net_protocol::{problem::Problem, view::NameQuery};
 use dml_net_transport::memory::Reservation;
 use dml_net_worker::serving::InferencePipeline;
 
@@ -92,6 +92,23 @@ impl Inference<'_> {
                 Ok(self.deployment(user, name, Some(serving)).await.unwrap_or(chosen))
             }
             Some(_) | None => Ok(chosen),
+        }
+    }
+
+    /// Returns the names of the user's deployments, or of those that a deployment token is for.
+    pub async fn deployment_names(&self, user: &Requester) -> Result<Vec<String>, Problem> {
+        user.require_online()?;
+        let reader = Requester::for_actor(user.actor.clone(), Scope::Read);
+        let mut query = NameQuery::default();
+        let mut names = Vec::new();
+        loop {
+            let page = self.0.deployments().list(&reader, &query).await?;
+            let listed = page.items.into_iter().map(|deployment| deployment.name);
+            names.extend(listed.filter(|name| user.for_deployment(name).is_ok()));
+            query.cursor = page.next_cursor;
+            if query.cursor.is_none() {
+                return Ok(names);
+            }
         }
     }
 

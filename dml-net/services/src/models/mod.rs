@@ -1,5 +1,6 @@
 //! Lists, shows, exports and evaluates models.
 
+mod comparison;
 mod dependence;
 pub(crate) mod ensembles;
 pub(crate) mod export_notes;
@@ -28,8 +29,8 @@ use dml_net_protocol::{
     problem::Problem,
     routes::escape,
     view::{
-        Annotated, DependenceQuery, DependenceView, FeatureView, Lineage, ModelDetails, ModelView, Note,
-        NoteList, Page, Paging,
+        Annotated, ComparisonRequest, DependenceQuery, DependenceView, FeatureView, Lineage, ModelComparison,
+        ModelDetails, ModelView, Note, NoteList, Page, Paging,
     },
 };
 use dml_net_sql::FeatureTransform;
@@ -302,6 +303,16 @@ impl Models<'_> {
             Ok((report, [input.notes, values.notes()].concat()))
         })
         .await
+    }
+
+    /// Scores a model and a challenger on the same rows.
+    pub async fn compare(
+        &self,
+        user: &Requester,
+        id: &str,
+        request: ComparisonRequest,
+    ) -> Result<ModelComparison, Problem> {
+        comparison::compute(&self.0.authorize(user, Scope::Read)?, id, request).await
     }
 
     /// Returns the partial dependence of a model on one feature.

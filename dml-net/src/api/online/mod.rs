@@ -1,10 +1,11 @@
-//! The encoding and decoding of synchronous predictions: DML's protocol, the Open Inference Protocol and MLflow's.
+//! The encoding and decoding of synchronous predictions: DML's protocol, the Open Inference Protocol, KServe V1 and MLflow's.
 
 pub(super) mod body;
 mod frame;
 mod ids;
 mod images;
 mod json;
+pub(super) mod kserve;
 mod labels;
 pub(super) mod mlflow;
 pub(super) mod model_file;

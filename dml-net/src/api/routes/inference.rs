@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::api::{
     online::{
-        mlflow,
+        kserve, mlflow,
         oip::{self, metadata},
         predict,
     },
@@ -40,6 +40,7 @@ pub(super) fn declare(api: &mut Operations) {
     declare_predict(api);
     declare_mlflow(api);
     declare_open_inference(api);
+    declare_kserve(api);
 }
 
 fn declare_predict(api: &mut Operations) {
@@ -164,5 +165,41 @@ fn declare_open_inference(api: &mut Operations) {
             .model_header("200")
             .response_header("Inference-Header-Content-Length", JSON_LENGTH)
             .response("200", "The output tensors.", [response, (FILE, binary())]);
+    }
+}
+
+fn declare_kserve(api: &mut Operations) {
+    let error = api.json_body::<InferenceError>();
+    let object = |name: &str, schema: Value| {
+        (JSON, json!({ "type": "object", "required": [name], "properties": { name: schema } }))
+    };
+    api.get("/kserve/", Public, kserve::live, "Checks that the worker is running, for KServe V1")
+        .default_response(ERROR, error.clone())
+        .response("200", "It is running.", [object("status", text())]);
+    api.get("/kserve/v1/models", Online, kserve::list, "Lists deployments, for KServe V1")
+        .default_response(ERROR, error.clone())
+        .response("200", "Their names.", [object("models", strings())]);
+    api.get(
+        "/kserve/v1/models/{name}",
+        Online,
+        kserve::ready,
+        "Checks that a deployment is serving, for KServe V1",
+    )
+    .default_response(ERROR, error.clone())
+    .response("200", "It is serving.", [flag("ready")]);
+    for (parameter, path) in [("name", "/kserve/v1/models/{name}"), ("id", "/v1/models/{id}")] {
+        api.path_parameter(parameter, text(), "The deployment's name, followed by `:predict`.");
+        let method = json!({ "type": "string", "enum": ["predict", "predict_proba"] });
+        let instances = json!({ "type": "object", "properties": { "instances": { "description": "Rows, as objects or arrays." } } });
+        api.post(path, Online, kserve::predict, "Predicts with KServe V1, at `NAME:predict`")
+            .default_response(ERROR, error.clone())
+            .query("predict_method", method, "`predict_proba` returns class probabilities instead of labels.")
+            .request_body([(JSON, instances)])
+            .model_header("200")
+            .response(
+                "200",
+                "One prediction per row.",
+                [object("predictions", json!({ "type": ["array", "object"] }))],
+            );
     }
 }

@@ -11,8 +11,8 @@ use dml_net_protocol::{
     permission::Permission::{Read, Write},
     problem::Problem,
     view::{
-        Annotated, DependenceQuery, DependenceView, ModelDetails, ModelView, NewEvaluation, NoteList,
-        OnlinePredictions, Page, Paging, RowsToPredict,
+        Annotated, ComparisonRequest, DependenceQuery, DependenceView, ModelComparison, ModelDetails,
+        ModelView, NewEvaluation, NoteList, OnlinePredictions, Page, Paging, RowsToPredict,
     },
 };
 use serde::Deserialize;
@@ -69,6 +69,9 @@ pub(super) fn declare(api: &mut Operations) {
     .response_header("DML-Notes", "The notes on the rows, as a JSON array.")
     .response_header("DML-Warnings", "The warnings as text.")
     .response("200", "The evaluation report.", [report]);
+    api.post("/v1/models/{id}/compare", Read, compare, "Compares a model with a challenger on the same rows")
+        .json_request::<ComparisonRequest>()
+        .json::<ModelComparison>("200", "Both models' metrics, with a paired interval for each difference.");
     let notes = api.json_body::<NoteList>();
     api.get(
         "/v1/models/{id}/check",
@@ -175,6 +178,14 @@ async fn evaluate(
 ) -> Result<Response, Problem> {
     let (report, notes) = services.models().evaluate(&user, &id, &new.dataset).await?;
     Ok(note_headers::attach(Json(report).into_response(), &notes))
+}
+
+async fn compare(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    JsonBody(request): JsonBody<ComparisonRequest>,
+) -> Result<Json<ModelComparison>, Problem> {
+    services.models().compare(&user, &id, request).await.map(Json)
 }
 
 async fn dependence(

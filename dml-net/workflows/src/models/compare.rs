@@ -7,17 +7,14 @@ use dml_compute::metrics::{self, OBJECTIVE_METRICS, ranking_metrics};
 use dml_core::{Note, Task};
 use dml_net_client::Client;
 use dml_net_protocol::{
-    format::counted,
-    view::{DatasetView, ModelView},
+    format::{counted, number},
+    view::{ComparisonRequest, ComparisonVerdict, DatasetView, ModelView},
 };
 use dml_net_sql::FeatureSetVersion;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    evaluate::{evaluate, single_model},
-    if_found, metric_names, skew,
-};
+use super::{evaluate::single_model, if_found, metric_names, skew};
 use crate::{PLACEHOLDER, Step, StepCheck, StepContext, StepError, sql::apply_feature_set};
 
 const CHAMPION_ERROR: &str = "give either a champion or a deployment";
@@ -45,6 +42,11 @@ pub(crate) struct CompareArguments {
     margin: f64,
     /// With fewer rows than this, the champion stays. Defaults to 1.
     min_rows: Option<u64>,
+    /// The column with the true values. Defaults to the models' target.
+    target: Option<String>,
+    /// If true, the whole 95% interval of the challenger's gain must exceed `margin`.
+    #[serde(default)]
+    significant: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -57,6 +59,8 @@ pub(crate) struct CompareOutputs {
     challenger_score: Option<f64>,
     /// The champion's value of the metric, or null if the models were not compared.
     champion_score: Option<f64>,
+    /// The paired 95% interval of the challenger's score minus the champion's, as `[low, high]`, or null if there is none.
+    interval: Option<Vec<f64>>,
 }
 
 #[async_trait]
@@ -159,13 +163,18 @@ impl CompareArguments {
         champion: &ModelView,
         dataset: &DatasetView,
     ) -> Result<CompareOutputs, StepError> {
-        if challenger.target != champion.target {
+        // An imported model need not declare its target.
+        let declared = Vec::from_iter(
+            [&challenger.target, &champion.target].into_iter().filter(|name| !name.is_empty()),
+        );
+        if self.target.is_none() && declared.first() != declared.last() {
             return Err(StepError::permanent(format!(
                 "the challenger predicts '{}', but the champion '{}': deploy it under another name",
                 challenger.target, champion.target
             )));
         }
-        let target = dataset.columns.iter().find(|column| column.name == champion.target);
+        let target = self.target.as_ref().or(declared.first().copied());
+        let target = dataset.columns.iter().find(|column| Some(&column.name) == target);
         let labeled = dataset.rows.saturating_sub(target.map_or(0, |column| column.nulls));
         let min_rows = self.min_rows.unwrap_or(1).max(1);
         if labeled < min_rows {
@@ -175,19 +184,33 @@ impl CompareArguments {
             );
             return Ok(without_comparison(context, champion, false, &reason));
         }
-        let id = dataset.id.to_string();
-        let challenger_score = evaluate(context, &challenger.reference(), &id).await?.get(&self.metric);
-        let champion_score = evaluate(context, &champion.reference(), &id).await?.get(&self.metric);
-        let Some((new, old)) = challenger_score.zip(champion_score) else {
+        let mut request = ComparisonRequest::new(challenger.reference(), dataset.id.to_string());
+        request.target.clone_from(&self.target);
+        context.progress(format!("comparing {} with {}", challenger.name, champion.name));
+        let comparison = context.client().compare_models(&champion.reference(), &request).await?;
+        context.add_notes(&comparison.notes);
+        context.log(comparison.summary());
+        for (name, scores) in &comparison.metrics {
+            context.log(format!("{name} {} against {}", number(scores.challenger), number(scores.champion)));
+        }
+        let Some(scores) = comparison.metrics.get(&self.metric) else {
             let reason = format!("{} is undefined for these models and rows", self.metric);
             return Ok(without_comparison(context, champion, false, &reason));
         };
         let is_loss = metrics::compare(&self.metric, 0.0, 1.0).is_lt();
-        let gain = if is_loss { old - new } else { new - old };
-        let challenger_wins = gain > self.margin;
+        let gain = if is_loss { -scores.difference } else { scores.difference };
+        let is_significant =
+            ComparisonVerdict::of(&self.metric, scores.interval, self.margin) == ComparisonVerdict::Better;
+        let challenger_wins = if self.significant { is_significant } else { gain > self.margin };
         context.log(verdict(challenger_wins));
         let winner = if challenger_wins { challenger } else { champion };
-        Ok(CompareOutputs { model: winner.reference(), challenger_wins, challenger_score, champion_score })
+        Ok(CompareOutputs {
+            model: winner.reference(),
+            challenger_wins,
+            challenger_score: Some(scores.challenger),
+            champion_score: Some(scores.champion),
+            interval: scores.interval.map(Vec::from),
+        })
     }
 }
 
@@ -248,5 +271,6 @@ fn without_comparison(
         challenger_wins,
         challenger_score: None,
         champion_score: None,
+        interval: None,
     }
 }

@@ -64,7 +64,7 @@ pub(super) async fn single_model(client: &Client, text: &str) -> Result<String, 
 }
 
 /// Evaluates a model, and logs its metrics and the notes on the rows.
-pub(super) async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<Report, StepError> {
+async fn evaluate(context: &StepContext, model: &str, dataset: &str) -> Result<Report, StepError> {
     context.progress(format!("evaluating {model}"));
     let report = context.client().evaluate(model, dataset).await?;
     context.add_notes(&context.client().check_categories(model, dataset).await?);

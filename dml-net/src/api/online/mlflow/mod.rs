@@ -1,4 +1,4 @@
-//! The protocol of MLflow's scoring server, under each deployment's path.
+//! The protocol of MLflow's scoring server, under each deployment's path. KServe V1 is a dialect of it.
 
 mod request;
 mod response;
@@ -21,10 +21,18 @@ use self::response::PredictMethod;
 use super::{
     body, finish,
     json::JsonText,
+    kserve,
     rows::{RowsBody, request_format},
     tables,
 };
 use crate::api::{call::Call, extract::PathParams, table_query::TableQuery, upload::media_type};
+
+/// The protocols that derive from TensorFlow Serving's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Mlflow,
+    KServe,
+}
 
 /// Responds with 200 if the deployment is serving.
 pub(crate) async fn ping(
@@ -45,11 +53,14 @@ pub(crate) async fn invoke(
     query: TableQuery,
     request: Request,
 ) -> Result<Response, Problem> {
-    query.allow_only(&[PredictMethod::PARAMETER])?;
-    let method = query.get(PredictMethod::PARAMETER)?.map(PredictMethod::parse).transpose()?;
-    let method = method.unwrap_or_default();
+    let method = predict_method(&query)?;
     let deployed = services.inference().deployment(&user, &name, None).await?;
-    finish(&deployed, invoke_on(&deployed.target, method, &query, request).await)
+    finish(&deployed, invoke_on(&deployed.target, Dialect::Mlflow, method, &query, request).await)
+}
+
+pub(super) fn predict_method(query: &TableQuery) -> Result<PredictMethod, Problem> {
+    query.allow_only(&[PredictMethod::PARAMETER])?;
+    Ok(query.get(PredictMethod::PARAMETER)?.map(PredictMethod::parse).transpose()?.unwrap_or_default())
 }
 
 fn body_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
@@ -63,30 +74,37 @@ fn body_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
     if media_type(headers) == "application/json" { Ok(OutputFormat::Json) } else { request_format(headers) }
 }
 
-async fn invoke_on(
+pub(super) async fn invoke_on(
     target: &Target,
+    dialect: Dialect,
     method: PredictMethod,
     query: &TableQuery,
     request: Request,
 ) -> Result<Response, Problem> {
-    let encode = |target: &Target, (method, mut notes): (_, Vec<Note>), predicted, unseen: CategoryReport| {
-        notes.extend(unseen.notes());
-        notes.extend_from_slice(target.routing_notes());
-        target.record_warnings(&notes);
-        match predicted {
-            Predictions::Table(table) => {
-                response::from_table(&table, target.signature().label_type, method, &notes)
+    let encode =
+        move |target: &Target, (method, mut notes): (_, Vec<Note>), predicted, unseen: CategoryReport| {
+            notes.extend(unseen.notes());
+            notes.extend_from_slice(target.routing_notes());
+            target.record_warnings(&notes);
+            match predicted {
+                Predictions::Table(table) => {
+                    response::from_table(&table, target.signature().label_type, method, &notes)
+                }
+                Predictions::Tensors(tensors) => response::from_tensors(&tensors, dialect, &notes),
             }
-            Predictions::Tensors(tensors) => response::from_tensors(&tensors, &notes),
-        }
-    };
+        };
     let options = PredictOptions { checks_categories: true, ..Default::default() };
-    let format = body_format(request.headers())?;
+    // KServe takes JSON under any content type, such as the default of `curl -d`.
+    let format =
+        if dialect == Dialect::KServe { OutputFormat::Json } else { body_format(request.headers())? };
     if format == OutputFormat::Json {
         let (body, offload) = body::receive(request).await?;
         let decode = move |target: &Target| {
             let text = JsonText::new(&body)?;
-            let (input, requested) = request::parse(&text)?;
+            let (input, requested) = request::parse(&text, |instances| match dialect {
+                Dialect::Mlflow => instances,
+                Dialect::KServe => kserve::concatenate_frames(instances, target.signature()),
+            })?;
             let mut notes = Vec::new();
             let queries = input.into_queries(target.signature(), &mut notes)?;
             Ok((queries, (requested.unwrap_or(method), notes)))

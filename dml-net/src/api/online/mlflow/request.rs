@@ -51,8 +51,11 @@ pub(crate) enum Input<'a> {
     Rows(Vec<Datum<'a>>),
 }
 
-/// Returns the queries, and the method if `params` has one.
-pub(crate) fn parse<'a>(text: &'a JsonText<'_>) -> Result<(Input<'a>, Option<PredictMethod>), Problem> {
+/// Returns the queries, and the method if `params` has one. `reshape` is applied to `instances` or `inputs`.
+pub(crate) fn parse<'a>(
+    text: &'a JsonText<'_>,
+    reshape: impl FnOnce(Datum<'a>) -> Datum<'a>,
+) -> Result<(Input<'a>, Option<PredictMethod>), Problem> {
     let body: Invocation<Datum<'a>> = text.parse(FORMS)?;
     if body.params.as_ref().is_some_and(|params| params.interval.is_some()) {
         return Err(unsupported_interval());
@@ -62,7 +65,7 @@ pub(crate) fn parse<'a>(text: &'a JsonText<'_>) -> Result<(Input<'a>, Option<Pre
     let input = match (body.dataframe_split, body.dataframe_records, body.instances, body.inputs) {
         (Some(split), None, None, None) => from_split(split)?,
         (None, Some(records), None, None) => Input::Columns(Frame::from_records(records)?),
-        (None, None, Some(data), None) | (None, None, None, Some(data)) => from_tensor_form(data)?,
+        (None, None, Some(data), None) | (None, None, None, Some(data)) => from_tensor_form(reshape(data))?,
         _ => return Err(bad_field(format!("the body must be {FORMS}"))),
     };
     Ok((input, method))

@@ -14,11 +14,13 @@ use dml_net_protocol::{
 };
 use serde::Serialize;
 
+use super::Dialect;
 use crate::api::{
     note_headers,
     online::{
         frame::bad_field,
         json::{Datum, quote},
+        kserve,
         labels::LabelType,
         tensors,
     },
@@ -108,10 +110,18 @@ pub(crate) fn from_table(
     Ok(document.into_response())
 }
 
-/// Responds with every output by name.
-pub(crate) fn from_tensors(outputs: &[Tensor], notes: &[Note]) -> Result<Response, Problem> {
+/// Responds with every output by name, or for KServe by instance.
+pub(super) fn from_tensors(
+    outputs: &[Tensor],
+    dialect: Dialect,
+    notes: &[Note],
+) -> Result<Response, Problem> {
     let fields = outputs.iter().map(|output| Ok((output.name().into(), tensors::to_nested(output)?)));
-    let predictions = Datum::Object(fields.collect::<Result<_, Problem>>()?);
+    let fields = fields.collect::<Result<_, Problem>>()?;
+    let predictions = match dialect {
+        Dialect::Mlflow => Datum::Object(fields),
+        Dialect::KServe => kserve::by_instance(fields),
+    };
     Ok(Predictions { predictions, classes: None, notes }.into_response())
 }
 

@@ -7,9 +7,10 @@ use axum::{
 };
 use dml_net_protocol::{inference::InferenceError, problem::Problem};
 
-/// Returns `true` for the paths of the Open Inference Protocol.
+/// Returns `true` for the paths of the Open Inference Protocol and of KServe V1.
 pub(crate) fn is_protocol_path(path: &str) -> bool {
-    path == "/v2" || path.starts_with("/v2/")
+    let is_v1 = path.starts_with("/kserve/") || path.starts_with("/v1/models/") && path.ends_with(":predict");
+    is_v1 || path == "/v2" || path.starts_with("/v2/")
 }
 
 /// Adds the field `error` to problem details. The media type becomes `application/json`, without which KServe's client

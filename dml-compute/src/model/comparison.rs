@@ -1,0 +1,325 @@
+//! Scores two models on the same rows. Each decodes the table in its own way, so their batches need not line up.
+
+use std::collections::BTreeMap;
+
+use arrow_array::RecordBatch;
+use dml_core::{Column, ColumnType, Note, Recipe, Summary, Task};
+use ndarray::Array1;
+
+use super::{
+    CategoryReport, Model, OTHER_CLASS, PredictError, Predictor, align_classes, evaluate::WeightReader,
+    inputs::column_names,
+};
+use crate::{
+    learner::Scores,
+    metrics::{PairedDifference, PairedTally, Weight, decide},
+    table::{RowErrors, canonical_text, find_columns},
+};
+
+/// The valid rows of each chunk, and the errors of the others.
+pub type DecodedBatches<'a> = Box<dyn Iterator<Item = Result<(RecordBatch, RowErrors), PredictError>> + 'a>;
+
+/// One of the models, with its rows.
+pub struct Contender<'a> {
+    pub name: &'a str,
+    pub predictor: &'a Predictor<Box<Model>>,
+    pub batches: DecodedBatches<'a>,
+    /// The warnings from reading the rows.
+    pub notes: &'a [Note],
+    /// `None` if the model's training data is unknown.
+    pub is_training_data: Option<bool>,
+}
+
+/// The result of [`compare`].
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Comparison {
+    pub names: [String; 2],
+    pub target: String,
+    pub positive: Option<String>,
+    pub weight: Option<String>,
+    pub table_rows: u64,
+    pub scored_rows: u64,
+    pub failed_rows: u64,
+    pub first_failure: Option<String>,
+    pub metrics: BTreeMap<String, PairedDifference>,
+    pub notes: Vec<Note>,
+}
+
+fn refusal(reason: impl Into<String>) -> PredictError {
+    PredictError::NotComparable { reason: reason.into() }
+}
+
+/// Estimates the memory of a comparison, apart from its batches.
+pub fn working_bytes(models: [&Model; 2], rows: u64) -> u64 {
+    PairedTally::working_bytes(merge_classes(models).0.len(), rows)
+}
+
+/// Returns `true` if two tables of equal length seem to have the same rows, in any order: they have columns in common,
+/// and those have the same statistics.
+pub fn has_same_statistics(first: &[Column], second: &[Column]) -> bool {
+    let by_name = BTreeMap::from_iter(second.iter().map(|column| (&column.name, column)));
+    let pairs = first.iter().filter_map(|column| Some((column, *by_name.get(&column.name)?)));
+    let agreements = Vec::from_iter(pairs.filter_map(|(a, b)| match (&a.summary, &b.summary) {
+        (Summary::Numeric { mean, std, .. }, Summary::Numeric { mean: other_mean, std: other_std, .. }) => {
+            Some((mean - other_mean).abs() + (std - other_std).abs() <= 1e-9 * std)
+        }
+        (Summary::Categories { top, .. }, Summary::Categories { top: other, .. }) if a.r#type == b.r#type => {
+            Some(top == other)
+        }
+        _ => None,
+    }));
+    !agreements.is_empty() && !agreements.contains(&false)
+}
+
+/// Compares the models on the rows that have a target, and that both can read. Each labels rows by its own threshold.
+pub fn compare(contenders: [Contender<'_>; 2], target: Option<&str>) -> Result<Comparison, PredictError> {
+    let models = contenders.each_ref().map(|contender| contender.predictor.model());
+    let task = models[0].task;
+    if task != models[1].task {
+        return Err(refusal("one is a classifier, and the other a regression"));
+    }
+    let target = target.map_or_else(|| common_target(models), Ok)?;
+    let mut result = Comparison {
+        names: contenders.each_ref().map(|contender| contender.name.into()),
+        target: target.into(),
+        ..Comparison::default()
+    };
+    let (classes, positions) = merge_classes(models);
+    result.notes.extend(check_classes(models, classes.len())?);
+    let recipes = models.map(|model| Recipe::from_params(&model.params).unwrap_or_default());
+    let positive_side = usize::from(recipes[1].positive.is_some());
+    let positive = models[positive_side].positive_class().filter(|_| classes.len() == 2);
+    let positive = positive.map(|class| positions[positive_side][class]);
+    result.positive = positive.map(|class| classes[class].clone());
+    let weight_side = usize::from(recipes[1].weight.is_some());
+    let weight = recipes[weight_side].weight.as_deref();
+
+    let [first, second] = contenders;
+    let mut cursors =
+        [(first, &positions[0]), (second, &positions[1])].map(|(contender, positions)| Cursor {
+            contender,
+            target,
+            classes: &classes,
+            positions,
+            weights: WeightReader::new(weight),
+            categories: CategoryReport::default(),
+            scores: Scores::Values(Array1::zeros(0)),
+            pending: Vec::new().into_iter(),
+        });
+    let mut tally = PairedTally::new(task, &classes, positive, models.map(|model| &model.params));
+    let is_unknown = |truth: f64| task == Task::Classification && truth == classes.len() as f64;
+    let mut unknown_rows = 0;
+    loop {
+        let pair = match (cursors[0].advance()?, cursors[1].advance()?) {
+            (None, None) => break,
+            (Some(first), Some(second)) => (first, second),
+            _ => {
+                return Err(refusal(
+                    "they read different numbers of rows: upload the table, and name that dataset",
+                ));
+            }
+        };
+        result.table_rows += 1;
+        let rows = match pair {
+            (Ok(first), Ok(second)) => [first, second],
+            (Err(reason), _) | (_, Err(reason)) => {
+                result.failed_rows += 1;
+                result.first_failure.get_or_insert(reason);
+                continue;
+            }
+        };
+        let truths = rows.each_ref().map(|row| row.truth);
+        let has_target = truths.iter().all(|truth| truth.is_finite());
+        let Some(weight) = rows[weight_side].weight.filter(|_| has_target) else { continue };
+        if truths[0] != truths[1] && !truths.into_iter().any(is_unknown) {
+            return Err(refusal(format!(
+                "they read different values of '{target}' in row {}: check their number formats and feature sets",
+                result.table_rows
+            )));
+        }
+        // The index for unknown classes is the highest, so a class that either model knows prevails.
+        let truth = truths[0].min(truths[1]);
+        unknown_rows += u64::from(is_unknown(truth));
+        tally.record(
+            [0, 1].map(|side| (&cursors[side].scores, rows[side].index, rows[side].decision)),
+            truth,
+            weight,
+        );
+    }
+    result.scored_rows = tally.rows;
+    result.weight = cursors[weight_side].weights.used_column().map(String::from);
+    if unknown_rows > 0 {
+        let finding =
+            format!("{unknown_rows} of {} values of '{target}' are classes of neither model", tally.rows);
+        if unknown_rows == tally.rows {
+            return Err(refusal(format!(
+                "{finding}: check the target, or declare the `labels` of an imported model"
+            )));
+        }
+        result.notes.push(Note::warning("different-classes", format!("{finding}, and count as errors")));
+    }
+    if tally.rows > 0 {
+        result.metrics = tally.differences((unknown_rows > 0).then_some(OTHER_CLASS));
+    }
+    for cursor in cursors {
+        cursor.finish(&mut result);
+    }
+    Ok(result)
+}
+
+fn common_target(models: [&Model; 2]) -> Result<&str, PredictError> {
+    match models.map(|model| model.target.as_str()) {
+        ["", ""] => Err(refusal("neither declares its target: name the target column")),
+        [target, ""] | ["", target] => Ok(target),
+        [first, second] if first == second => Ok(first),
+        [first, second] => Err(refusal(format!(
+            "one predicts '{first}', and the other '{second}': if those mean the same, name the target column"
+        ))),
+    }
+}
+
+/// Returns the classes of both models, and the positions of each model's classes in them. `1`, `1.0` and `true` match.
+fn merge_classes([first, second]: [&Model; 2]) -> (Vec<String>, [Vec<usize>; 2]) {
+    fn canonical(label: &str) -> String {
+        let text = canonical_text(label, ColumnType::Float).unwrap_or_else(|| label.into());
+        canonical_text(&text, ColumnType::Boolean).unwrap_or(text)
+    }
+    let mut unmatched: BTreeMap<&String, usize> = first.classes.iter().zip(0..).collect();
+    let exact = Vec::from_iter(second.classes.iter().map(|label| unmatched.remove(label)));
+    let mut respelled = BTreeMap::from_iter(unmatched.into_iter().map(|(label, at)| (canonical(label), at)));
+    let mut classes = first.classes.clone();
+    let mut positions = Vec::new();
+    for (label, exact) in second.classes.iter().zip(exact) {
+        let found = exact.or_else(|| respelled.remove(&canonical(label)));
+        positions.push(found.unwrap_or(classes.len()));
+        if found.is_none() {
+            classes.push(label.clone());
+        }
+    }
+    (classes, [(0..first.classes.len()).collect(), positions])
+}
+
+/// Fails if the models share no class, and warns if they share only some.
+fn check_classes(models: [&Model; 2], merged: usize) -> Result<Option<Note>, PredictError> {
+    let [first, second] = models.map(|model| &model.classes);
+    let shared = first.len() + second.len() - merged;
+    if let (0, Some(first), Some(second)) = (shared, first.first(), second.first()) {
+        return Err(refusal(format!(
+            "one has classes such as '{first}', and the other such as '{second}': declare the `labels` of an imported model"
+        )));
+    }
+    let message = format!(
+        "the models share {shared} of {merged} classes; a class that a model lacks has probability 0"
+    );
+    Ok((shared < merged).then(|| Note::warning("different-classes", message)))
+}
+
+/// One model's result for a row. Classes are positions in the merged list.
+struct ScoredRow {
+    /// The row's index in [`Cursor::scores`].
+    index: usize,
+    decision: usize,
+    truth: f64,
+    weight: Option<Weight>,
+}
+
+/// Scores a contender's batches, and yields their rows one at a time.
+struct Cursor<'a, 'b> {
+    contender: Contender<'a>,
+    target: &'b str,
+    classes: &'b [String],
+    positions: &'b [usize],
+    weights: WeightReader<'b>,
+    categories: CategoryReport,
+    scores: Scores,
+    pending: std::vec::IntoIter<Result<ScoredRow, String>>,
+}
+
+impl Cursor<'_, '_> {
+    /// Returns the next row, or the reason that it failed.
+    fn advance(&mut self) -> Result<Option<Result<ScoredRow, String>>, PredictError> {
+        while self.pending.as_slice().is_empty() {
+            let Some((valid, errors)) = self.contender.batches.next().transpose()? else { break };
+            let mut scored = self.score(&valid)?.into_iter();
+            let failures = BTreeMap::from_iter(errors.iter());
+            let rows = (0..errors.rows()).filter_map(|row| match failures.get(&row) {
+                Some(reason) => Some(Err(format!("{reason} (for {})", self.contender.name))),
+                None => scored.next().map(Ok),
+            });
+            self.pending = Vec::from_iter(rows).into_iter();
+        }
+        Ok(self.pending.next())
+    }
+
+    fn score(&mut self, batch: &RecordBatch) -> Result<Vec<ScoredRow>, PredictError> {
+        if batch.num_rows() == 0 {
+            return Ok(Vec::new());
+        }
+        let Contender { name, predictor, .. } = self.contender;
+        let model = predictor.model();
+        let columns = column_names(batch);
+        let target = find_columns(&[self.target.into()], &columns)?[0];
+        if model.find_inputs(&columns)?.contains(&target) {
+            return Err(refusal(format!("the target '{}' is a feature of {name}", self.target)));
+        }
+        let truth = model.truth_in(batch, columns[target])?;
+        let scores = predictor.scores_with_report(batch, Some(&mut self.categories))?;
+        let threshold = model.threshold();
+        let mut rows = Vec::new();
+        for (index, weight) in self.weights.read(batch)?.into_iter().enumerate() {
+            let mut row = ScoredRow { index, decision: 0, truth: truth[index], weight };
+            let is_finite = match &scores {
+                Scores::Values(values) => values[index].is_finite(),
+                Scores::Probabilities(p) => {
+                    row.decision = self.positions[decide(p.row(index), threshold, model.decision_weights())];
+                    if row.truth.is_finite() {
+                        row.truth =
+                            self.positions.get(row.truth as usize).copied().unwrap_or(self.classes.len())
+                                as f64;
+                    }
+                    p.row(index).sum().is_finite()
+                }
+            };
+            if !is_finite {
+                return Err(refusal(format!(
+                    "{name} predicts NaN or infinity: check the table for missing values"
+                )));
+            }
+            rows.push(row);
+        }
+        let labels = Vec::from_iter(self.positions.iter().map(|at| self.classes[*at].clone()));
+        self.scores = align_classes(scores, &labels, self.classes);
+        Ok(rows)
+    }
+
+    /// Adds this model's notes. On its training data, also removes the intervals, which would not cover the bias.
+    fn finish(self, result: &mut Comparison) {
+        let Contender { name, predictor, notes, is_training_data, .. } = self.contender;
+        // The comparison reports the failed rows of both models together.
+        let notes = notes.iter().filter(|note| note.code != "failed-rows").cloned();
+        for mut note in notes.chain(self.categories.notes()) {
+            note.message = format!("for {name}, {}", note.message);
+            result.notes.push(note);
+        }
+        match is_training_data {
+            Some(false) => {}
+            Some(true) => {
+                let message = format!(
+                    "{name} was trained on these rows, so its scores are optimistic and there is no verdict; use held-out rows"
+                );
+                result.notes.push(Note::warning("compared-on-training-data", message));
+                result.metrics.values_mut().for_each(|metric| metric.interval = None);
+            }
+            None => {
+                let is_suspect = predictor.model().rows == result.table_rows;
+                let finding = if is_suspect { "has as many rows as this table" } else { "is unknown" };
+                let message =
+                    format!("the training data of {name} {finding}; check that these rows were held out");
+                let mut note = Note::warning("unknown-training-data", message);
+                note.warning = is_suspect;
+                result.notes.push(note);
+            }
+        }
+    }
+}
