@@ -2,8 +2,8 @@
 
 Usage: python benches/quality/coverage.py target/release/dml
 
-The tables follow Friedman's first function, with noise that grows along one feature. The exit status is 1 if the mean
-coverage of a scenario is not from 88 to 93 %.
+The tables follow Friedman's first function, with noise that grows along one feature. The exit status
+is 1 if the mean coverage of a scenario is not from 88 to 93 %.
 """
 
 import argparse

@@ -17,7 +17,7 @@ use crate::{
 
 /// Models differ less on their training rows than on new ones, by about the factor by which they err less. The correction
 /// for that is limited to this factor, because the residuals of a model that memorizes its rows say nothing about new ones.
-const MAX_TRAINING_CORRECTION: f64 = 2.0;
+const MAX_TRAINING_CORRECTION: f64 = 4.0;
 /// Maximum share of the squared error to remove.
 const MAX_GAIN: f64 = 0.5;
 
@@ -93,7 +93,7 @@ impl TrainingSample {
 
     /// Returns the ratio of the final model's errors to those of the models of `folds` folds. It is 1 for fewer than three.
     pub(super) fn ratio_after_folds(&self, folds: usize) -> f64 {
-        let mut difference = 0.0;
+        let mut difference = 0.0_f64;
         let mut error = 0.0_f64;
         let mut total = 0.0_f64;
         for row in self.rows() {
@@ -148,4 +148,84 @@ impl TrainingSample {
 fn error_ratio(relative_difference: f64, share: f64) -> f64 {
     let variance = relative_difference * relative_difference / 2.0;
     if variance.is_finite() { (1.0 - (share * variance).min(MAX_GAIN)).sqrt() } else { 1.0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use arrow_array::RecordBatch;
+    use dml_core::IntervalCoverage;
+    use serde_json::{Value as Json, json};
+
+    use super::*;
+    use crate::{
+        Engine,
+        learners::testing::noise,
+        plan,
+        table::{ReadOptions, TableReader},
+    };
+
+    /// With this many features, least squares is far better on 120 rows than on 80.
+    const FEATURES: u64 = 52;
+
+    fn target(row: u64) -> f64 {
+        noise(row, 1) + noise(row, 0) * (1.0 + noise(row, 1) / 2.0)
+    }
+
+    fn csv(rows: Range<u64>) -> String {
+        let names = Vec::from_iter((1..=FEATURES).map(|column| format!("x{column}")));
+        let lines = rows.map(|row| {
+            let cells = Vec::from_iter((1..=FEATURES).map(|column| noise(row, column).to_string()));
+            format!("{},{}", cells.join(","), target(row))
+        });
+        format!("{},y\n{}\n", names.join(","), Vec::from_iter(lines).join("\n"))
+    }
+
+    /// Trains on 120 rows from `first`, and returns the 90 % intervals of the next 300.
+    fn intervals(first: u64, effort: &str, validation: Json) -> Vec<[f64; 2]> {
+        let engine = Engine::new(Registry::default());
+        let request = json!({
+            "dataset": "table", "target": "y", "models": [{"kind": "linear"}], "effort": effort, "validation": validation,
+        });
+        let table = csv(first..first + 120);
+        let trained =
+            plan::train(&engine, &serde_json::from_value(request).unwrap(), table.as_bytes()).unwrap();
+        let mut chunks: Vec<RecordBatch> = Vec::new();
+        let table = csv(first + 120..first + 420);
+        TableReader::new(ReadOptions::default()).read(table.as_bytes(), &mut chunks).unwrap();
+        let predictor = trained.model.predictor(engine.registry()).unwrap();
+        let Scores::Values(values) = predictor.scores(&chunks[0]).unwrap() else {
+            panic!("not a regression")
+        };
+        predictor.bounds(&chunks[0], values.as_slice().unwrap(), IntervalCoverage::new(0.9).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn a_refit_that_beats_its_fold_models_has_the_stated_coverage() {
+        let mut covered = 0;
+        for first in (0..16_u64).map(|table| table * 1000) {
+            for ([lower, upper], row) in
+                intervals(first, "fast", json!({"folds": 3})).into_iter().zip(first + 120..)
+            {
+                covered += u32::from((lower..=upper).contains(&target(row)));
+            }
+        }
+        // The errors of the fold models would give 0.96.
+        let coverage = f64::from(covered) / (16.0 * 300.0);
+        assert!((0.88..=0.93).contains(&coverage), "{coverage}");
+    }
+
+    #[test]
+    fn the_intervals_of_a_holdout_narrow_for_a_refit_and_for_its_ensemble() {
+        let width = |effort: &str| {
+            let [lower, upper] = intervals(0, effort, json!({"holdout": 0.3}))[0];
+            upper - lower
+        };
+        for effort in ["default", "best"] {
+            // The expected ratio comes from NumPy's least squares on the same rows.
+            let ratio = width(effort) / width("fast");
+            assert!((ratio - 0.985_328).abs() < 1e-4, "{effort}: {ratio}");
+        }
+    }
 }

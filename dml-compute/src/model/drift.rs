@@ -78,7 +78,9 @@ fn outputs<'a>(model: &'a Model, scores: &Scores, rows: &[usize]) -> Vec<(String
         Scores::Probabilities(p) => p,
     };
     let threshold = model.threshold();
-    let labels = rows.iter().map(|row| model.classes.get(decide(p.row(*row), threshold)).map(Cow::from));
+    let labels = rows.iter().map(|row| {
+        model.classes.get(decide(p.row(*row), threshold, model.decision_weights())).map(Cow::from)
+    });
     let mut outputs = vec![("prediction".to_owned(), Values::Strings(labels.collect()))];
     if model.classes.len() > MAX_CLASSES {
         outputs.push((
