@@ -1,8 +1,6 @@
 """Trains the CatBoost models of the differential test."""
 
-import json
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 from typing import Any
 
 import catboost
@@ -33,32 +31,12 @@ CTRS = [
 ]
 
 
-def one_output(node: dict[str, Any], output: int) -> dict[str, Any]:
-    if "value" in node:
-        return {**node, "value": float(np.atleast_1d(node["value"])[output])}
-    return {**node, **{side: one_output(node[side], output) for side in ("left", "right")}}
-
-
 def shap_values(model: catboost.CatBoost, json_file: Path, data: catboost.Pool) -> np.ndarray:
-    """Returns CatBoost's SHAP values.
-
-    For non-symmetric trees, they add up to the prediction only if the model has one output and was loaded
-    from JSON, which gives each leaf a node of its own. With several outputs, CatBoost may even crash.
-    """
-    content = json.loads(json_file.read_bytes())
-    if "trees" not in content:
-        return model.get_feature_importance(data, type="ShapValues", thread_count=1)
-    values = []
-    for output, bias in enumerate(content["scale_and_bias"][1]):
-        trees = [one_output(tree, output) for tree in content["trees"]]
-        with NamedTemporaryFile("w") as file:
-            file.write(
-                json.dumps({**content, "model_info": {}, "trees": trees, "scale_and_bias": [1, [bias]]})
-            )
-            file.flush()
-            single = catboost.CatBoost().load_model(file.name, format="json")
-        values.append(single.get_feature_importance(data, type="ShapValues", thread_count=1))
-    return np.stack(values, axis=1)
+    if model.get_all_params()["grow_policy"] != "SymmetricTree":
+        # CatBoost's values for these trees add up to the prediction only after a round trip through JSON,
+        # which gives each leaf a node of its own.
+        model = catboost.CatBoost().load_model(str(json_file), format="json")
+    return model.get_feature_importance(data, type="ShapValues", thread_count=1)
 
 
 def case(seed: int, folder: Path) -> Case:
@@ -71,9 +49,13 @@ def case(seed: int, folder: Path) -> Case:
     ctrs = CTRS[seed % len(CTRS)]
     if loss.startswith(("RMSE", "MAE", "MAPE", "Quantile", "Poisson")):
         ctrs = [ctr if ctr.startswith("Counter") else f"{ctr}:TargetBorderCount=3" for ctr in ctrs]
+    policy = ["SymmetricTree", "SymmetricTree", "Depthwise", "Lossguide"][seed % 4]
+    if loss == "MultiClassOneVsAll" or "MeanValue" in ctrs[0]:
+        # With that loss, Lossguide finds no split. With that CTR, CatBoost misreads its own JSON.
+        policy = "SymmetricTree"
     settings = {
         "loss_function": loss,
-        "grow_policy": ["SymmetricTree", "SymmetricTree", "Depthwise", "Lossguide"][seed % 4],
+        "grow_policy": policy,
         "depth": pick(rng, 2, 4, 6, 9),
         "border_count": pick(rng, 8, 32, 300),
         "nan_mode": pick(rng, "Min", "Max"),

@@ -1,4 +1,4 @@
-"""Compares `dml predict` with the installed LightGBM, XGBoost and CatBoost. It must also run on Python 3.9."""
+"""Compares `dml predict` with the installed LightGBM, XGBoost and CatBoost. It also runs on Python 3.9."""
 
 import argparse
 import json
@@ -34,6 +34,7 @@ def predict(dml: Path, case: Case, file: Path, rows: pd.DataFrame, *options: str
 def check_predictions(dml: Path, case: Case, file: Path) -> None:
     out = predict(dml, case, file, case.rows)
     expected = case.predictions.reshape(len(case.rows), -1)
+    assert np.ptp(expected, axis=0).any(), "a constant model tests nothing"
     columns = [f"probability_{label}" for label in case.labels] or ["prediction"]
     actual = out[columns].to_numpy()
     np.testing.assert_allclose(
