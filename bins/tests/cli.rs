@@ -3,6 +3,7 @@
 #[cfg(target_os = "linux")] // Finds processes in /proc.
 mod audit;
 mod commands;
+mod comparison;
 mod deployments;
 mod explanations;
 mod lineage;

@@ -2,10 +2,12 @@
 
 import asyncio
 import base64
+import io
 import ssl
 
 import httpx
 import numpy as np
+import pandas as pd
 import pytest
 from kserve import InferenceRESTClient, InferInput, InferRequest, RESTConfig
 from kserve.protocol.infer_type import RequestedOutput
@@ -13,9 +15,9 @@ from kserve.utils.numpy_codec import from_np_dtype
 from numpy.testing import assert_array_equal
 
 
-def call(method, *arguments, verify=True, **options):
+def call(method, *arguments, verify=True, protocol="v2", **options):
     async def run():
-        async with InferenceRESTClient(RESTConfig(protocol="v2", verify=verify)) as client:
+        async with InferenceRESTClient(RESTConfig(protocol=protocol, verify=verify)) as client:
             return await getattr(client, method)(*arguments, **options)
 
     return asyncio.run(run())
@@ -87,3 +89,56 @@ def test_tls_with_a_read_token(server, tls_server, measurements):
     headers = {"authorization": f"Bearer {token}"}
     outputs = infer(secure, "year", columns(measurements), verify=verify, headers=headers)
     assert_array_equal(outputs["probabilities"], server.predict("year", measurements)[1])
+
+
+def predict_v1(url, name, instances, **options):
+    return call("infer", url, {"instances": instances}, name, protocol="v1", **options)["predictions"]
+
+
+def test_v1_health_and_list(server):
+    url = f"{server.url}/kserve"
+    assert call("is_server_live", url, protocol="v1") is True
+    assert call("is_model_ready", url, "species", protocol="v1") is True
+    with pytest.raises(httpx.HTTPStatusError, match="404"):
+        call("is_model_ready", url, "absent", protocol="v1")
+    assert {"species", "linear"} <= set(httpx.get(f"{url}/v1/models").json()["models"])
+
+
+@pytest.mark.parametrize("prefix", ["", "/kserve"])
+def test_v1_instances(server, penguins, prefix):
+    url = server.url + prefix
+    labels, _ = server.predict("species", penguins)
+    records = penguins.to_dict("records")
+    frames = [penguins[:5].to_dict("list"), penguins[5:].to_dict("list")]
+    for instances in [records, [records], frames, penguins.to_numpy().tolist()]:
+        assert predict_v1(url, "species", instances) == labels
+    with pytest.raises(httpx.HTTPStatusError, match="island"):
+        predict_v1(url, "species", [penguins.drop(columns="island").to_dict("list")])
+    with pytest.raises(httpx.HTTPStatusError, match="explain=true"):
+        call("explain", url, "species", {"instances": records}, protocol="v1")
+
+
+def test_v1_imported_model(server, linear_reference):
+    matrix, labels, _ = linear_reference
+    assert_array_equal(predict_v1(server.url, "linear", matrix.tolist()), labels)
+    outputs = predict_v1(server.url, "linear", [{"X": row} for row in matrix.tolist()])
+    assert_array_equal([output["output_label"] for output in outputs], labels)
+
+
+def test_v1_predictions_are_logged(server, houses):
+    server.dml("deploy", "price", "--name", "logged-v1", "--log-predictions")
+    prices = predict_v1(server.url, "logged-v1", houses[:3].to_dict("records"))
+    log = pd.read_csv(io.StringIO(httpx.get(f"{server.url}/v1/deployments/logged-v1/log?format=csv").text))
+    assert log["prediction"].tolist() == pytest.approx(prices)
+
+
+def test_v1_with_a_token(tls_server, measurements):
+    secure, ca, token = tls_server
+    url = f"{secure.url}/kserve"
+    rows = measurements.to_numpy().tolist()
+    verify = ssl.create_default_context(cafile=ca)
+    with pytest.raises(httpx.HTTPStatusError, match="authentication required"):
+        predict_v1(url, "year", rows, verify=verify)
+    options = {"verify": verify, "headers": {"authorization": f"Bearer {token}"}}
+    assert len(predict_v1(url, "year", rows, **options)) == len(rows)
+    assert httpx.get(f"{url}/v1/models", **options).json() == {"models": ["year"]}

@@ -63,6 +63,8 @@ async fn a_deployment_token_reaches_only_the_online_routes_of_its_deployments() 
         }
     }
     assert!(allowed >= 26);
+    assert_eq!(send(&shop, "POST", "/v1/models/hr:leave:predict").await.0, 404);
+    assert_eq!(send(&shop, "POST", "/v1/models/pay2:predict").await.0, 403);
     assert_eq!(send(&shop, "GET", "/v2").await.0, 200);
     assert_eq!(send(&shop, "GET", "/v1/whoami").await.0, 200);
 }

@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use dml::{
     compute::table::OutputFormat,
+    net::peer::Peer,
     net::workflows::{Step, StepContext, StepError, WorkflowOptions, check},
 };
 use serde_json::json;
 
 use crate::{
     common::upload,
+    console::Browser,
+    console_names::assert_shows,
     empty_tables::{store, without_rows},
     workflow_http::{cluster_with, error, one_step, outputs},
     workflow_support::{cluster, run, succeed},
@@ -134,7 +137,28 @@ async fn a_challenger_wins_only_if_it_is_better_or_the_first() {
     for (output, expected) in [("challenger_score", 1.0), ("champion_score", 4.0)] {
         assert!((scores[output].as_f64().unwrap() - expected).abs() < 1e-4, "{scores}");
     }
+    assert!((scores["interval"][1].as_f64().unwrap() + 3.0).abs() < 1e-3, "{scores}");
+    let browser = Browser(Peer::router(cluster.workers()[0].router()));
+    for (query, expected) in [
+        ("", "name=\"challenger\""),
+        ("?challenger=near&dataset=unseen&target=", "<td>better</td>"),
+        ("?challenger=near&dataset=near", "was trained on these rows"),
+        ("?challenger=near&dataset=unseen&target=x", "is a feature of"),
+    ] {
+        assert_shows(&browser.get(&format!("/models/far/compare{query}")).await, &[expected]);
+    }
+    // Two rows give no interval.
+    upload(&client, "two", b"x,actual\n1.5,1.5\n2.5,2.5\n".to_vec()).await;
     for (arguments, dataset, metric, wins, warns) in [
+        ("challenger = 'near', champion = 'far', significant = true", "unseen", "rmse", true, false),
+        ("challenger = 'near', champion = 'far', target = 'actual'", "two", "rmse", true, false),
+        (
+            "challenger = 'near', champion = 'far', target = 'actual', significant = true",
+            "two",
+            "rmse",
+            false,
+            false,
+        ),
         (better, "unseen", "rmse", true, false),
         (better, "unseen", "r2", true, false),
         (better, "none", "rmse", false, true),

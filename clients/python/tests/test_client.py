@@ -70,6 +70,16 @@ def test_the_same_is_done_once(cluster, training):
     assert cluster.upload(PENGUINS.read_bytes(), name="penguins").id == cluster.dataset("penguins").id
 
 
+def test_a_comparison_has_the_scores_of_both_evaluations(cluster, training, tmp_path):
+    table = tmp_path / "some-penguins.csv"
+    table.write_text("\n".join(PENGUINS.read_text().splitlines()[::2]) + "\n")
+    champion, challenger = (cluster.model(model["id"]) for model in training.models[:2])
+    loss = champion.compare(challenger, table)["metrics"]["log_loss"]
+    assert loss["champion"] == pytest.approx(champion.evaluate(table)["log_loss"], abs=1e-6)
+    assert loss["challenger"] == pytest.approx(challenger.evaluate(table)["log_loss"], abs=1e-6)
+    assert loss["interval"][0] < loss["difference"] < loss["interval"][1]
+
+
 def test_models_predict_together(cluster, training):
     together = cluster.train("penguins", "species", ["logistic", "gaussian_nb", "decision_tree"], ensemble="voting").wait(120)
     assert together.view["ensemble"] == {"method": "voting", "min_members": 1}

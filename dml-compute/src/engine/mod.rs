@@ -420,8 +420,9 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         }
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
-        PredictError::Explain { .. } | PredictError::NoIntervals { .. } | PredictError::Imported { .. } => {
-            WorkError::Input(error.to_string())
-        }
+        PredictError::Explain { .. }
+        | PredictError::NoIntervals { .. }
+        | PredictError::Imported { .. }
+        | PredictError::NotComparable { .. } => WorkError::Input(error.to_string()),
     }
 }

@@ -46,7 +46,7 @@ pub(super) async fn handle(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let is_inference_protocol = online::is_protocol_path(request.uri().path());
+    let is_inference_protocol = online::is_protocol_path(request.method(), request.uri().path());
     let head = (request.method(), request.headers());
     let requester = match access::authorize(&gate.services, permission, caller, head).await {
         Ok(requester) => requester,

@@ -217,7 +217,7 @@ impl Api {
                 vec!["datasets", "trainings", "studies", "models", "deployments", "tasks", "workflows"]
             }
             ["v1", "readers", ..] => vec!["datasets", "trainings", "studies", "predictions"],
-            ["v2", ..] | ["v1", "lineage", ..] => vec!["deployments"],
+            ["v2" | "kserve", ..] | ["v1", "lineage", ..] => vec!["deployments"],
             ["v1", name, ..] if name.starts_with("file") => vec!["files?all_owners=true"],
             ref segments => vec![segments[1]],
         };

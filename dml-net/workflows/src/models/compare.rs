@@ -193,6 +193,9 @@ impl CompareArguments {
         for (name, scores) in &comparison.metrics {
             context.log(format!("{name} {} against {}", number(scores.challenger), number(scores.champion)));
         }
+        if comparison.notes.iter().any(|note| note.code == "compared-on-training-data") {
+            return Ok(without_comparison(context, champion, false, "the rows are not held out"));
+        }
         let Some(scores) = comparison.metrics.get(&self.metric) else {
             let reason = format!("{} is undefined for these models and rows", self.metric);
             return Ok(without_comparison(context, champion, false, &reason));

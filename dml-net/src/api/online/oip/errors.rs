@@ -2,14 +2,15 @@
 
 use axum::{
     body::{Body, to_bytes},
-    http::{HeaderValue, header},
+    http::{HeaderValue, Method, header},
     response::Response,
 };
 use dml_net_protocol::{inference::InferenceError, problem::Problem};
 
 /// Returns `true` for the paths of the Open Inference Protocol and of KServe V1.
-pub(crate) fn is_protocol_path(path: &str) -> bool {
-    let is_v1 = path.starts_with("/kserve/") || path.starts_with("/v1/models/") && path.ends_with(":predict");
+pub(crate) fn is_protocol_path(method: &Method, path: &str) -> bool {
+    let is_model = path.strip_prefix("/v1/models/").is_some_and(|name| !name.contains('/'));
+    let is_v1 = path.starts_with("/kserve/") || is_model && method == Method::POST;
     is_v1 || path == "/v2" || path.starts_with("/v2/")
 }
 

@@ -1,0 +1,114 @@
+//! `dml model compare`, with model files and with models of a cluster.
+
+use std::{fs, path::Path};
+
+use serde_json::{Value, json};
+
+use super::{RunOutput, dml};
+
+/// Returns a LightGBM classifier whose raw score is `score` above the threshold, and the opposite below.
+fn stump(feature: &str, threshold: f64, score: i32) -> String {
+    format!(
+        "tree\nversion=v4\nnum_class=1\nnum_tree_per_iteration=1\nlabel_index=0\nmax_feature_idx=0\n\
+         objective=binary sigmoid:1\nfeature_names={feature}\nfeature_infos=[0:39]\n\nTree=0\nnum_leaves=2\nnum_cat=0\n\
+         split_feature=0\nsplit_gain=1\nthreshold={threshold}\ndecision_type=2\nleft_child=-1\nright_child=-2\n\
+         leaf_value={} {score}\nleaf_count=20 20\ninternal_count=40\n\nend of trees\n",
+        -score
+    )
+}
+
+/// Writes 40 rows, of which `a.txt` gets 30 right, and `b.txt` 8 more. Their classes are in opposite orders.
+fn prepare() -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let rows = Vec::from_iter(
+        (0..40).map(|x| format!("{x}.25,{x}.125,{}\n", if x < 20 { "stay" } else { "leave" })),
+    );
+    let table = format!("x,z,y\n{}", rows.concat());
+    for (name, text) in [
+        ("a.txt", stump("x", 29.5, 1)),
+        ("b.txt", stump("z", 21.5, -1)),
+        ("a.json", json!({"labels": ["stay", "leave"]}).to_string()),
+        ("b.json", json!({"labels": ["leave", "stay"]}).to_string()),
+        ("bad.csv", table.replace("x,z,y\n", "x,z,y\nlots,1,leave\n1,lots,leave\n1,1,\n")),
+        ("reversed.csv", format!("x,z,y\n{}", String::from_iter(rows.into_iter().rev()))),
+        ("rows.csv", table),
+    ] {
+        fs::write(directory.path().join(name), text).unwrap();
+    }
+    directory
+}
+
+fn run(directory: &Path, line: &str) -> RunOutput {
+    dml(directory, &Vec::from_iter(line.split(' ')))
+}
+
+fn has_note(comparison: &Value, code: &str) -> bool {
+    comparison["notes"].as_array().unwrap().iter().any(|note| note["code"] == code)
+}
+
+#[test]
+fn files_and_versions_get_the_paired_t_test_on_the_rows_that_both_can_read() {
+    let directory = prepare();
+    let here = directory.path();
+    run(here, "model register a.txt a --spec a.json").done();
+    run(here, "model register b.txt b --spec b.json").done();
+    run(here, "dataset add rows.csv").done();
+    for models in ["a.txt b.txt --spec-a a.json --spec-b b.json", "a@1 b.txt --spec-b b.json", "a@1 b@1"] {
+        for (table, failed) in [("rows", 0), ("bad.csv --max-failed 0.1", 2)] {
+            let result = run(here, &format!("--json model compare {models} --target y --on {table}")).json();
+            assert_eq!(
+                json!([result["rows"], result["rows_failed"], result["positive"]]),
+                json!([40, failed, "leave"])
+            );
+            assert_eq!(has_note(&result, "failed-rows"), failed > 0);
+            // The interval is that of `scipy.stats.ttest_rel`.
+            for (pointer, expected) in [
+                ("/accuracy/champion", 0.75),
+                ("/accuracy/interval/0", 0.0704),
+                ("/accuracy/interval/1", 0.3296),
+                ("/recall/challenger", 0.9),
+                ("/roc_auc/challenger", 0.95),
+                ("/log_loss/challenger", 0.3633),
+            ] {
+                let found = result["metrics"].pointer(pointer).unwrap().as_f64().unwrap();
+                assert!((found - expected).abs() < 1e-3, "{models} {table} {pointer}: {found}");
+            }
+            assert_eq!(result["metrics"]["log_loss"]["verdict"], "better");
+        }
+    }
+}
+
+#[test]
+fn an_unsound_comparison_is_refused() {
+    let directory = prepare();
+    for (options, expected) in [
+        ("--on rows.csv", "name the target column"),
+        ("--on rows.csv --target y", "classes of neither model"),
+        ("--on rows.csv --target y --spec-a a.json", "such as '0'"),
+        ("--on rows.csv --target x", "is a feature"),
+        ("--on bad.csv --target y", "lots"),
+        ("--on bad.csv --target y --spec-a a.json --spec-b b.json --max-failed 0.03", "2 of 43 rows failed"),
+    ] {
+        let output = run(directory.path(), &format!("model compare a.txt b.txt {options}"));
+        assert!(output.code != 0 && output.err.contains(expected), "{options}: {}", output.err);
+    }
+}
+
+#[test]
+fn a_trained_model_keeps_its_threshold_and_has_no_verdict_on_its_training_rows() {
+    let directory = prepare();
+    let here = directory.path();
+    run(
+        here,
+        "train rows.csv -t y --name own --effort fast --model logistic --positive leave --threshold 0.9",
+    )
+    .done();
+    let hits = run(here, "predict own rows.csv").done().matches("\nleave,").count();
+    assert!(hits < 20);
+    for models in ["own own", "own b.txt --spec-b b.json"] {
+        let result = run(here, &format!("--json model compare {models} --on reversed.csv")).json();
+        assert_eq!(result["metrics"]["recall"]["champion"], hits as f64 / 20.0);
+        assert!(has_note(&result, "compared-on-training-data"), "{result}");
+        assert_eq!(result["metrics"]["recall"]["interval"], Value::Null);
+    }
+}
