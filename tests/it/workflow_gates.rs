@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml::{
+    Peer,
     compute::table::OutputFormat,
-    net::peer::Peer,
     net::workflows::{Step, StepContext, StepError, WorkflowOptions, check},
 };
 use serde_json::json;
