@@ -69,6 +69,12 @@ def measure(deployment: str, held_out: pd.DataFrame) -> tuple[list[bool], list[b
             changed.append(send(deployment, rows.assign(**{name: values}))["alarm"])
             if not changed[-1]:
                 print(f"missed: {change} in {name}")
+    # Every window counts while a table arrives that is sorted by its most finely grained feature.
+    send(deployment, held_out.sample(WINDOW, random_state=0))
+    features = held_out[[feature["name"] for feature in drift["features"]]]
+    ordered = held_out[: 3 * WINDOW].sort_values(features.select_dtypes("number").nunique().idxmax())
+    for start in range(0, len(ordered), 500):
+        unchanged.append(send(deployment, ordered[start : start + 500], 100)["alarm"])
     return unchanged, changed
 
 

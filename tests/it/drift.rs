@@ -5,7 +5,7 @@ use std::ops::Range;
 use dml::{
     Client, Cluster,
     cluster::Options,
-    core::rng,
+    core::{Note, rng},
     snapshot::Snapshot,
     view::{NewDeployment, NewModel, NewTask, NewTraining, NewWorkflow, RunQuery},
 };
@@ -65,9 +65,9 @@ async fn only_a_shift_raises_an_alarm_and_it_survives_a_restore() {
     assert_eq!(history.iter().map(|point| point.queries).sum::<u64>(), 7000);
 }
 
-async fn apply(client: &Client, name: &str, trigger: &str) {
+async fn apply(client: &Client, name: &str, trigger: &str) -> Vec<Note> {
     let source = format!("name = '{name}'\nsteps.a.set = {{ n = 1 }}\ntrigger.{trigger}");
-    client.apply_workflow(&NewWorkflow::new(source)).await.unwrap();
+    client.apply_workflow(&NewWorkflow::new(source)).await.unwrap().notes
 }
 
 async fn expect_runs(client: &Client, workflow: &str, count: usize) {
@@ -105,6 +105,18 @@ async fn a_trigger_rearms_when_drift_recedes_and_another_fires_on_a_metric() {
     }
 
     client.add_outcomes("logged", &Default::default(), bytes::Bytes::from(rows)).await.unwrap();
-    apply(client, "decay", "quality = { deployment = 'logged', metric = 'rmse', above = 10 }").await;
+    let notes =
+        apply(client, "decay", "quality = { deployment = 'logged', metric = 'rmse', above = 10 }").await;
+    assert!(notes.is_empty(), "{notes:?}");
     expect_runs(client, "decay", 1).await;
+    for (deployment, reason) in [("d", "logs no predictions"), ("logged", "has no metric f1")] {
+        let trigger = format!("quality = {{ deployment = '{deployment}', metric = 'f1', below = 0.5 }}");
+        let notes = apply(client, "idle", &trigger).await;
+        assert!(notes[0].message.contains(reason), "{notes:?}");
+    }
+
+    let first_part: String = table(0..3000, 0.0).split_inclusive('\n').take(1001).collect();
+    client.query_file("logged", "text/csv", first_part).await.unwrap();
+    let view = client.drift("logged").await.unwrap().remove(0);
+    assert!(!view.alarm && view.features[0].note.as_ref().unwrap().contains("sorted"), "{view:?}");
 }

@@ -213,6 +213,18 @@ fn top_and_drift_show_online_traffic() {
     assert_contains(&remote("deployment drift birds --history").done(), &["birds@1", "UTC"]);
 }
 
+#[test]
+fn drift_and_its_history_survive_restarts() {
+    let directory = trained();
+    let at = directory.path();
+    fs::write(at.join("gentoos.csv"), HEADER.to_string() + &GENTOO.repeat(250)).unwrap();
+    // Each command starts and stops a cluster of its own on the same data.
+    run(at, "deploy birds/logistic").done();
+    run(at, "deployment query birds gentoos.csv").done();
+    assert_contains(&run(at, "deployment drift birds").done(), &["significant", "250"]);
+    assert_contains(&run(at, "deployment drift birds --history").done(), &["birds@1", "250"]);
+}
+
 /// Returns everything about the deployments that a restore must reproduce.
 fn settings(directory: &Path, data: &str) -> Vec<Value> {
     let page = run(directory, &format!("--data {data} --json deployment ls --all-owners")).json();

@@ -6,18 +6,22 @@
 
 mod bins;
 mod comparison;
+mod order;
 #[cfg(test)]
 mod tests;
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Deref};
 
 use arrow_array::{RecordBatch, UInt32Array};
-use dml_core::{ColumnType, rng};
+use dml_core::{ColumnType, rng, serving::BinCounts};
 use serde::{Deserialize, Serialize};
 
-use self::bins::{Bins, Values};
 #[doc(hidden)]
 pub use self::comparison::{ColumnTest, Comparison, Sample, WINDOW_QUERIES};
+use self::{
+    bins::{Bins, Values},
+    order::Trend,
+};
 use super::{Model, PredictError, Predictor, concat_scores};
 use crate::{error::WorkError, learner::Scores, metrics::decide, prepare::ColumnValues};
 
@@ -53,6 +57,8 @@ pub struct Distribution {
     held_out: Option<Vec<u64>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     importance: Option<f64>,
+    #[serde(skip)]
+    is_time_column: bool,
 }
 
 /// What a training's validation adds to a [`Baseline`].
@@ -108,7 +114,15 @@ impl Distribution {
         let bins =
             Bins::fit(&[values], is_time_column || matches!(r#type, ColumnType::Date | ColumnType::DateTime));
         let held_out = bins.count_left_out(values);
-        Self { name: name.into(), r#type, counts: bins.count(values), held_out, bins, importance: None }
+        Self {
+            name: name.into(),
+            r#type,
+            counts: bins.count(values),
+            held_out,
+            bins,
+            importance: None,
+            is_time_column: false,
+        }
     }
 
     fn of_output(name: &str, trained: &Values, held_out: Option<&Values>) -> Self {
@@ -118,7 +132,15 @@ impl Distribution {
         };
         let r#type = if matches!(trained, Values::Numbers(_)) { ColumnType::Float } else { ColumnType::Text };
         let held_out = held_out.map(|values| bins.count(values));
-        Self { name: name.into(), r#type, counts: bins.count(trained), held_out, bins, importance: None }
+        Self {
+            name: name.into(),
+            r#type,
+            counts: bins.count(trained),
+            held_out,
+            bins,
+            importance: None,
+            is_time_column: false,
+        }
     }
 
     /// Returns the feature's share of the total feature importance, if it is known.
@@ -248,6 +270,14 @@ impl Baseline {
         Ok(Self { prediction, features, probabilities, is_truncated: bytes > max_bytes })
     }
 
+    /// Names the training's time column, which a baseline of release 0.2.0 treats as any other number.
+    #[doc(hidden)]
+    pub fn set_time_column(&mut self, name: &str) {
+        for feature in &mut self.features {
+            feature.is_time_column = feature.name == name;
+        }
+    }
+
     /// Returns a hash that tells this baseline's samples from those of a purged version with the same number.
     #[doc(hidden)]
     pub fn fingerprint(&self) -> u64 {
@@ -267,7 +297,7 @@ impl Baseline {
         scores: &Scores,
         limit: usize,
     ) -> Result<Vec<Vec<u64>>, PredictError> {
-        let mut counts = self.tally(predictor, rows, scores, limit, 0)?;
+        let mut counts = self.tally(predictor, rows, scores, limit, 0)?.counts.columns().to_vec();
         counts.truncate(1 + self.features.len());
         Ok(counts)
     }
@@ -281,7 +311,7 @@ impl Baseline {
         scores: &Scores,
         limit: usize,
         seed: u64,
-    ) -> Result<Vec<Vec<u64>>, PredictError> {
+    ) -> Result<Sample, PredictError> {
         let model = predictor.model();
         let drawn = draw(rows.num_rows(), limit, seed);
         let sample = take(rows, &drawn)?;
@@ -293,13 +323,19 @@ impl Baseline {
             let by_name: BTreeMap<&str, &ColumnValues> = (model.features.iter().zip(columns))
                 .filter_map(|((name, _), column)| Some((name.as_str(), column.as_ref()?)))
                 .collect();
-            let features = self.features.iter().map(|feature| match by_name.get(feature.name.as_str()) {
-                Some(column) => {
-                    feature.bins.count(&Values::of_column(column, feature.r#type, sample.num_rows()))
-                }
-                None => Vec::new(),
-            });
-            Ok(prediction.into_iter().chain(features).chain(predicted).collect())
+            let mut counts = Vec::from_iter(prediction);
+            let mut trends = Vec::new();
+            for feature in &self.features {
+                let column = by_name.get(feature.name.as_str());
+                let values =
+                    column.map(|column| Values::of_column(column, feature.r#type, sample.num_rows()));
+                counts.push(values.as_ref().map(|values| feature.bins.count(values)).unwrap_or_default());
+                trends.push(values.as_ref().map(Trend::of).unwrap_or_default());
+            }
+            counts.extend(predicted);
+            let mut tally = Sample::new(drawn.len() as u64, &BinCounts::new(counts), 1);
+            tally.trends = trends;
+            Ok(tally)
         })
     }
 }

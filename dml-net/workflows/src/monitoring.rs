@@ -106,7 +106,10 @@ impl Monitor for DriftWatch {
         let columns = serving.columns().filter(|column| column.note.is_none());
         let Some(column) = columns.max_by(|a, b| excess(a).total_cmp(&excess(b))) else { return Ok(None) };
         if excess(column) < 1.0 {
-            return Ok((excess(column) < REARM_FRACTION).then_some(WorkflowChange::RearmDrift));
+            let is_deferred = serving.features.iter().any(|feature| feature.note.is_some());
+            return Ok(
+                (excess(column) < REARM_FRACTION && !is_deferred).then_some(WorkflowChange::RearmDrift)
+            );
         }
         let event = json!({"deployment": deployment, "model": serving.model, "column": column.name, "psi": column.psi});
         Ok(Some(WorkflowChange::Drift { model: serving.model.clone(), event }))
@@ -120,10 +123,9 @@ impl Monitor for (Key, QualityTrigger) {
     }
 
     async fn evaluate(&self, client: &Client) -> Result<Option<WorkflowChange>, ClientError> {
-        let (workflow, trigger) = self;
+        let (_, trigger) = self;
         let deployment = client.deployment(&trigger.deployment, Duration::ZERO).await?;
         if deployment.log.is_none() {
-            tracing::warn!(workflow = workflow.name(), "a trigger's deployment does not log its predictions");
             return Ok(None);
         }
         let mut query = QualityQuery::default();
@@ -141,10 +143,7 @@ fn on_quality(trigger: &QualityTrigger, version: &VersionQuality) -> Option<Work
     if version.outcomes < trigger.min_outcomes {
         return None;
     }
-    let Some(&value) = version.metrics.get(metric) else {
-        tracing::warn!(%deployment, %metric, "a trigger's metric is undefined for the serving version");
-        return None;
-    };
+    let value = *version.metrics.get(metric)?;
     let is_beyond =
         |value: f64| above.is_some_and(|limit| value > limit) || below.is_some_and(|limit| value < limit);
     if is_beyond(value) {

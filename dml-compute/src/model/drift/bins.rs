@@ -41,11 +41,11 @@ impl<'a> Values<'a> {
         }
     }
 
-    fn numbers(&self) -> &[Option<f64>] {
+    pub(super) fn numbers(&self) -> &[Option<f64>] {
         if let Self::Numbers(numbers) = self { numbers } else { &[] }
     }
 
-    fn strings(&self) -> &[Option<Cow<'a, str>>] {
+    pub(super) fn strings(&self) -> &[Option<Cow<'a, str>>] {
         if let Self::Strings(strings) = self { strings } else { &[] }
     }
 }
@@ -213,6 +213,19 @@ impl Bins {
         counts[frequent.len()] -= unseen;
         counts[frequent.len() + 1] += unseen;
         Some(counts)
+    }
+
+    /// Moves the share of unseen categories that the filter takes for rare ones into their own bin.
+    pub(super) fn correct_false_positives(&self, shares: &mut [f64]) {
+        if let Self::ManyCategories { frequent, rare } = self
+            && let Some([known, unseen, _]) = shares.get_mut(frequent.len()..)
+        {
+            let ones: u32 = rare.0.iter().map(|word| word.count_ones()).sum();
+            let zeros: u32 = rare.0.iter().map(|word| word.count_zeros()).sum();
+            let mistaken = f64::min(*known, *unseen * f64::from(ones) / f64::from(zeros.max(1)));
+            *known -= mistaken;
+            *unseen += mistaken;
+        }
     }
 
     pub(super) fn labels(&self, r#type: ColumnType) -> Vec<String> {

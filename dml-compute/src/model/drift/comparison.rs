@@ -3,13 +3,13 @@
 use dml_core::{ColumnType, serving::BinCounts};
 use serde::{Deserialize, Serialize};
 
-use super::{Baseline, Distribution, bins::Bins, shares};
+use super::{Baseline, Distribution, bins::Bins, order::Trend, shares};
 
 /// The least number of queries in a window, if there are that many.
 pub const WINDOW_QUERIES: u64 = 1000;
 
 /// The conventional indices from which drift is moderate and significant.
-const MODERATE: f64 = 0.1;
+pub(super) const MODERATE: f64 = 0.1;
 const SIGNIFICANT: f64 = 0.25;
 
 /// A bound on the probability that any column exceeds its noise by chance. The true probability is several times lower.
@@ -27,6 +27,9 @@ pub struct Sample {
     /// The sum of the weights in each bin.
     pub counts: BinCounts,
     squared_weights: f64,
+    /// The order in which each feature's values arrived.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) trends: Vec<Trend>,
 }
 
 impl Sample {
@@ -37,7 +40,15 @@ impl Sample {
             queries,
             counts: BinCounts::new(drawn.columns().iter().map(scale).collect()),
             squared_weights: (drawn.rows() * weight) as f64 * weight as f64,
+            trends: Vec::new(),
         }
+    }
+
+    /// Weights an unweighted sample, as [`Self::new`] does.
+    #[must_use]
+    pub fn weighted(self, queries: u64, weight: u64) -> Self {
+        let weighted = Self::new(queries, &self.counts, weight);
+        Self { trends: self.trends, ..weighted }
     }
 
     /// Adds a sample with the same bins.
@@ -45,6 +56,10 @@ impl Sample {
         self.queries += other.queries;
         self.squared_weights += other.squared_weights;
         self.counts.merge(other.counts);
+        self.trends.resize(self.trends.len().max(other.trends.len()), Trend::default());
+        for (trend, later) in self.trends.iter_mut().zip(other.trends) {
+            trend.append(later);
+        }
     }
 
     /// Returns the size of an unweighted sample that is as precise (Kish 1965, "Survey Sampling").
@@ -73,7 +88,7 @@ pub struct ColumnTest<'a> {
 }
 
 impl ColumnTest<'_> {
-    fn differs(&self) -> bool {
+    pub(super) fn differs(&self) -> bool {
         self.psi > self.noise && self.exemption.is_none()
     }
 
@@ -103,7 +118,7 @@ impl Distribution {
         // Half a row of the smaller sample keeps the term of an empty bin within what chance could give.
         let smoothing = 0.5 / rows.min(baseline_rows);
         let term = |(a, b): (&f64, &f64)| (a - b) * libm::log((a + smoothing) / (b + smoothing));
-        let observed = shares(counts);
+        let mut observed = shares(counts);
         let index = |expected: &[f64]| expected.iter().zip(&observed).map(term).sum::<f64>();
 
         // Queries may be new rows, training rows or both, and none of that is drift.
@@ -121,8 +136,9 @@ impl Distribution {
                 expected = mixture;
             }
         }
-        // Release 0.2.0 divided dates into deciles, of which only the share of missing values is comparable.
-        if matches!((&self.bins, self.r#type), (Bins::Ranges(_), ColumnType::Date | ColumnType::DateTime))
+        // Release 0.2.0 divided times into deciles, of which only the share of missing values is comparable.
+        if matches!(self.bins, Bins::Ranges(_))
+            && (self.is_time_column || matches!(self.r#type, ColumnType::Date | ColumnType::DateTime))
             && let Some((a, b)) = expected.last().zip(observed.last())
         {
             psi = term((a, b)) + term((&(1.0 - a), &(1.0 - b)));
@@ -135,6 +151,12 @@ impl Distribution {
         let exponent = libm::log(columns as f64 / FALSE_ALARM_BOUND);
         let quantile = degrees + 2.0 * (degrees * exponent).sqrt() + 2.0 * exponent;
         let noise = quantile * (1.0 / rows + 1.0 / baseline_rows);
+        // The correction amplifies noise, so it only measures a difference that the raw counts have established.
+        if psi > noise && matches!(self.bins, Bins::ManyCategories { .. }) {
+            self.bins.correct_false_positives(&mut expected);
+            self.bins.correct_false_positives(&mut observed);
+            psi = expected.iter().zip(&observed).map(term).sum();
+        }
         ColumnTest { column: self, psi, noise, exemption: None, expected, observed }
     }
 }
@@ -162,8 +184,7 @@ impl Baseline {
     ///
     /// Every part of a sorted table drifts, but the whole does not. The window therefore extends over the drifted
     /// windows before it, if they cancel its drift.
-    #[doc(hidden)]
-    pub fn compare_latest(&self, samples: Vec<Sample>) -> Comparison<'_> {
+    pub(super) fn compare_latest(&self, samples: Vec<Sample>) -> Comparison<'_> {
         let mut samples = samples.into_iter();
         let mut windows = std::iter::from_fn(|| {
             let mut window = samples.next()?;

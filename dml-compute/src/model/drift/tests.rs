@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use dml_core::serving::BinCounts;
-
 use super::*;
 
 fn numbers(rows: Range<u64>, value: impl Fn(u64) -> f64) -> Values<'static> {
@@ -30,7 +28,9 @@ fn baseline(r#type: ColumnType, values: &Values) -> Baseline {
 
 fn sample(baseline: &Baseline, values: &Values) -> Sample {
     let counts = BinCounts::new(baseline.columns().map(|column| column.bins.count(values)).collect());
-    Sample::new(counts.rows(), &counts, 1)
+    let mut sample = Sample::new(counts.rows(), &counts, 1);
+    sample.trends = vec![Trend::of(values)];
+    sample
 }
 
 fn alarms(baseline: &Baseline, values: &Values) -> bool {
@@ -93,11 +93,11 @@ fn single_precision_is_not_drift() {
 
 #[test]
 fn only_an_excess_of_unseen_categories_is_drift() {
-    for count in [100, 1500, 10_000] {
+    for count in [100, 1500, 10_000, 15_000] {
         let shop = |row: u64| format!("S{}", rng::below(1, row, count));
         let shops = baseline(ColumnType::Text, &strings(0..5000, shop));
         assert!(!alarms(&shops, &strings(0..1000, shop)) && !alarms(&shops, &strings(5000..6000, shop)));
-        assert!(count > 1500 || alarms(&shops, &strings(0..600, |row| shop(row) + "-new")));
+        assert!(alarms(&shops, &strings(0..600, |row| shop(row) + "-new")));
     }
 }
 
@@ -120,6 +120,37 @@ fn a_sorted_table_is_not_drift_and_earlier_traffic_hides_none() {
     let traffic = [numbers(0..1000, |row| normal(row) + 1.0), numbers(2000..90_000, normal)];
     let latest = training.compare_latest(traffic.iter().map(|values| sample(&training, values)).collect());
     assert_eq!((latest.queries, latest.features[0].is_alarm()), (1000, true));
+}
+
+#[test]
+fn alarms_wait_for_the_rest_of_a_sorted_table_but_not_forever() {
+    let training = baseline(ColumnType::Float, &numbers(0..2000, normal));
+    let is_alarm = |samples: &[Sample], fresh: usize| {
+        let comparison = training.compare_arriving(samples.to_vec(), fresh);
+        comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_alarm)
+    };
+    let mut sorted: Vec<f64> = (2000..7000).map(normal).collect();
+    sorted.sort_by(f64::total_cmp);
+    for (sign, batch) in [(1.0, 1), (-1.0, 50)] {
+        let mut samples = vec![sample(&training, &numbers(7000..7500, normal))];
+        for start in (0..5000).step_by(250) {
+            let mut record = Sample::default();
+            for first in (start..start + 250).step_by(batch as usize) {
+                record.merge(sample(
+                    &training,
+                    &numbers(first..first + batch, |row| sign * sorted[row as usize]),
+                ));
+            }
+            samples.insert(0, record);
+            assert!(!is_alarm(&samples, usize::MAX), "{start}");
+        }
+        assert!(is_alarm(&samples[10..], 9));
+    }
+    let shifted = numbers(0..1000, |row| sorted[5 * row as usize] + 1.0);
+    let truncated = numbers(0..1000, |row| normal(row).abs());
+    for drifted in [shifted, truncated, numbers(0..1000, |_| 0.0)] {
+        assert!(is_alarm(&[sample(&training, &drifted)], usize::MAX));
+    }
 }
 
 #[test]

@@ -31,6 +31,9 @@ use crate::{Requester, ledger::UserLedger};
 /// The least number of queries for which drift is reported.
 const MIN_QUERIES: u64 = 200;
 
+/// The longest time for which a sorted table defers an alarm.
+const MAX_DEFERRAL_MS: i64 = HOUR_MS;
+
 #[compile_once]
 impl Deployments<'_> {
     /// Returns the drift of the serving version, and of the canary.
@@ -76,7 +79,7 @@ impl Deployments<'_> {
                 Err(problem) if matches!(problem.status, 404 | 410) => continue,
                 item => item?,
             };
-            let details: VersionDetails = serde_json::from_str(&item.version.details).unwrap_or_default();
+            let details = VersionDetails::parse(&item.version.details);
             if let Some(baseline) = &details.baseline {
                 items.extend(points(&model, baseline, hours));
             }
@@ -143,9 +146,16 @@ pub(crate) async fn measure(
         view.note = Some(note.into());
         return Ok(view);
     };
+    let mut fresh = 0;
     let samples = match drift::recent(worker, &version, baseline.fingerprint()).await {
-        Ok(records) => {
+        Ok((records, is_truncated)) => {
             view.until_ms = records.first().map(|record| record.time_ms as u64);
+            let since_ms = now_ms() - MAX_DEFERRAL_MS;
+            fresh = records.iter().take_while(|record| record.time_ms > since_ms).count();
+            // A table that reaches back to the oldest record read may have begun at any time.
+            if fresh == records.len() && is_truncated {
+                fresh = fresh.saturating_sub(1);
+            }
             records.into_iter().map(|record| record.sample).collect()
         }
         Err(problem) => {
@@ -153,7 +163,7 @@ pub(crate) async fn measure(
             vec![Sample::new(coordinator.rows(), coordinator, 1)]
         }
     };
-    let comparison = baseline.compare_latest(samples);
+    let comparison = baseline.compare_arriving(samples, fresh);
     view.queries = comparison.queries;
     if view.queries < MIN_QUERIES {
         view.note = Some(format!("drift needs at least {MIN_QUERIES} queries"));

@@ -13,6 +13,7 @@ pub(crate) mod metrics;
 mod outcomes;
 mod quality;
 mod quality_tally;
+pub(crate) mod quality_trigger;
 pub(crate) mod review;
 pub(crate) mod status;
 mod submission;

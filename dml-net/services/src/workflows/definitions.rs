@@ -1,7 +1,7 @@
 //! Checking, applying, pausing and removing workflows.
 
 use dml_core::{
-    ErrorCode, Scope,
+    ErrorCode, Note, Scope,
     ledger::{Key, Namespace, Operation, WorkflowChange},
     workflow::Definition,
 };
@@ -13,16 +13,20 @@ use dml_net_protocol::{
 };
 use dml_net_workflows::{self as workflows, WorkflowOptions};
 use serde_json::Value;
+use tokio::time::{Duration, timeout};
 
 use super::{Workflows, query};
 use crate::{
-    Requester,
-    deployments::status::own_key,
+    Requester, Services,
+    deployments::{quality_trigger, status::own_key},
     idempotency::IdempotencyKey,
     ledger::{UserLedger, limit},
     lookup::internal_error,
     pagination::parse_cursor,
 };
+
+/// The time for which a view waits for the state of a trigger's deployment.
+const TRIGGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the compiler off the async threads, because it also prepares SQL.
 async fn with_compiler<T: Send + 'static>(
@@ -41,6 +45,28 @@ pub(super) async fn compile(ledger: &UserLedger, source: String) -> Result<(Key,
         Problem::of(ErrorCode::BadWorkflow, format!("the definition is invalid: {}", errors.join("; ")))
     })?;
     Ok((ledger.key(Namespace::Workflow, &name)?, definition))
+}
+
+/// Returns a workflow, with a warning if its trigger on a metric cannot fire.
+async fn view_with_warnings(
+    services: &Services,
+    user: &Requester,
+    ledger: &UserLedger,
+    key: &Key,
+    stale: bool,
+) -> Result<WorkflowView, Problem> {
+    let mut view = query::workflow(ledger, key, stale).await?;
+    let inputs = WorkflowQuery::Inputs { workflow: key.clone(), version: None };
+    // The workflow is still shown if its deployment cannot be read.
+    if !view.triggers.is_empty()
+        && let Ok(response) = query::read(ledger, inputs, stale).await
+        && let Some(trigger) = response.inputs.and_then(|inputs| inputs.triggers.quality)
+        && let Ok(Ok(Some(reason))) =
+            timeout(TRIGGER_TIMEOUT, Box::pin(quality_trigger::obstacle(services, user, key, &trigger))).await
+    {
+        view.notes.push(Note::warning("idle-trigger", format!("the quality trigger cannot fire: {reason}")));
+    }
+    Ok(view)
 }
 
 #[compile_once]
@@ -66,7 +92,7 @@ impl Workflows<'_> {
         let change =
             WorkflowChange::Define { definition: definition.into(), applies: true, pauses: new.paused };
         ledger.write(idempotency, &key, Operation::Workflow(change)).await?;
-        query::workflow(&ledger, &key, false).await
+        view_with_warnings(self.0, user, &ledger, &key, false).await
     }
 
     /// Returns a page of workflows in name order.
@@ -88,7 +114,7 @@ impl Workflows<'_> {
     /// Returns a workflow.
     pub async fn show(&self, user: &Requester, name: &str, stale: bool) -> Result<WorkflowView, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
-        query::workflow(&ledger, &own_key(&ledger, Namespace::Workflow, name)?, stale).await
+        view_with_warnings(self.0, user, &ledger, &own_key(&ledger, Namespace::Workflow, name)?, stale).await
     }
 
     /// Returns a page of a workflow's versions, newest first.

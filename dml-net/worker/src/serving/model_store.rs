@@ -399,7 +399,7 @@ impl ModelSlot {
                 .and_then(|listing| listing.items.into_iter().next())
                 .ok_or_else(|| self.missing())?;
             let content = item.version.content.filter(|content| content.id == self.file.content);
-            let details = serde_json::from_str(&item.version.details).unwrap_or_default();
+            let details = VersionDetails::parse(&item.version.details);
             Ok(Description {
                 bytes: content.ok_or_else(|| self.missing())?.bytes,
                 details: Arc::new(details),

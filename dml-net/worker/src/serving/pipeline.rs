@@ -39,6 +39,25 @@ pub struct VersionDetails {
     pub baseline: Option<Baseline>,
 }
 
+impl VersionDetails {
+    /// Decodes the details that the ledger stores with a version.
+    #[doc(hidden)]
+    pub fn parse(json: &str) -> Self {
+        #[derive(Deserialize)]
+        struct Trained {
+            params: dml_core::Params,
+        }
+        let mut details: Self = serde_json::from_str(json).unwrap_or_default();
+        if let Some(baseline) = &mut details.baseline
+            && let Ok(trained) = serde_json::from_str::<Trained>(json)
+            && let Some(time) = trained.params.time_column()
+        {
+            baseline.set_time_column(time);
+        }
+        details
+    }
+}
+
 /// The options of one call of a model.
 #[derive(Default)]
 #[doc(hidden)]

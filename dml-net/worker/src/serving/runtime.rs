@@ -6,10 +6,13 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{
     Model, Scores,
-    model::{CategoryReport, OutputOptions, Predictor, drift::Baseline},
+    model::{
+        CategoryReport, OutputOptions, Predictor,
+        drift::{Baseline, Sample},
+    },
     table::{InputSignature, ReadOptions, RowDecoder},
 };
-use dml_core::{ColumnType, ErrorCode, serving::BinCounts};
+use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{
     problem::Problem,
     random::random,
@@ -149,7 +152,7 @@ pub(super) trait ModelRuntime: Send + Sync {
     }
 
     /// Counts up to `limit` random rows and their scores in the bins of a drift baseline.
-    fn sample(&self, _: &Baseline, _: &RecordBatch, _: &Scores, _limit: usize) -> Result<BinCounts, Problem> {
+    fn sample(&self, _: &Baseline, _: &RecordBatch, _: &Scores, _limit: usize) -> Result<Sample, Problem> {
         Err(no_scores())
     }
 
@@ -225,8 +228,8 @@ impl ModelRuntime for LoadedModel {
         rows: &RecordBatch,
         scores: &Scores,
         limit: usize,
-    ) -> Result<BinCounts, Problem> {
-        Ok(BinCounts::new(baseline.tally(self, rows, scores, limit, random())?))
+    ) -> Result<Sample, Problem> {
+        Ok(baseline.tally(self, rows, scores, limit, random())?)
     }
 
     fn cost_of_explanation(&self) -> Result<u64, Problem> {

@@ -163,12 +163,13 @@ async fn read(
     Ok(scan.finish())
 }
 
-/// Returns the latest records of a version whose baseline has this fingerprint, newest first.
+/// Returns the latest records of a version whose baseline has this fingerprint, newest first, and whether older ones
+/// may exist.
 pub async fn recent(
     worker: &WorkerState,
     version: &ServedVersion,
     baseline: u64,
-) -> Result<Vec<DriftRecord>, Problem> {
+) -> Result<(Vec<DriftRecord>, bool), Problem> {
     let model = version.slot.file.version.to_string();
     let is_own = |record: &DriftRecord| record.baseline == baseline && record.model == model;
     let mut scanned = 0;
@@ -184,7 +185,7 @@ pub async fn recent(
     };
     let mut records = read(worker, &version.deployment, SAMPLES, &mut is_requested).await?;
     records.retain(is_own);
-    Ok(records)
+    Ok((records, scanned > MIN_RECENT_RECORDS))
 }
 
 /// Returns one record for each hour and version, oldest first.
@@ -231,8 +232,22 @@ mod tests {
     use dml_net_client::link::Link;
     use dml_net_db::Db;
     use dml_net_transport::peer::Peer;
+    use serde_json::json;
 
     use super::*;
+    use crate::serving::VersionDetails;
+
+    #[test]
+    fn a_later_numeric_time_is_not_drift_from_a_released_baseline() {
+        let column =
+            json!({"name": "week", "type": "integer", "bins": {"ranges": [9.0]}, "counts": [500, 500, 0]});
+        let sample = Sample::new(500, &BinCounts::new(vec![vec![0, 500, 0]; 2]), 1);
+        for (params, is_alarm) in [(json!({}), true), (json!({"dml.time": "week"}), false)] {
+            let stored = json!({"params": params, "baseline": {"prediction": column, "features": [column]}});
+            let baseline = VersionDetails::parse(&stored.to_string()).baseline.unwrap();
+            assert_eq!(baseline.compare(&sample).features[0].is_alarm(), is_alarm);
+        }
+    }
 
     #[tokio::test]
     async fn an_hour_counts_once_however_often_it_is_added_up() {

@@ -6,7 +6,6 @@ use std::{
 };
 
 use dml_compute::model::drift::{Baseline, Sample};
-use dml_core::serving::BinCounts;
 use dml_net_protocol::{problem::Problem, random::random};
 
 use super::{DriftRecord, TaskPosition};
@@ -77,17 +76,17 @@ impl Sampler {
         &self,
         baseline: &Baseline,
         queries: u64,
-        count: impl FnOnce(usize) -> Result<BinCounts, Problem>,
+        count: impl FnOnce(usize) -> Result<Sample, Problem>,
     ) -> Result<(), Problem> {
         let state = self.lock();
         let weight = state.task_weight.unwrap_or(1 + (state.open.sample.queries + queries) / ONLINE_ROWS);
         drop(state);
         // Random rounding gives each row a chance of exactly one in `weight`, whatever the size of its batch.
         let drawn = match (queries + random() % weight) / weight {
-            0 => BinCounts::default(),
+            0 => Sample::default(),
             rows => count(rows as usize)?,
         };
-        let sample = Sample::new(queries, &drawn, weight);
+        let sample = drawn.weighted(queries, weight);
         let now_ms = now_ms();
         let mut state = self.lock();
         if state.open.sample.queries == 0 {
@@ -120,6 +119,7 @@ impl Sampler {
 
 #[cfg(test)]
 mod tests {
+    use dml_core::serving::BinCounts;
     use serde_json::json;
 
     use super::*;
@@ -137,7 +137,7 @@ mod tests {
                     drawn += rows;
                     let mut counts = vec![0; 3];
                     counts[bin] = rows as u64;
-                    Ok(BinCounts::new(vec![counts]))
+                    Ok(Sample::new(rows as u64, &BinCounts::new(vec![counts]), 1))
                 };
                 sampler.observe(&baseline, batch, count).unwrap();
             }

@@ -31,10 +31,13 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{
     Scores, import,
-    model::{CategoryReport, drift::Baseline},
+    model::{
+        CategoryReport,
+        drift::{Baseline, Sample},
+    },
     table::InputSignature,
 };
-use dml_core::{ErrorCode, Note, Task, serving::BinCounts};
+use dml_core::{ErrorCode, Note, Task};
 use dml_net_protocol::{
     compile_once,
     format::size,
@@ -311,7 +314,7 @@ impl ModelRuntime for OnnxModel {
         rows: &RecordBatch,
         scores: &Scores,
         limit: usize,
-    ) -> Result<BinCounts, Problem> {
+    ) -> Result<Sample, Problem> {
         self.sampler.as_ref().ok_or_else(no_scores)?.sample(baseline, rows, scores, limit)
     }
 
