@@ -278,6 +278,10 @@ fn serve_partitions(request: &Received) -> Vec<u8> {
             "<ListBucketResult><Contents><Key>{prefix}{DELTA_FILE}</Key><Size>4</Size><ETag>\"1\"</ETag>\
              <LastModified>2026-11-22T00:00:00Z</LastModified></Contents></ListBucketResult>"
         )),
+        Some("iceberg/metadata/") => object(
+            "<ListBucketResult><Contents><Key>iceberg/metadata/v1.metadata.json</Key><Size>4</Size>\
+             <LastModified>2026-11-22T00:00:00Z</LastModified></Contents></ListBucketResult>",
+        ),
         Some(prefix) if prefix.starts_with("denied") => error(403, "AccessDenied"),
         Some(_) => object("<ListBucketResult></ListBucketResult>"),
         None if target.ends_with('/') => {
@@ -298,6 +302,8 @@ async fn remote_parts_of_a_delta_table_get_a_warning() {
         ("s3://lake/listed/0.parquet".into(), 1),
         ("s3://lake/listed/day=1/0.parquet".into(), 1),
         ("s3://lake/listed/Xy/0.parquet".into(), 1),
+        ("s3://lake/iceberg/data/day=1/0.parquet".into(), 1),
+        ("s3://lake/absent/data/day=1/".into(), 0),
         ("s3://lake/denied/day=1/".into(), 1),
         (format!("s3://lake/denied/{DELTA_FILE}"), 1),
         ("s3://lake/denied/sales.parquet".into(), 0),
@@ -322,4 +328,13 @@ fn the_program_warns_of_a_single_file_of_a_delta_table() {
         assert!(added.err.contains("deleted rows"), "{file}");
         added.done();
     }
+}
+
+#[tokio::test]
+async fn a_partition_of_an_iceberg_table_is_refused() {
+    let server = Mock::start(serve_partitions);
+    let variables = keys(&server);
+    let url = TableUrl::parse("s3://lake/iceberg/data/day=1/").unwrap();
+    let source = TableSource::from_variables(&url, &Default::default(), lookup(&variables)).await;
+    assert!(source.is_err_and(|error| error.to_string().contains("deleted rows")));
 }

@@ -11,6 +11,7 @@ from typing import Any, TypeAlias
 from ._frames import ARROW_STREAM, Frame
 from ._http import PIECE, Body, Problem, encoded
 from ._progress import Progress
+from ._table_log import warn_of_table_log
 from ._types import ArrayLike, Scalar
 
 Row: TypeAlias = Mapping[str, Any]
@@ -31,6 +32,8 @@ def encode_table(table: Table) -> tuple[Body, str, str | None]:
         for extension in (".gz", ".zst"):
             name = name.removesuffix(extension)
         stem, extension = os.path.splitext(name)
+        if extension == ".parquet":
+            warn_of_table_log(table)
         # The cluster detects every other format from the content.
         media_type = "application/x-ndjson" if extension in (".ndjson", ".jsonl") else "text/csv"
         stem = "".join(char for char in stem if char.isalnum() or char in " -_.,+()=#@").lstrip(". ")[:66]

@@ -88,3 +88,15 @@ def test_an_estimator_warns(remote, tiers, request, has_program):
 def test_flags_are_removed_and_data_stays():
     assert without_flags("ambiguous; if not, use --delimiter ';'; more") == "ambiguous; more"
     assert without_flags("unseen: 'a; b --c' (1)") == "unseen: 'a; b --c' (1)"
+
+
+@pytest.mark.parametrize("log", ["_delta_log/0.json", ".hoodie/0.commit", "metadata/v1.metadata.json"])
+def test_a_data_file_of_a_table_with_a_log_warns(remote, tmp_path, log):
+    file = tmp_path / "data/day=1/logged.parquet"
+    file.parent.mkdir(parents=True)
+    pd.DataFrame({"x": [1, 5]}).to_parquet(file)
+    (tmp_path / "metadata").mkdir()
+    assert issued(lambda: remote.upload(file)) == []
+    (tmp_path / log).parent.mkdir(exist_ok=True)
+    (tmp_path / log).touch()
+    assert [warning.code for warning in issued(lambda: remote.upload(file))] == ["table-log"]

@@ -13,8 +13,11 @@ use crate::{
     id::Digest,
     level::Feature,
     retention::{LedgerItem, LedgerState, Protection, References, Removal, RunHistory, Target},
-    workflow::{Definition, Run},
+    workflow::{Definition, Run, RunState},
 };
+
+/// The tolerated difference between the clocks of successive leaders, which date both runs and versions.
+const MAX_CLOCK_SKEW_MS: u64 = 15 * 60 * 1000;
 
 /// The number of removed workflows whose cleanup goes on. Beyond it, the earliest leave the rest to a prune.
 const MAX_REMOVED_WORKFLOWS: usize = 1024;
@@ -147,14 +150,22 @@ impl Ledger {
                 computed.add_value(value, owner, Protection::Run);
                 state.references.add_value(value, owner, Protection::Run);
             });
-            let Some(from_ms) = run.started_ms else { continue };
-            let until_ms = run.finished_ms.unwrap_or(u64::MAX);
-            let literal_files = files_by_version.entry(run.request.version).or_insert_with(|| {
-                let mut literal = References::default();
-                add_definition(&mut literal, definition, owner);
-                self.replaced_files(&literal)
-            });
+            let Some(started_ms) = run.started_ms else { continue };
+            let from_ms = started_ms.saturating_sub(MAX_CLOCK_SKEW_MS);
+            let until_ms = run.finished_ms.unwrap_or(u64::MAX).saturating_add(MAX_CLOCK_SKEW_MS);
+            let has_succeeded = run.state == RunState::Succeeded;
+            let literal_files =
+                files_by_version.entry((run.request.version, has_succeeded)).or_insert_with(|| {
+                    let mut literal = References::default();
+                    let mut definition = definition.clone();
+                    if has_succeeded {
+                        remove_pinned_files(&mut definition);
+                    }
+                    add_definition(&mut literal, &definition, owner);
+                    self.replaced_files(&literal)
+                });
             for (key, entry) in literal_files.iter().copied().chain(self.replaced_files(&computed)) {
+                // Skew can leave the times unsorted, but one outside the margin is truly before or after the run.
                 let first =
                     entry.versions.partition_point(|version| version.created_ms < from_ms).saturating_sub(1);
                 for version in
@@ -198,6 +209,17 @@ impl Expiry {
     /// what is still temporary.
     pub fn new(number: u64, time_ms: u64, is_cleanup: bool) -> Self {
         Self { number, time_ms, is_cleanup }
+    }
+}
+
+/// Removes the `file` argument of imports, whose outputs name the exact version, and of exports, which only write.
+fn remove_pinned_files(definition: &mut Definition) {
+    for step in &mut definition.steps {
+        if matches!(step.kind.as_str(), "import" | "export")
+            && let Some(arguments) = step.arguments.as_object_mut()
+        {
+            arguments.remove("file");
+        }
     }
 }
 

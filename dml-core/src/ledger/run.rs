@@ -305,6 +305,9 @@ impl Ledger {
         let is_requested = matches!(new.request.cause, Cause::Manual | Cause::Backfill);
         let overlaps = !is_requested && running >= definition.max_active_runs as usize;
         let overlap = if overlaps { definition.triggers.overlap } else { Overlap::Queue };
+        // At `keep_runs`, a new run replaces the oldest, so it needs no lasting space.
+        let ended = self.run_index.by_workflow.get(key).map_or(0, |own| own.ended.len());
+        let lacks_space = self.bytes > batch.quota && ended < definition.keep_runs as usize;
         let mut run = Run {
             key: new.key,
             number: self.data.created_runs + 1,
@@ -323,10 +326,7 @@ impl Ledger {
         }
         if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
             run.finish(RunState::Skipped, batch.time_ms);
-        } else if !is_requested
-            && (queued > 0 || self.bytes > batch.quota)
-            && self.exceeds_share(key.owner(), batch)
-        {
+        } else if !is_requested && (queued > 0 || lacks_space) && self.exceeds_share(key.owner(), batch) {
             // Triggers cannot be refused, and their runs would take the space of other owners.
             if let Some(first) = run.steps.first_mut() {
                 first.state = StepState::Skipped;

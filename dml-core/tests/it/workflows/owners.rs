@@ -127,3 +127,27 @@ fn the_growth_of_other_owners_is_bounded_and_removes_no_run() {
     assert!(model.ledger.bytes() < 50_000, "{}", model.ledger.bytes());
     model.restart();
 }
+
+#[test]
+fn a_full_ledger_stops_only_the_schedules_whose_history_would_grow() {
+    for (keep_runs, expected) in
+        [(2, [RunState::Succeeded; 2]), (100, [RunState::Succeeded, RunState::Skipped])]
+    {
+        let mut model = small_ledger(upgraded(Model::new()));
+        let mut hourly = model.ledger.workflow(&key("busy:w")).unwrap().current().definition.clone();
+        hourly.keep_runs = keep_runs;
+        model.apply("busy:w", hourly);
+        for _ in 0..10 {
+            model.start("quiet:w");
+            model.work(|_| success());
+        }
+        for hour in 0..6 {
+            if hour == 2 {
+                model.quota = model.ledger.bytes() / 4 * 3;
+            }
+            model.pass(HOUR);
+            model.work(|_| success());
+        }
+        assert!(model.states("busy:w").ends_with(&expected), "{:?}", model.states("busy:w"));
+    }
+}

@@ -1,6 +1,6 @@
 //! The ledger's part in cleanups, and its size after many runs.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use dml_core::{
     Digest,
@@ -152,5 +152,36 @@ fn a_kept_run_keeps_the_version_that_it_read_however_it_named_the_file() {
             expected,
             "{reference}"
         );
+    }
+}
+
+#[test]
+fn a_run_keeps_its_input_although_the_leaders_clocks_differ() {
+    // The run starts at 3 hours and reads version 2, which seems to be created later or replaced earlier.
+    for (times, expected) in
+        [([0, 3 * HOUR + 60, 5 * HOUR, 6 * HOUR], [3]), ([0, HOUR, 3 * HOUR - 60, 6 * HOUR], [1])]
+    {
+        let mut model = upgraded(Model::new());
+        let mut read = step("read", &[]);
+        read.arguments = json!({"dataset": "file:out.csv"});
+        model.apply("w", definition(vec![read]));
+        for (number, seconds) in (1..=4).zip(times) {
+            model.now = Duration::from_secs(seconds);
+            let id = Digest::of_value(&("content", number));
+            let content = ContentRef::new(id, model.ledger.stamp(), 1, id);
+            let append = Operation::Append {
+                content,
+                details: String::new(),
+                annotations: Annotations::default(),
+                expect: None,
+            };
+            model.commit(&file(), append).unwrap();
+            if number == 2 {
+                model.now = Duration::from_secs(3 * HOUR);
+                model.start("w");
+                model.work(|_| success());
+            }
+        }
+        assert_eq!(selected(&model, &Policy::Prune { until_ms: u64::MAX, owner: None }), expected);
     }
 }

@@ -69,10 +69,13 @@ enum LogSearch {
     Unknown,
 }
 
-/// Looks for the log of the Delta Lake or Hudi table that contains an object, or a prefix such as `table/day=1`.
+/// Looks for the log of the Delta Lake, Hudi or Iceberg table that contains an object, or a prefix such as `table/day=1`.
 async fn log_above(url: &S3Url, mut is_object: bool, settings: &S3Settings) -> LogSearch {
     let mut segments: Vec<&str> = url.path.as_ref().split('/').collect();
-    let mut search = LogSearch::Absent;
+    let mut search = iceberg_log(url, &segments, settings).await;
+    if matches!(search, LogSearch::Found(_)) {
+        return search;
+    }
     // With column mapping, Delta Lake replaces partition directories with two random characters.
     while segments.pop().is_some_and(|name| is_object || name.contains('=') || name.len() == 2) {
         is_object = false;
@@ -92,6 +95,29 @@ async fn log_above(url: &S3Url, mut is_object: bool, settings: &S3Settings) -> L
         }
     }
     search
+}
+
+/// Looks for Iceberg's `metadata` beside the last `data` among the `segments` of `url`.
+async fn iceberg_log(url: &S3Url, segments: &[&str], settings: &S3Settings) -> LogSearch {
+    /// One page of a listing.
+    const MAX_OBJECTS: usize = 1000;
+
+    let Some(data) = segments.iter().rposition(|name| *name == "data") else { return LogSearch::Absent };
+    let Ok(path) = object_store::path::Path::parse(format!("{}/metadata", segments[..data].join("/"))) else {
+        return LogSearch::Unknown;
+    };
+    let mut log = url.clone();
+    log.path = path;
+    let Ok(mut objects) = settings.list(&log) else { return LogSearch::Unknown };
+    for _ in 0..MAX_OBJECTS {
+        match objects.next().await {
+            Some(Ok(object)) if object.name.ends_with(".metadata.json") => return LogSearch::Found(log),
+            Some(Ok(_)) => {}
+            Some(Err(_)) => break,
+            None => return LogSearch::Absent,
+        }
+    }
+    LogSearch::Unknown
 }
 
 async fn list(settings: &S3Settings, store: &AmazonS3, prefix: &Place) -> Result<Vec<Part>, SourceError> {
