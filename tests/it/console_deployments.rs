@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use dml::{
     Client,
-    view::{NewDeployment, NewModelVersion},
+    view::{NewDeployment, NewModelVersion, OutcomesQuery, QualityQuery},
 };
 
 use crate::{
@@ -128,7 +128,10 @@ async fn queries_appear_in_the_rate_chart_and_in_the_drift() {
     loop {
         client.query_file("birds", "text/csv", table.clone()).await.unwrap();
         let page = browser.get("/deployments/birds").await;
-        if ["<polyline", " ms</td>", "significant, PSI"].iter().all(|text| page.text.contains(text)) {
+        if ["<polyline class", " ms</td>", "significant, PSI", "drift, last 7 days"]
+            .iter()
+            .all(|text| page.text.contains(text))
+        {
             break;
         }
         assert!(Instant::now() < deadline, "{}", page.text);
@@ -141,7 +144,64 @@ async fn queries_appear_in_the_rate_chart_and_in_the_drift() {
             "<strong>island</strong> <span class=\"badge bad\">",
             "<strong>sex</strong> <span class=\"badge good\">",
             ">Biscoe<",
+            "drift, last 30 days",
+            "Latest alarms",
+            "Chance explains up to",
         ],
     );
     assert_shows(&browser.get("/deployments").await, &["<polyline class=\"series-0\""]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outcomes_appear_as_metrics_and_a_shadow_is_compared_and_removed() {
+    let parts = cluster(1, 1);
+    let client = &parts.client;
+    let browser = Browser(parts.api.clone());
+    train(client).await;
+    let path = "/deployments/birds";
+    let deploy = "name=birds&model=birds&log_predictions=true&shown_log_predictions=false&id_column=ring";
+    for share in ["half", "NaN"] {
+        assert_eq!(browser.post("/deployments", &format!("{deploy}&log_sample={share}")).await.status, 400);
+    }
+    submit(&browser, "/deployments", &format!("{deploy}&log_retention=9d&log_exclude=sex%2C+island")).await;
+    let page = settled(client, &browser, "birds", path).await;
+    assert_shows(
+        &page,
+        &["Logs 100% of the queries for 9 days", "value=\"ring\"", "No predictions are logged yet"],
+    );
+
+    // This form was rendered before columns were left out, and its retention has been emptied.
+    client.register("other", &NewModelVersion::new("birds")).await.unwrap();
+    let outdated = "log_exclude=&shown_log_exclude=&log_retention=&shown_log_retention=9d";
+    submit(
+        &browser,
+        "/deployments",
+        &format!("name=birds&model=other%401&shadow=true&strict_inputs=false&{outdated}"),
+    )
+    .await;
+    let log = client.deployment("birds", WAIT).await.unwrap().log.unwrap();
+    assert_eq!((log.exclude.len(), log.retention_seconds), (2, 30 * 86_400));
+
+    let table = String::from_utf8(penguins()).unwrap();
+    let ids = std::iter::once("ring".to_string()).chain((1..).map(|number: u32| number.to_string()));
+    let lines: Vec<String> = ids.zip(table.lines()).map(|(id, line)| format!("{id},{line}\n")).collect();
+    client.query_file("birds", "text/csv", lines.concat()).await.unwrap();
+    client.add_outcomes("birds", &OutcomesQuery::default(), lines[..=300].concat().into()).await.unwrap();
+    let page = browser.wait_for(path, "other@1 as a shadow").await;
+    let quality = client.deployment_quality("birds", &QualityQuery::default()).await.unwrap();
+    let version = &quality.versions[0];
+    let row = page.text.split_once(">accuracy</a>").unwrap().1.split_once("</tr>").unwrap().0;
+    let shown: Vec<f64> = row.split(['<', '>', ' ']).filter_map(|word| word.parse().ok()).collect();
+    let [low, high] = version.intervals["accuracy"];
+    let expected = [version.metrics["accuracy"], low, high, version.expected["accuracy"]];
+    assert!(shown.len() == 4 && shown.iter().zip(expected).all(|(a, b)| (a - b).abs() < 1e-3), "{row}");
+    assert_shows(&page, &["Outcomes for 300 of 344 predictions", "accuracy per 1 h", "Promote other@1"]);
+    assert_shows(&browser.get(&format!("{path}?metric=log_loss")).await, &["log_loss per 1 h"]);
+    assert!(!live_update(&browser, path).await.contains("Outcomes for"));
+
+    let comparison = browser.get(&format!("{}&since=", link(&page, "deployments/birds/comparison"))).await;
+    assert_shows(&comparison, &["344</strong> compared", ">0%</strong> disagreement", ">undecided<"]);
+    let withdraw = action(&page, "/withdraw?model=other%401");
+    assert_hides(&submit(&browser, &withdraw, "").await, &["Promote", "Remove shadow"]);
+    assert_eq!(client.deployment("birds", WAIT).await.unwrap().serving.as_deref(), Some("birds@1"));
 }

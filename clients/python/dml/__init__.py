@@ -8,6 +8,7 @@ from ._files import File
 from ._http import NoAnswer, Problem
 from ._loaded_model import LoadedModel, load
 from ._local import LocalCluster, connect, local
+from ._monitoring import PredictionLog, Quality, VersionComparison
 from ._notes import DMLWarning
 from ._program import ProgramError
 from ._registry import ModelVersion, RegisteredModel
@@ -30,14 +31,17 @@ __all__ = [
     "OperationFailed",
     "Plot",
     "Prediction",
+    "PredictionLog",
     "Problem",
     "ProgramError",
+    "Quality",
     "RegisteredModel",
     "Run",
     "Study",
     "Task",
     "Training",
     "TrainingFailed",
+    "VersionComparison",
     "Workflow",
     "connect",
     "load",

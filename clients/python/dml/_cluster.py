@@ -92,9 +92,9 @@ class Cluster:
         ``reading`` has options for a file, such as ``delimiter=";"``, ``sheet="2026"`` or ``type={"zip": "category"}``."""
         named = [str(value).rsplit("=", 1)[0] for option, value in read_options(reading) if option in ("keep", "type")]
         table = for_upload(table, named)
-        return self._upload("/v1/datasets", table, name or None, reading)
+        return Dataset(self, self._upload("/v1/datasets", table, name or None, reading))
 
-    def _upload(self, route: str, table: Table, name: str | None, reading: Mapping[str, Any]) -> Dataset:
+    def _upload(self, route: str, table: Table, name: str | None, reading: Mapping[str, Any]) -> dict[str, Any]:
         """Sends a table to a route that stores it. An empty ``name`` leaves it unnamed."""
         frame = as_frame(table)
         body, kind, called = encode_table(table) if frame is None else encode_frame(frame)
@@ -104,7 +104,7 @@ class Cluster:
         try:
             with Progress(f"uploading {name or 'a table'}") as bar:
                 with self._workers.send("POST", path, tracked(body, bar), kind, "application/json") as answer:
-                    return Dataset(self, warned(json.loads(answer.read())))
+                    return warned(json.loads(answer.read()))
         finally:
             if isinstance(body, io.IOBase):
                 body.close()
@@ -562,7 +562,7 @@ class Model(_Thing):
         if max_failed is None:
             return self._cluster.upload(dataset, model=self._reference, **reading).id
         route = f"/v1/models/{segment(self._reference)}/inputs"
-        return self._cluster._upload(route, dataset, "", {"max_failed": max_failed, **reading}).id
+        return self._cluster._upload(route, dataset, "", {"max_failed": max_failed, **reading})["id"]
 
     def explain(self, table: Table, **options: Any) -> Any:
         """Returns the predictions with each feature's contribution: see :meth:`predict`."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import io
 import os
 import uuid
@@ -13,8 +14,9 @@ from typing import TYPE_CHECKING, cast
 from ._api import Annotated, Json, OperationFailed, Resource, Routes, View, flag, given, pages, poll, write
 from ._display import Listing
 from ._http import Problem, encoded, segment, with_query
-from ._index import with_levels, without_index
-from ._notes import warn_once
+from ._index import index_levels, with_levels, without_index
+from ._monitoring import PredictionLog, Quality, Time, VersionComparison, drift_level, time_range, time_text
+from ._notes import warn_once, warned
 from ._predict import predict
 from ._registry import ModelVersion
 from ._tables import Downloadable, Library, infer_type, library_of
@@ -86,7 +88,16 @@ class Task(Resource, Annotated, Downloadable):
 class Deployment(Resource, Annotated):
     """A served model, with its ``state``, ``serving`` version, ``workers`` and ``queries_per_second``."""
 
-    _summary_fields = ("state", "serving", "canary", "loading", "follows", "workers", "queries_per_second")
+    _summary_fields = (
+        "state",
+        "serving",
+        "canary",
+        "shadow",
+        "loading",
+        "follows",
+        "workers",
+        "queries_per_second",
+    )
 
     def wait(self, timeout: float | None = None) -> Deployment:
         """Waits for the rollout. Raises OperationFailed if the version cannot be loaded, or TimeoutError."""
@@ -113,7 +124,7 @@ class Deployment(Resource, Annotated):
         ``interval``, ``max_failed`` and ``reading`` are as in :meth:`Model.predict`."""
         options = [("interval", interval), ("max_failed", max_failed), *read_options(reading)]
         path = with_query(f"{_path(self.name)}/predict", options)
-        table = with_levels(table, self._input_names)
+        table = with_levels(table, lambda: [*self._input_names(), *self._key_columns()])
         return predict(self._cluster._workers, path, table, self._output_types)
 
     def submit(
@@ -138,24 +149,79 @@ class Deployment(Resource, Annotated):
             if value is not None:
                 read.setdefault(name, []).append(str(value))
         body = given(files=files and list(files), keep=list(keep), format=format, max_failed=max_failed)
-        table = without_index(table, lambda: [*self._input_names(), *body["keep"]])
+        table = without_index(table, lambda: [*self._input_names(), *self._key_columns(), *body["keep"]])
         with _task_source(self._cluster, table) as source:
             body |= given(**source, read=read or None, interval=interval)
             view = write(self._cluster._workers, "POST", f"{_path(self.name)}/tasks", body)
         return Task(self._cluster, view)
 
     def drift(self) -> Listing[View]:
-        """Returns the ``psi`` and ``bins`` of each version's prediction and features, or warns why not."""
+        """Returns the ``level``, ``psi`` and ``bins`` of each version's outputs and features, or warns why not."""
         rows = []
         for version in self._cluster._workers.json("GET", f"{_path(self.name)}/drift")["items"]:
             if version.get("note"):
                 warnings.warn(f"{version['model']}: {version['note']}", stacklevel=2)
-            columns = filter(None, [version["prediction"], *version["features"]])
-            rows += [{"model": version["model"], **column} for column in columns]
-        return Listing(rows, ("model", "name", "psi"))
+            columns = filter(
+                None, [version["prediction"], *version["features"], *version.get("probabilities", ())]
+            )
+            rows += [
+                {"model": version["model"], **column, "level": drift_level(column)} for column in columns
+            ]
+        return Listing(rows, ("model", "name", "level", "psi", "importance"))
+
+    def drift_history(self, days: int = 7) -> Listing[View]:
+        """Returns each version's hourly drift during the last 1 to 30 ``days``, oldest first."""
+        points = self._report("drift/history", days=days)["items"]
+        return Listing(points, ("model", "since_ms", "queries", "alarm", "prediction_psi", "drifted"))
+
+    def prediction_log(
+        self, *, since: Time = None, until: Time = None, view: str = "predictions"
+    ) -> PredictionLog:
+        """Selects logged queries. The ``view`` ``"training"`` has only inputs and outcomes, and
+        ``"shadow"`` has the predictions of shadow versions."""
+        return PredictionLog(self, f"{_path(self.name)}/log", {"view": view, **time_range(since, until)})
+
+    def add_outcomes(self, table: Dataset | Table, *, column: str | None = None, **reading: Json) -> int:
+        """Adds true values, and returns their number. Each replaces any earlier outcome of its ID.
+
+        The table has the ID column, and the model's target or ``column``. ``reading`` is as for an upload.
+        """
+        path = with_query(f"{_path(self.name)}/outcomes", [("column", column)])
+        if (dataset := self._cluster._stored(table)) is not None:
+            path = with_query(path, [("dataset", dataset), *read_options(reading)])
+            return warned(write(self._cluster._workers, "POST", path))["outcomes"]
+        rows = with_levels(table, lambda: index_levels(table))
+        return self._cluster._upload(path, rows, "", reading)["outcomes"]
+
+    def quality(self, *, since: Time = None, until: Time = None, stale: bool = False) -> Quality:
+        """Returns each version's metrics on the logged predictions that have an outcome.
+
+        With ``stale``, a large log's stored report is returned at once, and updated in the background."""
+        return Quality(self._cluster, self._report("quality", stale=flag(stale), **time_range(since, until)))
+
+    def compare(
+        self,
+        challenger: ModelVersion | str | None = None,
+        champion: ModelVersion | str | None = None,
+        *,
+        since: Time = None,
+        until: Time = None,
+    ) -> VersionComparison:
+        """Runs a paired test, by default of the canary or else the shadow against the serving version."""
+        query = given(
+            challenger=_version(challenger), champion=_version(champion), **time_range(since, until)
+        )
+        return VersionComparison(self._cluster, self._report("comparison", **query))
+
+    def withdraw(self, version: ModelVersion | str) -> Deployment:
+        """Removes a canary or a shadow. Unlike :meth:`rollback`, this never changes the serving version."""
+        body = {"model": _version(version)}
+        self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/withdraw", body)
+        warn_once(self, self.view.get("notes"))
+        return self
 
     def rollback(self) -> Deployment:
-        """Stops a rollout, or else removes the canary, or else returns to the previous version."""
+        """Stops a rollout, or else removes the canary, or else the shadow, or else goes back a version."""
         self.view = write(self._cluster._workers, "POST", f"{_path(self.name)}/rollback", {})
         warn_once(self, self.view.get("notes"))
         return self
@@ -163,6 +229,14 @@ class Deployment(Resource, Annotated):
     def delete(self) -> None:
         """Removes the deployment. Its registered versions stay."""
         write(self._cluster._workers, "DELETE", _path(self.name))
+
+    def _report(self, route: str, **query: Json) -> View:
+        path = with_query(f"{_path(self.name)}/{route}", query.items())
+        return warned(self._cluster._workers.json("GET", path))
+
+    def _key_columns(self) -> list[str | None]:
+        """Returns the columns that identify and route a query."""
+        return [self.view.get("log", {}).get("id_column"), self.view.get("sticky")]
 
     def _input_names(self) -> list[str]:
         """Returns the names of the serving version's inputs, or none if they are not available."""
@@ -217,17 +291,40 @@ class Deployments(Routes):
         canary: int | None = None,
         min_workers: int | None = None,
         strict_inputs: bool | None = None,
+        shadow: bool = False,
+        sticky: str | None = None,
+        log_predictions: bool | None = None,
+        id_column: str | None = None,
+        log_sample: float | None = None,
+        log_retention: str | datetime.timedelta | None = None,
+        log_exclude: Iterable[str] | None = None,
     ) -> Deployment:
         """Creates a deployment or starts a rollout: see :meth:`Deployment.wait`.
 
         ``NAME@ALIAS`` makes the deployment follow that alias. A model that is not registered is first
         registered under ``name``. With ``canary``, the version gets that percentage of the requests.
         ``strict_inputs`` refuses versions that would alter or break requests, until it is set to False.
+        A ``shadow`` gets a copy of the online requests, and answers none. The value in the ``sticky``
+        column decides whether the canary answers a row.
+
+        ``log_predictions`` logs the share ``log_sample`` of the queries for ``log_retention``, without the
+        columns ``log_exclude``. Outcomes are joined by ``id_column``, or by a generated ``prediction_id``.
+        These settings stay until they are changed. ``""`` clears ``sticky`` and ``id_column``.
         """
         if isinstance(model, ModelVersion):
             model = model.reference
         reference = model if isinstance(model, str) else model._reference
         body = given(model=reference, canary=canary, min_workers=min_workers, strict_inputs=strict_inputs)
+        if log_exclude is not None:
+            body["log_exclude"] = [log_exclude] if isinstance(log_exclude, str) else [*log_exclude]
+        body |= given(
+            shadow=shadow or None,
+            sticky=sticky,
+            log_predictions=log_predictions,
+            id_column=id_column,
+            log_sample=log_sample,
+            log_retention=time_text(log_retention),
+        )
         deployment = Deployment(self._cluster, write(self._workers, "PUT", _path(name), body))
         warn_once(deployment, deployment.view.get("notes"))
         return deployment
@@ -286,6 +383,10 @@ def _task_source(cluster: Cluster, table: Dataset | Table | None) -> Iterator[di
             # The task has its own copy of the rows.
             with contextlib.suppress(Problem, OSError):
                 cluster.files.purge(name)
+
+
+def _version(version: ModelVersion | str | None) -> str | None:
+    return version.reference if isinstance(version, ModelVersion) else version
 
 
 def _path(name: str) -> str:

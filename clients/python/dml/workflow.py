@@ -247,8 +247,9 @@ def _step_method(kind: str, main_output: str) -> Callable[..., Step]:
 class Workflow:
     """A graph of steps, for ``cluster.workflows.run`` or ``cluster.workflows.apply``.
 
-    ``trigger`` has keys such as ``cron``, ``zone``, ``every`` and ``file``. ``public_env`` names the
-    environment variables that are not secret, whose values may enter the definition without a warning.
+    ``trigger`` has keys such as ``cron``, ``zone``, ``every``, ``file``, ``drift`` and ``quality``.
+    ``public_env`` names the environment variables that are not secret, whose values may enter the
+    definition without a warning.
     ``cleanup`` removes what a run created once it is no longer among the ``keep_runs``.
     """
 
@@ -354,6 +355,9 @@ class Workflow:
     register = _step_method("register", "model")
     alias = _step_method("alias", "model")
     deploy = _step_method("deploy", "deployment")
+    log = _step_method("log", "dataset")
+    outcomes = _step_method("outcomes", "outcomes")
+    promote = _step_method("promote", "decision")
     wait = _step_method("wait", "state")
     http = _step_method("http", "state")
     command = _step_method("command", "result")

@@ -39,3 +39,16 @@ def test_the_production_page(tmp_path, monkeypatch):
     assert len(names["scored"]) == len(names["penguins"])
     assert names["cluster"].deployments.get("sex").serving == "sex@1"
     assert names["weekly"].next_times
+
+
+def test_the_monitoring_guide(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    page = (ROOT / "docs/guides/model-monitoring.md").read_text()
+    blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    pathlib.Path("script.py").write_text("".join(blocks))
+    names = runpy.run_path("script.py")
+    assert 1.5 < names["healthy"]["metrics"]["rmse"] < 2.5 and names["decayed"]["metrics"]["rmse"] > 4
+    assert "km" in names["drifted"] and "kg" not in names["drifted"]
+    assert any("km" in point["drifted"] for point in names["eta"].drift_history(days=1))
+    assert names["result"]["decision"] == "promoted"
+    assert names["cluster"].deployments.get("eta").serving == "eta@2"

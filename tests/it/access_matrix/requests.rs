@@ -56,6 +56,7 @@ fn fields() -> Value {
 const EXAMPLES: &str = r#"
 GET /compare?id=<trainings>&model=<models>
 GET /compare/plot.svg?id=<ensembles>&model=<models>
+GET /deployments/{name}/comparison?challenger=<registry>@1
 GET /login/callback?state=unknown&code=unknown
 GET /models/{id}/compare?challenger=<models>&dataset=<datasets>
 GET /models/{id}/dependence
@@ -79,6 +80,7 @@ POST /bulk/{collection} action=tag&tag=changed&id={id}
 POST /datasets/{id}/retype column=x&type=float
 POST /deployments name=<deployments>&model=<registry>@1
 POST /deployments/{name}/tasks dataset=<datasets>&format=csv
+POST /deployments/{name}/withdraw?model=absent@9
 POST /files --b|content-disposition: form-data; name="name"||<files>|FILE
 POST /files/{name}/readers reader={reader}&is_granted=true
 POST /kserve/v1/models/{name}:predict {"instances": [{"x": 1}]}

@@ -11,12 +11,12 @@ use maud::{Markup, html};
 use crate::format;
 
 /// The number of colors in the stylesheet. Lines that reuse a color are dashed.
-const COLORS: usize = 8;
+pub(super) const COLORS: usize = 8;
 
 /// The height of the rate chart's plotting area, in pixels.
-const PLOT_HEIGHT: f64 = 200.0;
+pub(super) const PLOT_HEIGHT: f64 = 200.0;
 
-fn series_class(series: usize) -> String {
+pub(super) fn series_class(series: usize) -> String {
     format!("series-{}{}", series % COLORS, if series >= COLORS { " dashed" } else { "" })
 }
 

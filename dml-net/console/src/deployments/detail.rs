@@ -1,8 +1,11 @@
-//! The page of one deployment: its versions, statistics, drift and tasks, and how to call it.
+//! The page of one deployment: its versions, statistics, quality, drift and tasks, and how to call it.
 
 use std::{slice, time::Duration};
 
-use axum::extract::{Extension, Path};
+use axum::{
+    extract::{Extension, Path},
+    http::HeaderMap,
+};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     literal,
@@ -11,10 +14,13 @@ use dml_net_protocol::{
     view::{Collection, DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
 };
 use maud::{Markup, html};
+use serde::Deserialize;
 
-use super::{charts, drift, errors_per_second, forms, lagging_notice, status};
+use super::{charts, drift, errors_per_second, forms, is_live_update, lagging_notice, quality, status};
 use crate::{
-    annotations, format,
+    annotations,
+    extract::LenientQuery,
+    format,
     layout::{Layout, PageResult},
     list::List,
     names::{self, model_link},
@@ -22,11 +28,20 @@ use crate::{
 };
 
 const RECENT_TASKS: usize = 5;
+const DRIFT_DAYS: u32 = 7;
+
+#[derive(Default, Deserialize)]
+pub(super) struct PageQuery {
+    /// The metric whose history is shown.
+    metric: Option<String>,
+}
 
 pub(super) async fn page(
     Extension(client): Extension<Client>,
     layout: Layout,
     Path(name): Path<String>,
+    LenientQuery(query): LenientQuery<PageQuery>,
+    headers: HeaderMap,
 ) -> PageResult {
     let read = |stale| read(&client, &name, stale);
     let (deployment, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
@@ -45,12 +60,22 @@ pub(super) async fn page(
     let task_query =
         literal!(TaskQuery { limit: Some(RECENT_TASKS), deployment: Some(name.clone()), cursor: None });
     let dataset_query = Paging::newest(100);
+    let histories = async {
+        if is_live_update(&headers) {
+            return (html! {}, html! {});
+        }
+        tokio::join!(
+            quality::section(&client, &deployment, query.metric.as_deref()),
+            drift::history(&client, name, DRIFT_DAYS)
+        )
+    };
     // The page is still useful if any of these fail.
-    let (drift, recent, datasets, suggestions) = tokio::join!(
+    let (drift, recent, datasets, suggestions, (quality, drift_history)) = tokio::join!(
         client.drift(name),
         client.tasks(&task_query),
         client.datasets(&dataset_query),
         forms::model_suggestions(&client),
+        histories,
     );
     let datasets = datasets.map(|page| page.items).unwrap_or_default();
     // Each section changes at its own pace, and one that has the focus is not replaced.
@@ -73,7 +98,10 @@ pub(super) async fn page(
         }
         h2 { "Roll out a version" }
         (forms::rollout(&deployment, &suggestions))
+        h2 #quality { "Quality" }
+        (quality)
         h2 { "Drift" }
+        (drift_history)
         div #drift data-live {
             @match &drift {
                 Ok(versions) => (drift::preview(name, versions)),
@@ -121,6 +149,8 @@ fn rollout(deployment: &DeploymentView) -> Markup {
             @if let Some(alias) = &deployment.follows { ", and follows " code { (alias) } }
             ". " span.muted { "Changed " (format::ago(deployment.updated_ms)) " by " (deployment.author) "." }
         }
+        @if let Some(shadow) = &deployment.shadow { p { "The shadow " (model_link(shadow)) " gets a copy of the online requests." } }
+        @if let (Some(_), Some(column)) = (&deployment.canary, &deployment.sticky) { p { "The canary is sticky by " code { (column) } "." } }
         @if let Some(model) = &deployment.loading {
             p.notice role="status" { "Rolling out " (model_link(model)) ": loaded on " (loaded) " of "
                 (format::counted(deployment.assignments.len() as u64, "worker")) "." }
@@ -178,6 +208,7 @@ fn role(deployment: &DeploymentView, version: &VersionStats) -> Markup {
             format::badge(&format!("canary, {}%", canary.percent), "busy")
         }
         _ if deployment.serving.as_ref() == Some(&version.model) => format::badge("serving", "good"),
+        _ if deployment.shadow.as_ref() == Some(&version.model) => format::badge("shadow", "busy"),
         _ => format::badge("earlier", "idle"),
     }
 }

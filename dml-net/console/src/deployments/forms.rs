@@ -1,21 +1,23 @@
 //! The forms that deploy, promote, roll back and remove, and their handlers.
 
-use std::str::FromStr;
+use std::{collections::BTreeMap, str::FromStr};
 
 use axum::{
     Form,
-    extract::{Extension, Path},
+    extract::{Extension, Path, Query},
 };
 use dml_core::ErrorCode;
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     literal,
     problem::Problem,
-    view::{DeploymentView, NameQuery, NewDeployment},
+    routes::escape,
+    view::{DeploymentView, NameQuery, NewDeployment, NewWithdrawal},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::settings;
 use crate::{
     layout::{Layout, PageResult, confirm_button, redirect},
     names::deployment_path,
@@ -47,6 +49,7 @@ pub(super) fn new_deployment(suggestions: &[String]) -> Markup {
             (model_field(suggestions))
             label { "Name " input type="text" name="name" required; }
             button { "Deploy" }
+            (settings::fields(None))
         }
     }
 }
@@ -69,16 +72,19 @@ pub(crate) fn deploy_this(model: &str, name: &str, noun: &str) -> Markup {
 /// Renders the form that rolls out another version to a deployment.
 pub(super) fn rollout(deployment: &DeploymentView, suggestions: &[String]) -> Markup {
     html! {
-        p.muted { "The current version serves until the new one has loaded. A canary gets only a percentage of the online requests." }
+        p.muted { "The current version serves until the new one has loaded. A canary gets only a percentage of the online requests. \
+            A shadow gets a copy of them, and answers none." }
         form #deploy.inline method="post" action="deployments" {
             input type="hidden" name="name" value=(deployment.name);
             (model_field(suggestions))
             label { "Canary " input type="number" name="canary" min="1" max="99" placeholder="none"; " %" }
+            label { input type="checkbox" name="shadow" value="true"; " Shadow" }
             label { "Minimum workers " input type="number" name="min_workers" min="1" max="65535" value=(deployment.min_workers); }
             label { "Strict inputs " select name="strict_inputs" {
                 option value="false" { "off" } option value="true" selected[deployment.strict_inputs] { "on" }
             } }
             button { "Roll out" }
+            (settings::fields(Some(deployment)))
         }
     }
 }
@@ -92,19 +98,28 @@ pub(super) fn controls(deployment: &DeploymentView) -> Markup {
         (None, Some(canary), _) => {
             Some(("Remove canary", format!("Stop sending requests to {}?", canary.model)))
         }
+        // A rollback would remove the shadow, which has its own button.
+        _ if deployment.shadow.is_some() => None,
         (None, None, Some(previous)) => Some(("Roll back", format!("Return to {previous}?"))),
         (None, None, None) => None,
     };
+    let challengers = deployment.canary.iter().map(|canary| &canary.model).chain(&deployment.shadow);
     html! {
         div.actions {
-            @if let Some(canary) = &deployment.canary {
+            @for model in challengers {
+                @if deployment.log.is_some() {
+                    a.button.secondary href={ (path) "/comparison?challenger=" (escape(model)) } { "Compare " (model) }
+                }
                 form method="post" action="deployments" {
                     input type="hidden" name="name" value=(deployment.name);
-                    button name="model" value=(canary.model) { "Promote " (canary.model) }
+                    button name="model" value=(model) { "Promote " (model) }
                 }
             }
+            @if let Some(shadow) = &deployment.shadow {
+                (confirm_button(&format!("{path}/withdraw?model={}", escape(shadow)), "Remove shadow", &format!("Stop copying requests to {shadow}?")))
+            }
             @if let Some((label, prompt)) = rollback { (confirm_button(&format!("{path}/rollback"), label, &prompt)) }
-            (confirm_button(&format!("{path}/remove"), "Remove deployment", "Remove this deployment? Its queries will fail. Its models and its tasks' outputs are kept."))
+            (confirm_button(&format!("{path}/remove"), "Remove deployment", "Remove this deployment? Its queries will fail, and any prediction log is deleted. Its models and its tasks' outputs are kept."))
         }
     }
 }
@@ -118,12 +133,16 @@ pub(super) struct DeployForm {
     #[serde(default)]
     min_workers: String,
     strict_inputs: Option<bool>,
+    #[serde(default)]
+    shadow: bool,
+    #[serde(flatten)]
+    settings: BTreeMap<String, String>,
 }
 
 /// Parses a field that a browser submits as an empty string if it is unset.
-fn optional_number<T: FromStr>(text: &str, expected: &str) -> Result<Option<T>, ClientError> {
-    let number = Some(text.trim()).filter(|text| !text.is_empty()).map(str::parse).transpose();
-    number.map_err(|_| Problem::of(ErrorCode::BadForm, format!("'{text}' is not {expected}")).into())
+pub(super) fn optional_value<T: FromStr>(text: &str, expected: &str) -> Result<Option<T>, ClientError> {
+    let value = Some(text.trim()).filter(|text| !text.is_empty()).map(str::parse).transpose();
+    value.map_err(|_| Problem::of(ErrorCode::BadForm, format!("'{text}' is not {expected}")).into())
 }
 
 pub(super) async fn deploy(
@@ -131,13 +150,14 @@ pub(super) async fn deploy(
     layout: Layout,
     Form(form): Form<DeployForm>,
 ) -> PageResult {
-    let new = literal!(NewDeployment {
-        canary: optional_number(&form.canary, "a percentage from 1 to 99").map_err(layout.error_page())?,
-        min_workers: optional_number(&form.min_workers, "a number of workers")
-            .map_err(layout.error_page())?,
+    let mut new = literal!(NewDeployment {
+        canary: optional_value(&form.canary, "a percentage from 1 to 99").map_err(layout.error_page())?,
+        min_workers: optional_value(&form.min_workers, "a number of workers").map_err(layout.error_page())?,
         strict_inputs: form.strict_inputs,
+        shadow: form.shadow,
         ..NewDeployment::new(form.model.trim())
     });
+    settings::apply(&form.settings, &mut new).map_err(layout.error_page())?;
     let deployment = client.deploy(form.name.trim(), &new).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &deployment_path(&deployment.name)))
 }
@@ -148,6 +168,16 @@ pub(super) async fn roll_back(
     Path(name): Path<String>,
 ) -> PageResult {
     client.roll_back_deployment(&name).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &deployment_path(&name)))
+}
+
+pub(super) async fn withdraw(
+    Extension(client): Extension<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+    Query(withdrawal): Query<NewWithdrawal>,
+) -> PageResult {
+    client.withdraw_version(&name, &withdrawal.model).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &deployment_path(&name)))
 }
 

@@ -1,13 +1,18 @@
 //! The list of deployments, with their rates and workers, and the routes of all pages about deployments.
 
 mod charts;
+mod comparison;
 mod detail;
 mod drift;
 pub(super) mod forms;
+mod history;
+mod quality;
+mod settings;
 
 use axum::{
     Router,
     extract::Extension,
+    http::{HeaderMap, header},
     routing::{get, post},
 };
 use dml_net_client::Client;
@@ -27,6 +32,8 @@ pub(super) fn router() -> Router {
         .route("/deployments", get(list).post(forms::deploy))
         .route("/deployments/{name}", get(detail::page))
         .route("/deployments/{name}/drift", get(drift::page))
+        .route("/deployments/{name}/comparison", get(comparison::page))
+        .route("/deployments/{name}/withdraw", post(forms::withdraw))
         .route("/deployments/{name}/rollback", post(forms::roll_back))
         .route("/deployments/{name}/remove", post(forms::remove))
         .route("/deployments/{name}/tasks", post(tasks::submit))
@@ -66,6 +73,7 @@ fn row(deployment: &DeploymentView, series: usize) -> Row {
     let serving = html! {
         @if let Some(serving) = &deployment.serving { (model_link(serving)) }
         @if let Some(canary) = &deployment.canary { ", " (canary.percent) "% " (model_link(&canary.model)) }
+        @if let Some(shadow) = &deployment.shadow { ", shadow " (model_link(shadow)) }
     };
     let row = Row::new(&deployment.name, &deployment.name, deployment_path(&deployment.name))
         .decorate_name(|link| html! { (charts::swatch(series)) (link) })
@@ -82,6 +90,11 @@ fn row(deployment: &DeploymentView, series: usize) -> Row {
         .count("Backlog", deployment.backlog)
         .count("Workers", deployment.workers.len() as u64)
         .optional(|row| row.text("Author", &deployment.author).time("Changed", deployment.updated_ms))
+}
+
+/// Returns `true` if a page is rendered for a live update, which needs only its live sections.
+fn is_live_update(headers: &HeaderMap) -> bool {
+    headers.get(header::ACCEPT).is_some_and(|accept| accept == "text/event-stream")
 }
 
 fn errors_per_second(deployment: &DeploymentView) -> f64 {

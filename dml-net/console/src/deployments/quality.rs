@@ -1,0 +1,117 @@
+//! A deployment's prediction log, and each version's metrics on its outcomes beside those of its training.
+
+use std::{cmp::Reverse, collections::BTreeSet};
+
+use dml_net_client::Client;
+use dml_net_protocol::{
+    literal,
+    routes::escape,
+    view::{DeploymentView, LogSettingsView, QualityQuery, QualityView, VersionQuality},
+};
+use maud::{Markup, html};
+
+use super::{
+    charts::{COLORS, swatch},
+    history::{self, Point, Series},
+};
+use crate::{
+    format,
+    names::{deployment_path, model_link},
+};
+
+/// Renders the quality of a deployment. A large log is not read: its stored report is shown.
+pub(super) async fn section(client: &Client, deployment: &DeploymentView, metric: Option<&str>) -> Markup {
+    let Some(settings) = &deployment.log else {
+        return html! { p.muted { "To measure metrics on real outcomes, roll out a version with the prediction log on." } };
+    };
+    let query = literal!(QualityQuery { stale: true, ..QualityQuery::default() });
+    let quality = client.deployment_quality(&deployment.name, &query).await;
+    html! {
+        (log(&deployment.name, settings))
+        @match &quality {
+            Ok(quality) => (report(deployment, quality, metric)),
+            Err(error) => p.bad { (error) },
+        }
+    }
+}
+
+/// Renders what is logged, and a link to the log.
+fn log(name: &str, settings: &LogSettingsView) -> Markup {
+    html! {
+        p {
+            @if settings.enabled { "Logs " (format::number(100.0 * settings.sample)) "% of the queries for " (format::span(settings.retention_seconds)) ". " }
+            @else { "Logging is off. " }
+            "Outcomes are joined by " code { (settings.id_column.as_deref().unwrap_or("prediction_id")) } ". "
+            a href={ "v1/deployments/" (escape(name)) "/log?format=parquet" } download={ (name) "-log.parquet" } { "Download the log" }
+        }
+    }
+}
+
+/// Renders the most recently used versions, with the history of `metric` or of a default one.
+fn report(deployment: &DeploymentView, quality: &QualityView, metric: Option<&str>) -> Markup {
+    let mut versions: Vec<&VersionQuality> = quality.versions.iter().rev().collect();
+    versions.sort_by_key(|version| {
+        let is_serving = !version.shadow && deployment.serving.as_ref() == Some(&version.model);
+        Reverse((is_serving, version.periods.last().map(|period| period.start_ms)))
+    });
+    versions.truncate(COLORS);
+    let known: BTreeSet<&str> =
+        versions.iter().flat_map(|version| version.metrics.keys()).map(String::as_str).collect();
+    let metric = metric.into_iter().chain(["rmse", "accuracy"]).find(|name| known.contains(name));
+    let period = format::span(quality.period_ms / 1000);
+    html! {
+        @if quality.computed_ms == 0 { p.muted { "The first report is being computed. Reload the page to see it." } }
+        @else if versions.is_empty() { p.muted { "No predictions are logged yet." } }
+        @else {
+            @if let Some(metric) = metric {
+                @let lines = Vec::from_iter(versions.iter().map(|version| series(version, metric)));
+                (history::chart(&format!("{metric} per {period}"), &lines))
+                p.muted { "Vertical lines are 95% intervals, and dashed lines are the training's values. Choose a metric below for its history." }
+            }
+            div.panels { @for (index, version) in versions.iter().enumerate() { (panel(&deployment.name, index, version)) } }
+            p.muted { "Computed " (format::ago(quality.computed_ms)) "."
+                @if quality.unmatched_outcomes > 0 { " Outcomes without a logged prediction: " (format::count(quality.unmatched_outcomes)) "." }
+                @if quality.versions.len() > versions.len() { " For earlier versions, run " code { "dml deployment quality" } "." }
+            }
+        }
+        (crate::upload::notes("Notes on the quality", &quality.notes))
+    }
+}
+
+fn series(version: &VersionQuality, metric: &str) -> Series {
+    let points = version.periods.iter().filter_map(|period| {
+        let value = *period.metrics.get(metric)?;
+        Some(Point { time_ms: period.start_ms, value, interval: period.intervals.get(metric).copied() })
+    });
+    Series {
+        name: format!("{}{}", version.model, if version.shadow { " as a shadow" } else { "" }),
+        points: points.collect(),
+        reference: version.expected.get(metric).copied(),
+    }
+}
+
+fn panel(name: &str, index: usize, version: &VersionQuality) -> Markup {
+    html! {
+        section.panel {
+            p.heading {
+                strong { (swatch(index)) (model_link(&version.model)) @if version.shadow { " as a shadow" } }
+                span.muted { "Outcomes for " (format::count(version.outcomes)) " of " (format::counted(version.predictions, "prediction")) }
+            }
+            @if version.metrics.is_empty() { p.muted { "Add the true values with " code { "dml deployment outcomes" } "." } } @else {
+                div.wide { table.full {
+                    thead { tr { th { "Metric" } @for heading in ["Live", "95% interval", "Training"] { th.number { (heading) } } } }
+                    tbody {
+                        @for (metric, value) in &version.metrics {
+                            tr {
+                                th scope="row" { a href={ (deployment_path(name)) "?metric=" (escape(metric)) "#quality" } { (metric) } }
+                                td.number { (format::number(*value)) }
+                                td.number { @if let Some(bounds) = version.intervals.get(metric) { (history::interval(*bounds)) } }
+                                td.number { @if let Some(expected) = version.expected.get(metric) { (format::number(*expected)) } }
+                            }
+                        }
+                    }
+                } }
+            }
+        }
+    }
+}
