@@ -435,9 +435,13 @@ class Training(_Thing):
         """How good the members of an ensemble are together: ``quality``, ``members_used``, ``members_total``, ``errors``."""
         return self._cluster._workers.json("POST", f"/v1/ml-distributed/evaluate?name={self.id}", {})
 
-    def predict(self, rows: Iterable[Mapping[str, Any]] | Any) -> dict[str, Any]:
-        """What the members of an ensemble say together: ``predictions``, a dictionary a row, and what evaluate() tells of
-        those members that took part. ``rows`` may be a data frame."""
+    def predict(self, rows: Iterable[Mapping[str, Any]] | Any) -> Any:
+        """Waits for the training and predicts with its selected model, like :meth:`Model.predict`.
+
+        A training with ``ensemble`` instead returns a dict of ``predictions`` and the members that took part.
+        """
+        if not self.view.get("ensemble"):
+            return self.wait().best.predict(rows)
         frame = as_frame(with_levels(rows, lambda: index_levels(rows)))
         if frame is not None:
             path = with_query("/v1/ml-distributed/predict", [("name", self.id), *frame.prediction_options()])

@@ -7,22 +7,26 @@ import dataclasses
 import numbers
 import uuid
 import warnings
+import weakref
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from sklearn.base import BaseEstimator
+from sklearn.base import BaseEstimator, clone
 from sklearn.utils import Tags
-from sklearn.utils.validation import check_random_state
+from sklearn.utils.validation import check_is_fitted, check_random_state
 
-from . import _estimator_input, _local, _model_file, _program
+from . import _estimator_eval, _estimator_input, _estimator_params, _local, _model_file, _program
 from ._cluster import Cluster, Training, TrainingFailed
 from ._estimator_input import Samples
 from ._frames import Frame
 from ._http import INTERFACE, NoAnswer, Problem, segment
+from ._loaded_model import LoadedModel, to_frame
+from ._tables import materialize
 from ._types import ArrayLike, Scalar
 
 if TYPE_CHECKING:
+    import shap
     from typing_extensions import Self
 
 INTERVAL_FOLDS = 5
@@ -30,6 +34,9 @@ INTERVAL_FOLDS = 5
 
 _MIN_INTERVAL_ROWS = 19
 """The rows that a 90% interval needs."""
+
+_LOADED: weakref.WeakKeyDictionary[DMLEstimator, LoadedModel] = weakref.WeakKeyDictionary()
+"""Parsed models. They are not attributes, because predicting must not change an estimator or its pickle."""
 
 
 class InvalidInput(Problem, ValueError):
@@ -93,6 +100,26 @@ class DMLEstimator(BaseEstimator):
         self.time_limit = time_limit
         self._hyperparameters = hyperparameters
 
+    def __getattr__(self, name: str) -> Scalar:
+        """Returns a hyperparameter that was given, or else the value that the fitted model reports."""
+        for params in (self._given(), vars(self).get("_fitted_params_", {})):
+            for spelling in (name, _estimator_params.ALIASES.get(name, name)):
+                if spelling in params:
+                    return params[spelling]
+        return object.__getattribute__(self, name)
+
+    def __setattr__(self, name: str, value: Scalar) -> None:
+        is_known = name in _estimator_params.NAMES or name in self._given()
+        if is_known and name not in self._get_param_names():
+            self._hyperparameters = self._hyperparameters | {name: value}
+        else:
+            super().__setattr__(name, value)
+
+    def _given(self) -> dict[str, Any]:
+        # Only `fit` may reject an invalid `params`, and unpickling starts without any.
+        params = vars(self).get("params")
+        return (params if isinstance(params, dict) else {}) | self._hyperparameters
+
     def get_params(self, deep: bool = True) -> dict[str, Any]:
         """Returns the estimator's parameters and the hyperparameters that were given as keywords."""
         params = super().get_params(deep) | self._hyperparameters
@@ -120,6 +147,7 @@ class DMLEstimator(BaseEstimator):
         tags = super().__sklearn_tags__()
         tags.input_tags.allow_nan = True
         tags.input_tags.string = True
+        tags.input_tags.sparse = True
         return tags
 
     def __getstate__(self) -> dict[str, Any]:
@@ -134,18 +162,114 @@ class DMLEstimator(BaseEstimator):
                 state |= self.cluster._workers.certificates
         return state
 
+    def fit(
+        self,
+        X: ArrayLike,
+        y: ArrayLike,
+        sample_weight: ArrayLike = None,
+        *,
+        groups: ArrayLike = None,
+        eval_set: ArrayLike = None,
+        eval_names: Sequence[str] | None = None,
+        eval_sample_weight: ArrayLike = None,
+        eval_metric: str | Sequence[str] | None = None,
+        callbacks: Sequence[object] | None = None,
+    ) -> Self:
+        """Trains the model. Rows with the same value in ``groups`` stay on one side of each validation split.
+
+        ``eval_set`` lists ``(X, y)`` pairs, whose ``eval_metric`` goes into ``best_score_``. With early
+        stopping, the first metric on the last pair that is not the training set selects ``best_iteration_``.
+        """
+        table = materialize(X)
+        frame = self._fit_features(table)
+        given = (self.params or {}) | self._hyperparameters
+        _estimator_params.threads(given.get("n_jobs"))
+        params = _estimator_params.translate(given, self.kind, self._task, frame.names, len(frame))
+        groups = _estimator_input.group_codes(groups, len(frame))
+        sets = _estimator_eval.named_sets(eval_set, eval_names, eval_sample_weight)
+        metric = None
+        rounds = 0
+        if self.kind == _estimator_params.BOOSTING:
+            metric = params.pop("metric", None)
+            rounds = _estimator_eval.take_stopping_rounds(params, callbacks or (), bool(sets))
+        elif callbacks:
+            raise ValueError("callbacks need kind='gradient_boosting'")
+        held_out = [each for each in sets.values() if each.X is not X]
+        if rounds and not held_out:
+            raise ValueError("early stopping needs an eval_set other than the training set")
+        if not sets:
+            self._fit(frame, y, sample_weight, groups, params)
+            return self
+        metrics = _estimator_eval.metric_names(eval_metric or metric, self._task, params.get("objective"), y)
+
+        def loss(iterations: int) -> float:
+            trial = clone(self)
+            vars(trial).update(keep=False, folds=2)
+            rows = trial._fit_features(table)
+            trial._fit(rows, y, sample_weight, groups, params | {"n_estimators": iterations})
+            score = held_out[-1].score(trial, metrics[0])
+            return -score if metrics[0] in _estimator_eval.MAXIMIZED else score
+
+        if rounds:
+            limit = int(params.get("n_estimators", 100))
+            self.best_iteration_ = _estimator_eval.best_iteration(loss, rounds, limit)
+            params["n_estimators"] = self.best_iteration_
+        self._fit(frame, y, sample_weight, groups, params)
+        self.best_score_ = {
+            name: {metric: each.score(self, metric) for metric in metrics} for name, each in sets.items()
+        }
+        return self
+
+    def _fit(
+        self, frame: Frame, y: ArrayLike, sample_weight: ArrayLike, groups: ArrayLike, params: dict[str, Any]
+    ) -> None:
+        """Validates the target and the weights, and trains one model."""
+        raise NotImplementedError
+
+    def explain(self, X: ArrayLike) -> shap.Explanation:
+        """Returns each feature's contribution to each prediction, for ``shap.plots``. Needs ``shap``.
+
+        Of two classes, ``classes_[1]`` is explained. Of more, each row's predicted class is.
+        """
+        import shap
+
+        check_is_fitted(self)
+        rows, names = _estimator_input.features(self, X, reset=False)
+        with _as_estimator():
+            columns = self._loaded()._columns(rows, names=names, explain=True)
+        unused = np.zeros(len(rows))
+        values = np.column_stack([columns.get(f"contribution_{name}", unused) for name in names])
+        values, base = self._oriented(values, columns)
+        shown = list(getattr(self, "feature_names_in_", names))
+        return shap.Explanation(values, base, data=np.asarray(rows), feature_names=shown)
+
+    def _oriented(self, values: np.ndarray, columns: dict[str, np.ndarray]) -> tuple[np.ndarray, np.ndarray]:
+        """Returns the contributions and base values for the output that `explain` promises."""
+        return values, columns["base_value"]
+
+    def _loaded(self) -> LoadedModel:
+        threads = _estimator_params.threads(self._given().get("n_jobs"))
+        loaded = _LOADED.get(self)
+        if loaded is None or loaded.model_file_ is not self.model_file_:
+            loaded = _LOADED[self] = LoadedModel(self.model_file_, threads=threads)
+        loaded.threads = threads
+        return loaded
+
     def _fit_features(self, X: ArrayLike) -> Frame:
         """Forgets the previous model, so that a failed fit leaves none, and validates `X`."""
         for name in [name for name in vars(self) if name.endswith("_")]:
             delattr(self, name)
-        frame = _estimator_input.features(self, X, reset=True)
+        frame = to_frame(*_estimator_input.features(self, X, reset=True))
         if len(frame) == 1:
             raise ValueError("cannot train on 1 sample")
         return frame
 
-    def _train(self, samples: Samples, target: str, **options: Scalar) -> dict[str, Any]:
+    def _train(
+        self, samples: Samples, target: str, params: dict[str, Any], **options: Scalar
+    ) -> dict[str, Any]:
         """Trains a model, sets the fitted attributes, and returns the model's description."""
-        if samples.origins is not None:
+        options |= self._training_options(len(samples.y), params)
+        if samples.origins is not None and samples.groups is None:
             # A few groups may leave a fold with only one target value. The copies must then cross the folds.
             with contextlib.suppress(InvalidInput, TrainingFailed):
                 return self._train_once(samples, target, options)
@@ -153,12 +277,13 @@ class DMLEstimator(BaseEstimator):
 
     def _train_once(self, samples: Samples, target: str, options: dict[str, Any]) -> dict[str, Any]:
         table, column_options = samples.table(target)
-        options = options | column_options | self._training_options(len(table))
+        options = options | column_options
         with _as_estimator(), self._training(table, target, options) as training:
             best = training.wait().best
             with training._cluster._workers.send("GET", f"/v1/models/{best.id}/download") as answer:
                 self.model_file_ = answer.read()
         self.metrics_ = best.metrics
+        self._fitted_params_ = best.view.get("params") or {}
         self.notes_ = training.notes
         self.budget_ = training.budget or self.budget
         if best.view.get("importance"):
@@ -172,9 +297,7 @@ class DMLEstimator(BaseEstimator):
             return self.folds
         return INTERVAL_FOLDS if self._task == "regression" and rows >= _MIN_INTERVAL_ROWS else 2
 
-    def _training_options(self, rows: int) -> dict[str, Any]:
-        given = (self.params or {}) | self._hyperparameters
-        params = {name: value for name, value in given.items() if value is not None}
+    def _training_options(self, rows: int, params: dict[str, Any]) -> dict[str, Any]:
         if self.kind is None and params:
             raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
         if self.kind is not None and (self.budget is not None or self.time_limit is not None):
@@ -219,12 +342,16 @@ class DMLEstimator(BaseEstimator):
 
     def _predict(self, X: ArrayLike, outputs: Sequence[str], interval: float | None = None) -> np.ndarray:
         """Returns the named columns of the model's predictions."""
-        rows = _estimator_input.features(self, X, reset=False)
-        program = _program.find()
-        with _as_estimator():
-            if program is not None and hasattr(self, "model_file_"):
-                return _model_file.predict_with_program(program, self.model_file_, rows, outputs, interval)
-            return self._predict_on_cluster(rows, outputs, interval)
+        is_local = hasattr(self, "model_file_") and _program.find() is not None
+        parts = []
+        for batch in _estimator_input.batches(X):
+            rows, names = _estimator_input.features(self, batch, reset=False)
+            with _as_estimator():
+                if is_local:
+                    parts.append(self._loaded()._outputs(rows, outputs, names=names, interval=interval))
+                else:
+                    parts.append(self._predict_on_cluster(to_frame(rows, names), outputs, interval))
+        return np.concatenate(parts)
 
     def _predict_on_cluster(self, rows: Frame, outputs: Sequence[str], interval: float | None) -> np.ndarray:
         cluster = self._find_cluster()

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import functools
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
+from scipy.sparse import issparse
 from sklearn.base import BaseEstimator
 from sklearn.utils.validation import check_array, column_or_1d, validate_data
 
 from ._frames import Frame, is_missing
-from ._tables import as_frame, from_columns, library_of, materialize
+from ._tables import library_of, materialize
 from ._types import ArrayLike
 
 MAX_LABEL_BYTES = 256
@@ -20,6 +23,11 @@ MAX_LABEL_BYTES = 256
 
 MAX_REPEATED_CELLS = 100_000
 """Size up to which integer weights are applied by repeating rows."""
+
+MAX_SPARSE_CELLS = 250_000_000
+"""Rows times columns of a sparse matrix that is made dense at once, which then takes 2 GB."""
+
+SPARSE_BATCH_CELLS = 4_000_000
 
 
 @dataclass(frozen=True)
@@ -31,10 +39,13 @@ class Samples:
     weights: np.ndarray | None
     origins: np.ndarray | None = None
     """For repeated rows, the row that each is a copy of."""
+    groups: np.ndarray | None = None
 
     def take(self, rows: np.ndarray) -> Samples:
-        weights, origins = (None if each is None else each[rows] for each in (self.weights, self.origins))
-        return Samples(self.features.take(rows), self.y[rows], weights, origins)
+        optional = (
+            None if each is None else each[rows] for each in (self.weights, self.origins, self.groups)
+        )
+        return Samples(self.features.take(rows), self.y[rows], *optional)
 
     def repeated(self) -> Samples:
         """Replaces the integer weights of a small table by copies of its rows.
@@ -55,15 +66,16 @@ class Samples:
         table = self.features.with_column(target, self.y)
         options = {}
         # As a group, the copies of a row stay on one side of each validation split.
-        for option, values in (("weight", self.weights), ("group", self.origins)):
+        groups = self.origins if self.groups is None else self.groups
+        for option, values in (("weight", self.weights), ("group", groups)):
             if values is not None:
                 options[option] = unused_name(option, table.names)
                 table = table.with_column(options[option], values)
         return table, options
 
 
-def features(estimator: BaseEstimator, X: ArrayLike, *, reset: bool) -> Frame:
-    """Validates `X`, and records or checks its column names and count as scikit-learn does."""
+def features(estimator: BaseEstimator, X: ArrayLike, *, reset: bool) -> tuple[ArrayLike, list[str]]:
+    """Validates `X` as scikit-learn does. Returns a frame or matrix, and the model's column names."""
     X = materialize(X)
     if library_of(X) is None:
         X = _array(estimator, X)
@@ -71,9 +83,48 @@ def features(estimator: BaseEstimator, X: ArrayLike, *, reset: bool) -> Frame:
         raise ValueError(f"X has the shape {X.shape}, but at least one row and one column are required")
     validate_data(estimator, X, reset=reset, skip_check_array=True)
     given = getattr(estimator, "feature_names_in_", None)
-    names = _column_names([""] * X.shape[1] if given is None else list(given))
-    frame = as_frame(X)
-    return from_columns(names, list(X.T)) if frame is None else frame.renamed(names)
+    return X, list(_column_names(("",) * X.shape[1] if given is None else tuple(given)))
+
+
+def batches(X: ArrayLike) -> Iterable[ArrayLike]:
+    """Splits a sparse matrix into parts that are small when dense. Anything else is one part."""
+    if not issparse(X) or X.ndim != 2 or 0 in X.shape:
+        return [X]
+    rows = X.tocsr()
+    size = max(1, SPARSE_BATCH_CELLS // X.shape[1])
+    return (rows[start : start + size] for start in range(0, X.shape[0], size))
+
+
+def group_codes(groups: ArrayLike, rows: int) -> np.ndarray | None:
+    """Validates `groups`, and numbers them."""
+    if groups is None:
+        return None
+    values = np.asarray(groups, dtype=object)
+    if values.shape != (rows,):
+        raise ValueError(f"groups must have one value for each of the {rows} rows, not {values.shape}")
+    codes = {group: code for code, group in enumerate(dict.fromkeys(values))}
+    if any(map(is_missing, codes)):
+        raise ValueError("groups contains NaN or None: give each row a group")
+    return np.array([codes[group] for group in values])
+
+
+def take_class_weights(params: dict[str, Any], classes: np.ndarray, counts: np.ndarray) -> np.ndarray:
+    """Removes the class weights that become sample weights from `params`, and returns one per class."""
+    given = params.pop("class_weight") if isinstance(params.get("class_weight"), Mapping) else {}
+    labels = classes.tolist()
+    unknown = [label for label in given if label not in labels]
+    # As in scikit-learn, a fold may lack a class if all the others have a weight.
+    if unknown and any(label not in given for label in labels):
+        raise ValueError(f"class_weight has the keys {unknown}, but the classes are {labels}")
+    factors = np.array([given.get(label, 1) for label in labels], dtype="float64")
+    positive = params.pop("scale_pos_weight", 1)
+    is_unbalanced = params.pop("is_unbalance", False) not in (False, "false")
+    if (positive != 1 or is_unbalanced) and len(labels) != 2:
+        raise ValueError("scale_pos_weight and is_unbalance need two classes: use class_weight")
+    factors[1] *= positive
+    if not (np.isfinite(factors) & (factors >= 0)).all() or np.count_nonzero(factors) < 2:
+        raise ValueError("class weights must be finite, not negative, and positive for at least two classes")
+    return factors * counts.max() / counts if is_unbalanced else factors
 
 
 def target(estimator: BaseEstimator, y: ArrayLike, rows: int) -> np.ndarray:
@@ -144,6 +195,13 @@ def target_name(y: ArrayLike, taken: Iterable[str]) -> str:
 
 
 def _array(estimator: BaseEstimator, X: ArrayLike) -> np.ndarray:
+    if issparse(X):
+        if X.shape[0] * X.shape[-1] > MAX_SPARSE_CELLS:
+            raise ValueError(
+                f"the sparse matrix X has the shape {X.shape}, over the limit of {MAX_SPARSE_CELLS:,} cells: "
+                "pass the categories or text without encoding them, or select fewer columns"
+            )
+        X = X.astype(np.result_type(X.dtype, "float64")).toarray(order="F")
     array = check_array(X, dtype=None, ensure_all_finite="allow-nan", estimator=estimator, input_name="X")
     if array.dtype.kind in "biuf":
         return array.astype("float64", copy=False)
@@ -151,7 +209,8 @@ def _array(estimator: BaseEstimator, X: ArrayLike) -> np.ndarray:
     return np.array(X, dtype=object) if array.dtype.kind in "US" else array
 
 
-def _column_names(given: Sequence[str]) -> list[str]:
+@functools.lru_cache(maxsize=16)
+def _column_names(given: tuple[str, ...]) -> list[str]:
     """Replaces each name that the cluster would not keep by `x` and the column's position."""
     is_kept = _are_distinct(given)
     kept = [name for name, keep in zip(given, is_kept, strict=True) if keep]

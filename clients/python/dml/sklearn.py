@@ -20,6 +20,7 @@ from . import _estimator_input
 from ._cluster import Cluster
 from ._estimator import INTERVAL_FOLDS, DMLEstimator
 from ._estimator_input import Samples
+from ._frames import Frame
 from ._notes import DMLWarning
 
 __all__ = ["DMLClassifier", "DMLRegressor"]
@@ -37,6 +38,7 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         The algorithm: see ``Cluster.kinds()``. With None, the cluster selects among a portfolio.
     params : dict, optional
         The algorithm's hyperparameters. They can also be keywords, which take precedence: ``max_depth=3``.
+        Gradient boosting also takes LightGBM's common names, such as ``num_leaves``. Each is an attribute too.
     folds : int, optional
         Number of cross-validation folds for ``metrics_`` and prediction intervals: by default 5 for a regressor with at
         least 19 rows, and otherwise 2. The model that predicts is trained on all rows.
@@ -76,14 +78,11 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
 
     _task = "regression"
 
-    def fit(self, X: Any, y: Any, sample_weight: Any = None) -> DMLRegressor:
-        """Trains the model."""
-        frame = self._fit_features(X)
+    def _fit(self, frame: Frame, y: Any, sample_weight: Any, groups: Any, params: dict[str, Any]) -> None:
         target = _estimator_input.target_name(y, frame.names)
         y = check_array(_estimator_input.target(self, y, len(frame)), ensure_2d=False, dtype="float64", input_name="y")
         weights = _estimator_input.weights(sample_weight, len(frame))
-        self._train(Samples(frame, y, weights).repeated(), target)
-        return self
+        self._train(Samples(frame, y, weights, groups=groups).repeated(), target, params)
 
     def predict(self, X: Any) -> np.ndarray:
         """Returns one value per row."""
@@ -138,9 +137,7 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         self.threshold = threshold
         self._hyperparameters = hyperparameters
 
-    def fit(self, X: Any, y: Any, sample_weight: Any = None) -> DMLClassifier:
-        """Trains the model."""
-        frame = self._fit_features(X)
+    def _fit(self, frame: Frame, y: Any, sample_weight: Any, groups: Any, params: dict[str, Any]) -> None:
         target = _estimator_input.target_name(y, frame.names)
         y = _estimator_input.target(self, y, len(frame))
         # The check would sort all strings, only to accept them.
@@ -158,14 +155,27 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         weights = _estimator_input.weights(sample_weight, len(frame))
         if weights is not None and len(np.unique(codes[weights != 0])) < 2:
             raise ValueError("sample_weight leaves fewer than two classes: give rows of another class a weight")
-        samples = Samples(frame, codes, weights).repeated()
+        samples = Samples(frame, codes, weights, groups=groups).repeated()
+        factors = _estimator_input.take_class_weights(params, self.classes_, rows)[samples.y]
+        if (factors != 1).any():
+            samples = replace(samples, weights=factors if samples.weights is None else factors * samples.weights)
         if rows.min() < _RARE_CLASS_ROWS and self.holdout is None:
             samples = samples.take(_dealt(samples.y, max(self._fold_count(len(samples.y)), 1)))
         values, self._labels = _estimator_input.class_labels(self.classes_)
         options = {} if self.threshold is None else {"threshold": self.threshold, "positive": self._labels[1]}
-        model = self._train(replace(samples, y=values[samples.y]), target, **options)
+        model = self._train(replace(samples, y=values[samples.y]), target, params, **options)
         self.threshold_: float | None = model.get("threshold") if options else None
-        return self
+
+    def _oriented(self, values: np.ndarray, columns: dict[str, np.ndarray]) -> tuple[np.ndarray, np.ndarray]:
+        explained = set(columns["explained_class"])
+        if len(explained) > 1:
+            message = "each row explains its own predicted class: to summarize one class, explain only the rows predicted as it"
+            warnings.warn(DMLWarning(message), stacklevel=3)
+        if len(self._labels) > 2 or explained == {self._labels[1]}:
+            return values, columns["base_value"]
+        # The model's positive class is `classes_[0]`.
+        total = 1 if columns["explanation_scale"][0] == "probability" else 0
+        return -values, total - columns["base_value"]
 
     def predict(self, X: Any) -> np.ndarray:
         """Returns one of ``classes_`` per row."""
