@@ -156,7 +156,7 @@ class Deployment(Resource, Annotated):
         return Task(self._cluster, view)
 
     def drift(self) -> Listing[View]:
-        """Returns the ``level``, ``psi`` and ``bins`` of each version's outputs and features, or warns why not."""
+        """Returns the ``level``, ``psi`` and ``bins`` of each version's columns, or warns why not."""
         rows = []
         for version in self._cluster._workers.json("GET", f"{_path(self.name)}/drift")["items"]:
             if version.get("note"):

@@ -83,20 +83,22 @@ class PredictionLog(Downloadable):
         label_type = self._deployment._output_types().get("prediction")
         if label_type in ("integer", "float", "boolean"):
             # Labels are logged as text, and those of other versions may not fit the serving one's type.
-            for name, labels in _labels(library, parts).items():
-                if infer_type(labels) in (label_type, "integer" if label_type == "float" else None):
-                    types[name] = label_type
+            columns = _labels(library, parts)
+            found = infer_type([label for labels in columns.values() for label in labels])
+            if found == label_type or (found, label_type) == ("integer", "float"):
+                types = dict.fromkeys(columns, label_type)
         return read_frame(library, lambda _: parts, types)
 
 
 def _labels(library: Library, parts: list[bytes]) -> dict[str, list[str]]:
-    """Returns the distinct values of each column of predicted labels."""
-    names = ("prediction", "served_prediction")
+    """Returns the distinct labels of the predictions, and of the outcomes, which are the last column."""
+    outputs = ("prediction", "served_prediction")
     if library == "polars":
         frame = read_frame("polars", lambda _: parts, {})
-        texts = [name for name in names if str(frame.schema.get(name)) == "String"]
+        texts = [name for name in (*outputs, frame.columns[-1]) if str(frame.schema.get(name)) == "String"]
         return {name: frame[name].drop_nulls().unique().to_list() for name in texts}
     table = read_frame("pyarrow", lambda _: parts, {})
+    names = (*outputs, table.column_names[-1])
     texts = [field.name for field in table.schema if field.name in names and field.type == "string"]
     return {name: table[name].drop_null().unique().to_pylist() for name in texts}
 
