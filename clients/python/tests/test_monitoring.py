@@ -130,9 +130,21 @@ def test_a_log_with_generated_ids_is_a_file_and_a_dataset(remote, tmp_path):
     assert deployment.prediction_log(until=pd.Timestamp.now() - week / 2).to_pandas().empty
 
 
+def test_retraining_on_the_log_keeps_integer_labels(remote):
+    first = deploy(remote, [0, 1], id_column="id")
+    rows = table([0, 1], seed=1)
+    predict(first, rows)
+    first.add_outcomes(rows)
+    training = remote.train(first.prediction_log(view="training").to_dataset(), "y", "logistic").wait()
+    second = remote.deployments.deploy(first.name, training).wait()
+    assert set(second.predict(rows)["prediction"]) == {0, 1}
+
+
 def test_a_shadow_is_compared_and_withdrawn(remote):
     name = deploy(remote, id_column="id").name
-    baseline = remote.registry.register(name, remote.train(table(), "y", "mean").wait())
+    baseline = remote.registry.register(
+        name, remote.train(table().assign(y=table()["y"] + 3), "y", "ridge").wait()
+    )
     deployment = remote.deployments.deploy(name, baseline, shadow=True, sticky="id").wait()
     assert (deployment.shadow, deployment.sticky) == (baseline.reference, "id")
     rows = table(seed=1)
