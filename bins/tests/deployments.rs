@@ -302,3 +302,40 @@ fn deploy_in_turn(api: SocketAddr, costs: &[(&str, u64)]) {
         assert_rates_converge(api, &names[..count]);
     }
 }
+
+#[test]
+fn a_prediction_log_has_each_row_once_after_a_stop_an_outage_and_a_kill() {
+    let mut cluster = DbCluster::<1>::allocate().started();
+    let (mut stopped, first) = worker(&cluster);
+    train(first, "model", 100);
+    let settings = json!({"model": "model", "log_predictions": true, "id_column": "id"});
+    call::<Value>(first, "PUT", "/v1/deployments/d", settings);
+    get::<DeploymentView>(first, "/v1/deployments/d?wait=170s");
+    let query = |api: SocketAddr, id: &str| {
+        let body = format!("id,a,b,c\n{id},1,2,3\n");
+        send(api, "POST", "/v1/deployments/d/predict", "text/csv", body.as_bytes()).unwrap();
+    };
+    query(first, "a");
+    stopped.terminate();
+    assert!(stopped.0.wait().unwrap().success());
+
+    let (killed, second) = worker(&cluster);
+    query(second, "b");
+    cluster.kill(0);
+    query(second, "c");
+    cluster.run(0);
+    // A read flushes only its own worker, so this one sees what the others stored by themselves.
+    let (_reader, third) = worker(&cluster);
+    let logged = || {
+        let rows: Vec<Value> = get(third, "/v1/deployments/d/log?format=json");
+        String::from_iter(rows.iter().map(|row| row["id"].as_str().unwrap()))
+    };
+    until(TIMEOUT, "the buffered rows are stored", || {
+        let ids = logged();
+        (ids == "abc").then_some(()).ok_or(ids)
+    });
+    query(second, "d");
+    drop(killed);
+    let ids = logged();
+    assert!(ids == "abc" || ids == "abcd", "{ids}");
+}

@@ -306,3 +306,27 @@ async fn a_feature_set_is_checked_against_the_types_of_its_input() {
     put(client, "select zip = 7 as x from input").await.unwrap();
     assert_eq!(client.feature_set_warnings("f", "raw").await.unwrap()[0].code, "sql-conversion");
 }
+
+#[tokio::test]
+async fn a_prediction_log_gives_only_raw_rows_for_training() {
+    let cluster = trained().await;
+    let send = async |method: &str, path: &str, kind: &str, body: &str| {
+        let path = format!("/v1/deployments/d{path}");
+        let response = call(&cluster.api, method, &path, &[("content-type", kind)], body).await;
+        assert!(response.status().is_success(), "{path}: {response:?}");
+        response.into_body()
+    };
+    send("PUT", "", "application/json", r#"{"model": "m", "log_predictions": true, "id_column": "ref"}"#)
+        .await;
+    cluster.client.deployment("d", WAIT).await.unwrap();
+    send("POST", "/predict", "text/csv", NEW_ROWS).await;
+    send("POST", "/predict?max_failed=0.5", "text/csv", NEW_ROWS).await;
+    let marker = cluster.client.feature_set("f@1").await.unwrap().0.marker();
+    let derived = format!("ref,x,zip,day,is_bond,dom,{marker}\nc,9,,,true,5,true\n");
+    send("POST", "/predict", "text/csv", &derived).await;
+    send("POST", "/outcomes", "text/csv", "ref,y\nb,30\nc,114\n").await;
+    assert_eq!(csv_column(&send("GET", "/log", "text/csv", "").await, "ref"), ["a", "b", "a", "b", "c"]);
+    let examples = send("GET", "/log?view=training", "text/csv", "").await;
+    assert_eq!(csv_column(&examples, "x"), ["4.5", "4.5"]);
+    assert_eq!(csv_column(&examples, "zip"), ["010", "010"]);
+}

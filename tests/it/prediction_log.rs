@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::{
     common::{TestCluster, cluster, training, upload},
-    deployments::WAIT,
+    deployments::{WAIT, until},
     files::call,
     workflow_support::succeed,
 };
@@ -138,9 +138,12 @@ async fn settings_decide_what_is_logged_and_a_quota_drops_rows_but_fails_no_requ
     let s = Setup::new().await;
     s.deploy(json!({})).await;
     assert_eq!(s.send("GET", "quality", "".into()).await.status(), 404);
-    for (field, value) in
-        [("log_sample", json!(0)), ("log_retention", json!("long")), ("log_exclude", json!(["kk"]))]
-    {
+    for (field, value) in [
+        ("log_sample", json!(0)),
+        ("log_retention", json!("long")),
+        ("log_exclude", json!(["kk"])),
+        ("id_column", json!("K")),
+    ] {
         let body = json!({"model": "m@1", "log_predictions": true, field: value});
         assert!(s.send("PUT", "/v1/deployments/d", body).await.status().is_client_error(), "{field}");
     }
@@ -207,4 +210,32 @@ async fn a_stopping_worker_stores_the_requests_that_it_answers_to_the_last() {
     client.query_file("d", "text/csv", "x,k\n2,1\n").await.unwrap();
     worker.flush().await;
     assert_eq!(s.log("").await.len(), 2);
+}
+
+#[tokio::test]
+async fn kserve_clients_join_outcomes_by_the_ids_in_their_bodies_until_the_rows_expire() {
+    let s = Setup::new().await;
+    s.deploy(json!({"log_predictions": true})).await;
+    let infer = async |id: Value, rows: usize| {
+        let data = vec![1; 2 * rows];
+        let matrix = json!({"name": "rows", "datatype": "FP64", "shape": [rows, 2], "data": data});
+        s.ok("POST", "/v2/models/d/infer", json!({"id": id, "inputs": [matrix]})).await
+    };
+    for (id, rows) in [("a", 1), ("a", 1), ("b", 2)] {
+        assert_eq!(infer(json!(id), rows).await["id"], id);
+    }
+    let v2 = infer(Value::Null, 1).await;
+    let v1 = s.ok("POST", "/kserve/v1/models/d:predict", json!({"instances": [[1, 1]]})).await;
+    let ids = Vec::from_iter(s.log("").await.into_iter().map(|row| row["prediction_id"].clone()));
+    assert_eq!(json!(ids), json!(["a", "a", "b-1", "b-2", v2["id"], v1["prediction_ids"][0]]));
+    assert!(infer(json!("x".repeat(129)), 1).await.to_string().contains("missing-id"));
+
+    s.ok("POST", "outcomes", "prediction_id,y\na,1\nb-2,2\n".into()).await;
+    let report = s.ok("GET", "quality", "".into()).await;
+    assert_eq!(report["versions"][0]["outcomes"], 3);
+    assert_eq!(report["notes"][0]["code"], "repeated-ids");
+
+    s.deploy(json!({"log_retention": "1s"})).await;
+    until("the rows expire", async || s.log("").await.is_empty().then_some(())).await;
+    assert!(s.quality().await.versions.is_empty());
 }

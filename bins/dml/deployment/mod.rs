@@ -75,7 +75,11 @@ pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Re
         DeploymentCommand::Quality(args) => quality::run(session, args).await,
         DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
         DeploymentCommand::Rm { name } => {
+            let had_log = client.deployment(&name, Duration::ZERO).await.is_ok_and(|view| view.log.is_some());
             client.remove_deployment(&name).await?;
+            if had_log {
+                console.eprint(&format!("deleted the prediction log and the outcomes of {name}"));
+            }
             console.show(&json!({ "removed": name }), || format!("removed the deployment {name}"))
         }
     }

@@ -354,4 +354,5 @@ fn a_classifiers_log_and_outcomes_outlast_each_command() {
     let log = fs::read_to_string(at.join("log.csv")).unwrap();
     assert_eq!([column(&log, "id"), column(&log, "species")], [["g", "a"], ["Gentoo", "Emperor"]]);
     assert_contains(&run(at, "deployment log birds --dataset served").done(), &["2 rows"]);
+    assert_contains(&run(at, "deployment rm birds").err, &["deleted the prediction log"]);
 }

@@ -170,6 +170,11 @@ impl Join {
         self.predictions.columns()
     }
 
+    /// Returns the number of predictions so far whose outcome an earlier one has too.
+    pub(super) fn repeats(&self) -> u64 {
+        self.index.repeats
+    }
+
     /// Returns the type of [`JoinedBatch::stored`], or `None` if there are no outcomes.
     pub(super) fn outcome_type(&self) -> Option<ColumnType> {
         let r#type = if self.index.has_labels { ColumnType::Text } else { ColumnType::Float };
@@ -241,6 +246,7 @@ struct OutcomeIndex {
     labels: Vec<String>,
     label_indices: HashMap<String, u32>,
     has_labels: bool,
+    repeats: u64,
     pass: u64,
     passes: u64,
 }
@@ -308,6 +314,7 @@ impl OutcomeIndex {
 
     fn find(&mut self, key: [u64; 2]) -> Option<Outcome> {
         let outcome = self.outcomes.get_mut(&key)?;
+        self.repeats += u64::from(outcome.is_matched);
         outcome.is_matched = true;
         Some(*outcome)
     }

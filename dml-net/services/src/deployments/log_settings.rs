@@ -74,6 +74,16 @@ pub(super) async fn check(
             "the ID column is the model's target: choose a column that the queries have",
         ));
     }
+    // Decoders would take such a column for the ID alone, and hide it from the model.
+    if let Some(column) = &settings.id_column
+        && !inputs.contains(&column.as_str())
+        && let Ok(found) = find_columns(std::slice::from_ref(column), &inputs)
+    {
+        let input = inputs[found[0]];
+        return Err(bad_setting(format!(
+            "the model spells the ID column {column:?} as {input:?}: use that name"
+        )));
+    }
     // An earlier version may have had a column that is already left out.
     let is_new = |name: &&String| current.log.as_ref().is_none_or(|log| !log.exclude.contains(*name));
     for name in settings.exclude.iter().filter(is_new) {
@@ -103,6 +113,7 @@ pub(super) fn view(settings: &LogSettings) -> LogSettingsView {
 
 /// Deletes the log of a removed deployment.
 pub(super) async fn discard(ledger: &UserLedger, key: &Key, settings: &LogSettings) {
+    audit::note("deleted_log", true);
     for part in LogPart::ALL {
         if let Err(error) = ledger.cx.worker.streams.replace(&part.stream(key, settings), None).await {
             tracing::warn!(%error, deployment = %key, "failed to delete a prediction log; it will expire");

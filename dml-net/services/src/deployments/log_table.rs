@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use arrow_array::{ArrayRef, BooleanArray, RecordBatch, new_empty_array};
+use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, new_empty_array};
 use arrow_select::filter::filter_record_batch;
 use bytes::Bytes;
 use dml_compute::table::{InputFormats, OutputFormat, TableWriter, data_type};
@@ -174,9 +174,13 @@ impl Encoder {
             None => Some(batch.stored.clone()),
         })?;
         if self.is_training {
-            let has_outcome: BooleanArray =
-                batch.outcomes.iter().map(|outcome| Some(outcome.is_some())).collect();
-            rows = filter_record_batch(&rows, &has_outcome).map_err(internal_error)?;
+            // A query that was logged without inputs would train as a row of missing values.
+            let inputs = &rows.columns()[..rows.num_columns() - 1];
+            let has_inputs = |row: usize| inputs.iter().any(|input| input.is_valid(row));
+            let is_example: BooleanArray = (0..rows.num_rows())
+                .map(|row| Some(batch.outcomes.is_valid(row) && has_inputs(row)))
+                .collect();
+            rows = filter_record_batch(&rows, &is_example).map_err(internal_error)?;
         }
         if rows.num_rows() == 0 {
             return Ok(Vec::new());
@@ -196,6 +200,20 @@ impl Encoder {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::deployments::join::{LABEL, VALUE};
+
+    #[test]
+    fn the_stored_columns_of_version_1_are_read() {
+        // Never change this file. A new format gets one of its own.
+        let [stored, shown, outcomes]: [Vec<String>; 3] =
+            serde_json::from_str(include_str!("log-columns-1.json")).unwrap();
+        let typed = Vec::from_iter(stored.iter().map(|name| (name.clone(), ColumnType::Text)));
+        let columns = layout(&typed, "order", None, false).into_iter().skip(1);
+        let found: (Vec<String>, Vec<String>) =
+            columns.map(|column| (column.source.unwrap(), column.name)).unzip();
+        assert_eq!(found, (stored, shown));
+        assert_eq!(outcomes, [ID, VALUE, LABEL]);
+    }
 
     #[test]
     fn inputs_and_the_target_keep_their_names() {

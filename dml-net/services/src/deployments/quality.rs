@@ -216,5 +216,12 @@ async fn add_part(
         update(&mut tally, move |tally| tally.record(&batch, extent.period_ms)).await?;
     }
     update(report, move |report| tally.finish(part == LogPart::Shadow, report)).await?;
+    if part == LogPart::Predictions && join.repeats() > 0 {
+        let message = format!(
+            "{} repeated an ID and got the same outcome, which makes the intervals too narrow: give each query its own ID",
+            counted(join.repeats(), "prediction")
+        );
+        report.notes.push(Note::warning("repeated-ids", message));
+    }
     Ok(join.unmatched)
 }

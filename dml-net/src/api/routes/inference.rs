@@ -94,6 +94,7 @@ fn declare_mlflow(api: &mut Operations) {
         "properties": {
             "predictions": { "type": ["array", "object"] },
             "classes": { "type": "array" },
+            "prediction_ids": { "type": "array", "items": { "type": "string" } },
             "notes": { "type": "array", "items": note },
         },
     });

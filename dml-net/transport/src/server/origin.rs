@@ -109,8 +109,8 @@ impl Origin {
         headers.insert(
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
             HeaderValue::from_static(
-                "content-range, dml-complete, dml-degraded, dml-model, dml-notes, dml-version, dml-warnings, \
-                 etag, link, location, retry-after, x-request-id",
+                "content-range, dml-complete, dml-degraded, dml-model, dml-notes, dml-prediction-id, \
+                 dml-version, dml-warnings, etag, link, location, retry-after, x-request-id",
             ),
         );
         headers.append(header::VARY, HeaderValue::from_static("origin"));

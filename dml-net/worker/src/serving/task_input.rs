@@ -177,6 +177,22 @@ mod tests {
     }
 
     #[test]
+    fn a_logged_task_keeps_its_format_and_its_streams() {
+        use crate::{serving::LogPart, streams::Stream};
+
+        let stored = include_str!("../../tests/fixtures/task-input-2-log.json").trim_end();
+        let input = TaskInput::decode(stored.as_bytes()).unwrap();
+        let settings = &input.log.as_ref().unwrap().settings;
+        let key: Key = "deployment:team:d".parse().unwrap();
+        for (part, name) in LogPart::ALL.into_iter().zip(["predictions", "shadow", "outcomes", "quality"]) {
+            let name = format!("deployments/d/1001/{name}");
+            let stream = Stream::new(Some("team"), &name, std::time::Duration::from_secs(60));
+            assert_eq!(part.stream(&key, settings), stream.within_quota());
+        }
+        assert_eq!(input.encode(), stored.as_bytes());
+    }
+
+    #[test]
     fn version_2_is_written_and_read() {
         let digest = Digest::from_bytes([1; 32]);
         let rows = TaskPart::Rows { file: None, chunk: digest, rows: 0..5, offset: 0 };

@@ -87,10 +87,16 @@ pub(super) async fn invoke_on(
             notes.extend_from_slice(target.routing_notes());
             target.record_warnings(&notes);
             match predicted {
-                Predictions::Table(table) => {
-                    response::from_table(&table, target.signature().label_type, method, &notes)
+                Predictions::Table(table) => response::from_table(
+                    &table,
+                    target.signature().label_type,
+                    method,
+                    target.id_prefix(),
+                    &notes,
+                ),
+                Predictions::Tensors(tensors) => {
+                    response::from_tensors(&tensors, dialect, target.id_prefix(), &notes)
                 }
-                Predictions::Tensors(tensors) => response::from_tensors(&tensors, dialect, &notes),
             }
         };
     let options = PredictOptions { checks_categories: true, ..Default::default() };

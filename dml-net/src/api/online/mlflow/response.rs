@@ -12,6 +12,7 @@ use dml_net_protocol::{
     tensor::{ElementType, Tensor},
     view::Note,
 };
+use dml_net_worker::serving::request_ids;
 use serde::Serialize;
 
 use super::Dialect;
@@ -56,6 +57,9 @@ struct Predictions<'a> {
     /// The labels in the order of the probabilities.
     #[serde(skip_serializing_if = "Option::is_none")]
     classes: Option<Vec<Datum<'a>>>,
+    /// The generated IDs in the prediction log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prediction_ids: Option<Vec<String>>,
     #[serde(skip_serializing_if = "<[Note]>::is_empty")]
     notes: &'a [Note],
 }
@@ -72,6 +76,7 @@ pub(crate) fn from_table(
     predicted: &RecordBatch,
     label_output: Option<ElementType>,
     method: PredictMethod,
+    id_prefix: Option<&str>,
     notes: &[Note],
 ) -> Result<Response, Problem> {
     let names = predicted.schema_ref().fields().iter().map(|field| field.name().as_str());
@@ -84,6 +89,7 @@ pub(crate) fn from_table(
     let labels: Vec<&str> = scored.chain(classes.iter().copied()).collect();
     let label_type = label_output.map_or_else(|| LabelType::of(&labels), LabelType::of_output);
     let rows = 0..predicted.num_rows();
+    let prediction_ids = generated_ids(id_prefix, predicted.num_rows());
     let document = match (method, predicted.column_by_name("prediction")) {
         (PredictMethod::PredictProba, _) if classes.is_empty() => {
             return Err(bad_field("this model has no class probabilities: omit predict_method"));
@@ -92,11 +98,16 @@ pub(crate) fn from_table(
             let row =
                 |row| Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect());
             let classes = classes.iter().map(|class| label_type.convert(class)).collect();
-            Predictions { predictions: Datum::Array(rows.map(row).collect()), classes: Some(classes), notes }
+            Predictions {
+                predictions: Datum::Array(rows.map(row).collect()),
+                classes: Some(classes),
+                prediction_ids,
+                notes,
+            }
         }
         (PredictMethod::Predict, Some(prediction)) => {
             let values = rows.map(|row| cell(prediction, row, label_type));
-            Predictions { predictions: Datum::Array(values.collect()), classes: None, notes }
+            Predictions { predictions: Datum::Array(values.collect()), classes: None, prediction_ids, notes }
         }
         (PredictMethod::Predict, None) => {
             let record = |row| {
@@ -104,7 +115,12 @@ pub(crate) fn from_table(
                     columns.iter().map(|(name, column)| ((*name).into(), cell(column, row, LabelType::Text)));
                 Datum::Object(fields.collect())
             };
-            Predictions { predictions: Datum::Array(rows.map(record).collect()), classes: None, notes }
+            Predictions {
+                predictions: Datum::Array(rows.map(record).collect()),
+                classes: None,
+                prediction_ids,
+                notes,
+            }
         }
     };
     Ok(document.into_response())
@@ -114,15 +130,22 @@ pub(crate) fn from_table(
 pub(super) fn from_tensors(
     outputs: &[Tensor],
     dialect: Dialect,
+    id_prefix: Option<&str>,
     notes: &[Note],
 ) -> Result<Response, Problem> {
     let fields = outputs.iter().map(|output| Ok((output.name().into(), tensors::to_nested(output)?)));
     let fields = fields.collect::<Result<_, Problem>>()?;
+    let rows = outputs.first().and_then(|output| output.shape().first().copied());
+    let prediction_ids = generated_ids(id_prefix, rows.unwrap_or(1));
     let predictions = match dialect {
         Dialect::Mlflow => Datum::Object(fields),
         Dialect::KServe => kserve::by_instance(fields),
     };
-    Ok(Predictions { predictions, classes: None, notes }.into_response())
+    Ok(Predictions { predictions, classes: None, prediction_ids, notes }.into_response())
+}
+
+fn generated_ids(prefix: Option<&str>, rows: usize) -> Option<Vec<String>> {
+    Some(request_ids::generate(prefix?, rows).iter().flatten().map(String::from).collect())
 }
 
 /// Returns a value of an output column. Strings are converted to `label_type`.
