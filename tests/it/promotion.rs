@@ -109,6 +109,21 @@ async fn a_shadow_changes_no_response_and_is_promoted_only_on_evidence() {
     assert_eq!((failing.pairs, failing.failures, failing.disagreement), (0, 200, None));
     assert!(failing.notes.iter().any(|note| note.code == "challenger-failed"));
 
+    // As a canary, it is blamed only for the requests that the serving version accepts.
+    for (sticky, failures) in [("id", 2 * ROWS), ("", 3 * ROWS)] {
+        deploy(client, json!({"model": "m@3", "canary": 99, "sticky": sticky})).await;
+        for body in [json!([{"id": 1, "x": "many"}]).to_string(), with_ids().to_string()] {
+            until("a request fails", async || {
+                let response =
+                    call(api, "POST", PREDICT, &[("content-type", "application/json")], &body).await;
+                (response.status() != 200).then_some(())
+            })
+            .await;
+        }
+        assert_eq!(compared(client, failures).await.failures, failures as u64);
+    }
+    client.withdraw_version("d", "m@3").await.unwrap();
+
     succeed(client, "name = 'w'\nsteps.s.deploy = { name = 'd', model = 'm@2', shadow = true }").await;
     assert_eq!(post(api, PREDICT, with_ids()).await, alone);
     assert_eq!(compared(client, ROWS).await.disagreement, Some(1.0));
@@ -126,6 +141,10 @@ async fn a_shadow_changes_no_response_and_is_promoted_only_on_evidence() {
     assert_eq!(mae.verdict, ComparisonVerdict::Better);
     assert_eq!(promote(client, "metric = 'mae', margin = 100").await, ["undecided", "m@1"]);
     assert_eq!(promote(client, "metric = 'mae', canary = 10").await, ["promoted", "m@1"]);
+    promote(client, "metric = 'mae', canary = 5").await;
+    assert_eq!(client.deployment("d", WAIT).await.unwrap().canary.unwrap().percent, 10);
+    let outdated = serde_json::from_value(json!({"model": "m@2", "champion": "m@3"})).unwrap();
+    assert_eq!(refusal(client.deploy("d", &outdated).await).1, "version-conflict");
     assert_eq!(promote(client, "metric = 'mae'").await, ["promoted", "m@2"]);
 
     // The same pairs show that the old version is worse. A second run must not roll back any further.
@@ -175,6 +194,9 @@ async fn a_sticky_canary_gives_a_value_the_same_version_in_every_batch_protocol_
     assert_eq!(predictions(&json!(client.query_file("d", "text/csv", table).await.unwrap())), expected);
     let mlflow = post(api, "/v1/deployments/d/invocations", json!({"dataframe_records": rows})).await;
     assert_eq!(mlflow["predictions"], json!(expected));
+    let kserve = post(api, "/v1/models/d:predict", json!({"instances": rows})).await;
+    assert_eq!(kserve["predictions"], json!(expected));
+    assert!(kserve["notes"].to_string().contains("split-request"));
     let inputs = ["id", "customer", "x"].map(|name| {
         let data = Vec::from_iter((0..ROWS).map(|row| rows[row][name].as_f64()));
         json!({"name": name, "shape": [ROWS], "datatype": "FP64", "data": data})

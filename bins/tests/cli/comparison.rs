@@ -112,3 +112,55 @@ fn a_trained_model_keeps_its_threshold_and_has_no_verdict_on_its_training_rows()
         assert_eq!(result["metrics"]["recall"]["interval"], Value::Null);
     }
 }
+
+fn assert_accuracy(comparison: &Value, side: &str, expected: f64) {
+    let found = comparison["metrics"]["accuracy"][side].as_f64().unwrap();
+    assert!((found - expected).abs() < 1e-3, "{side}: {comparison}");
+}
+
+#[test]
+fn a_class_that_a_model_lacks_counts_as_its_error() {
+    let directory = prepare();
+    let here = directory.path();
+    fs::write(here.join("b.json"), json!({"labels": ["pause", "stay"]}).to_string()).unwrap();
+    let result =
+        run(here, "--json model compare a.txt b.txt --spec-a a.json --spec-b b.json -t y --on rows.csv")
+            .json();
+    assert_accuracy(&result, "champion", 0.75);
+    assert_accuracy(&result, "challenger", 0.5);
+    assert!(has_note(&result, "different-classes"), "{result}");
+}
+
+#[test]
+fn imported_trees_are_scored_with_the_weights_of_a_trained_model() {
+    let directory = prepare();
+    let here = directory.path();
+    for (name, first) in [("all.csv", 0), ("some.csv", 10)] {
+        let rows = (first..40).map(|z| format!("{z}.125,{}\n", if z < 20 { "1,stay" } else { "3,leave" }));
+        fs::write(here.join(name), format!("z,w,y\n{}", String::from_iter(rows))).unwrap();
+    }
+    run(here, "train all.csv -t y --name own --effort fast --model logistic --weight w").done();
+    run(here, "model register b.txt b --spec b.json").done();
+    for (models, side) in [("own b@1", "challenger"), ("b.txt own --spec-a b.json", "champion")] {
+        let result = run(here, &format!("--json model compare {models} --on some.csv")).json();
+        assert_eq!(result["weight"], "w");
+        // The stump misses two rows of weight 3.
+        assert_accuracy(&result, side, 64.0 / 70.0);
+    }
+}
+
+#[test]
+fn rows_stay_paired_across_chunks() {
+    let directory = prepare();
+    let here = directory.path();
+    let read = |name: &str| fs::read_to_string(here.join(name)).unwrap();
+    let repeats = dml_compute::table::CHUNK_CELLS / 100;
+    let rows = read("rows.csv").replace("x,z,y\n", "").repeat(repeats);
+    fs::write(here.join("long.csv"), format!("{}{rows}lots,1,stay\n", read("bad.csv"))).unwrap();
+    let models = "a.txt b.txt --spec-a a.json --spec-b b.json";
+    let result =
+        run(here, &format!("--json model compare {models} -t y --on long.csv --max-failed 0.1")).json();
+    assert_eq!(json!([result["rows"], result["rows_failed"]]), json!([40 * (repeats + 1), 3]));
+    assert_accuracy(&result, "champion", 0.75);
+    assert_accuracy(&result, "challenger", 0.95);
+}

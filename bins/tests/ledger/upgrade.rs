@@ -104,6 +104,16 @@ fn from_0_2_0() {
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", logged, TIMEOUT);
         assert_eq!(refused.unwrap().0, 503);
+        let withdrawal = br#"{"model": "early@1"}"#;
+        let refused = http::send(
+            *new_api,
+            "POST",
+            "/v1/deployments/early/withdraw",
+            "application/json",
+            withdrawal,
+            TIMEOUT,
+        );
+        assert_eq!(refused.unwrap().0, 503);
         let strict = br#"{"model": "early@1", "strict_inputs": true}"#;
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", strict, TIMEOUT);

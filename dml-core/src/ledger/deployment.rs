@@ -1,6 +1,10 @@
 //! Deployments: which registered version serves under a name, and the rollouts that change it.
 
-use alloc::{boxed::Box, string::String, vec::Vec};
+use alloc::{
+    boxed::Box,
+    string::{String, ToString},
+    vec::Vec,
+};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -244,6 +248,14 @@ impl Deployment {
             .is_some_and(|rollout| matches!(rollout.kind, RolloutKind::Full | RolloutKind::Rollback))
     }
 
+    /// Returns `true` if `champion` serves, `challenger` is the canary or the shadow, and no third version is loading.
+    fn is_trial(&self, champion: &str, challenger: &ModelVersion) -> bool {
+        let canary = self.canary.as_ref().map(|(canary, _)| canary);
+        self.serving.as_ref().is_some_and(|serving| serving.to_string() == champion)
+            && [canary, self.shadow.as_ref()].contains(&Some(challenger))
+            && self.rollout.as_ref().is_none_or(|rollout| rollout.model == *challenger)
+    }
+
     /// Starts a rollout, unless the same one is in progress.
     fn start(&mut self, id: u64, model: ModelVersion, kind: RolloutKind) {
         if self.rollout.as_ref().is_none_or(|rollout| (&rollout.model, rollout.kind) != (&model, kind)) {
@@ -371,11 +383,11 @@ impl Ledger {
             }
             (None, _) => return Err(Rejection::NoName),
         };
-        let (change, is_shadow) = if let DeploymentChange::Monitored { deploy, options } = change {
+        let (change, is_shadow, champion) = if let DeploymentChange::Monitored { deploy, options } = change {
             options.apply(&mut deployment, batch.time_ms);
-            (&**deploy, options.shadow)
+            (&**deploy, options.shadow, options.champion.as_deref())
         } else {
-            (change, false)
+            (change, false, None)
         };
         let (change, compared) =
             if let DeploymentChange::Compared { deploy, serving, number, strict_inputs } = change {
@@ -395,6 +407,11 @@ impl Ledger {
                     ));
                 }
                 let model = ModelVersion { name: model.clone(), number };
+                if champion.is_some_and(|champion| !deployment.is_trial(champion, &model)) {
+                    return Err(Rejection::Unexpected(
+                        deployment.serving.map_or(0, |serving| serving.number),
+                    ));
+                }
                 let trial =
                     if is_shadow { Some(RolloutKind::Shadow) } else { canary.map(RolloutKind::Canary) };
                 match (trial, &deployment.serving) {

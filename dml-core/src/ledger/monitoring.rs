@@ -65,6 +65,9 @@ pub struct MonitoringChange {
     pub retention_seconds: Option<u64>,
     /// The new [`LogSettings::exclude`].
     pub exclude: Option<Vec<String>>,
+    /// Refuse the rollout unless this version, as `NAME@NUMBER`, serves, and the new one is its canary or its shadow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub champion: Option<String>,
 }
 
 impl MonitoringChange {
@@ -75,7 +78,8 @@ impl MonitoringChange {
         if self.retention_seconds.is_some_and(|seconds| !RETENTION_SECONDS.contains(&seconds)) {
             return Err(InvalidInput::LogRetention);
         }
-        let names = self.exclude.iter().flatten().chain(&self.sticky).chain(&self.id_column);
+        let names =
+            self.exclude.iter().flatten().chain(&self.sticky).chain(&self.id_column).chain(&self.champion);
         if names.map(|name| name.len().max(1)).sum::<usize>() > MAX_COLUMN_BYTES {
             return Err(InvalidInput::ColumnNames);
         }

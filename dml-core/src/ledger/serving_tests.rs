@@ -389,3 +389,26 @@ fn monitoring_settings_keep_their_format_and_outlast_rollouts() {
     let stored = serde_json::to_value(h.deployment()).unwrap();
     assert_eq!((&stored["log"], stored["sticky"].as_str()), (&fixture[1], Some("user")));
 }
+
+#[test]
+fn a_promotion_overrides_no_change_since_its_comparison() {
+    // Never change this file. A new format gets one of its own.
+    let fixture: serde_json::Value = serde_json::from_str(include_str!("promotion-3.json")).unwrap();
+    let [promote, withdraw]: [DeploymentChange; 2] = serde_json::from_value(fixture.clone()).unwrap();
+    assert_eq!(serde_json::to_value([&promote, &withdraw]).unwrap(), fixture);
+    let trial = |champion: &str| {
+        let mut harness = Harness::new();
+        harness.serve(champion);
+        harness.deploy("3", Some(10)).unwrap();
+        harness.settle(None);
+        harness
+    };
+    assert_eq!(trial("1").change(promote.clone()), Ok(3));
+    assert_eq!(trial("2").change(promote.clone()), Err(Rejection::Unexpected(2)));
+    let mut withdrawn = trial("1");
+    withdrawn.change(withdraw).unwrap();
+    assert_eq!(withdrawn.change(promote.clone()), Err(Rejection::Unexpected(1)));
+    let mut replaced = trial("1");
+    replaced.deploy("2", None).unwrap();
+    assert_eq!(replaced.change(promote), Err(Rejection::Unexpected(1)));
+}

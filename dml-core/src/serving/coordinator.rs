@@ -157,10 +157,11 @@ impl Coordinator {
 
     /// Returns the number of slots that online requests have recently occupied: by Little's law, their total latency per
     /// second. Requests beyond a worker's slots only queue, and their number says nothing about the missing capacity.
+    /// A worker without slots still answers requests, and counts as having one.
     pub fn online_slots(&self) -> f64 {
         self.workers.values().fold(0.0, |total, worker| {
             let seconds: f64 = worker.request_seconds.iter().map(|(_, seconds)| seconds).sum();
-            total + (seconds / WINDOW.as_secs_f64()).min(f64::from(worker.slots))
+            total + (seconds / WINDOW.as_secs_f64()).min(f64::from(worker.slots.max(1)))
         })
     }
 

@@ -70,6 +70,7 @@ pub fn summarize(
             *running += backlog.running;
         }
     }
+    let has_workers = workers.iter().any(|worker| pool.labels.is_subset(&worker.resources.labels));
     let workers = representatives(workers, pool);
     let step_workers = representatives(&step_workers, pool);
     // Any worker that can run a deployment's tasks can answer its requests.
@@ -100,7 +101,9 @@ pub fn summarize(
     // A rounding error in the sum must not cost a worker.
     view.workers_needed = (total + online_workers - 1e-9).ceil() as u64;
     if workers.is_empty() {
-        view.workers_needed = view.workers_needed.min(1);
+        // Workers without slots reveal the pool's capacity only for online requests.
+        let online = if has_workers { online_workers.ceil() as u64 } else { 0 };
+        view.workers_needed = view.workers_needed.min(online.max(1));
     }
     view
 }
@@ -133,5 +136,18 @@ fn workers_needed(
     match capacities.clone().sum::<u64>() {
         0 => 0.0,
         total => units as f64 * capacities.count() as f64 / total as f64,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn online_load_sizes_a_pool_without_slots() {
+        let workers =
+            [WorkerCapacity { resources: WorkerResources::default(), capabilities: BTreeSet::new() }];
+        let share = NodeBacklog { online_slots: 0.9, ..NodeBacklog::default() };
+        assert_eq!(summarize(vec![Some(share)], &workers, &BacklogQuery::default()).workers_needed, 2);
     }
 }

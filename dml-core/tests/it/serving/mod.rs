@@ -214,8 +214,10 @@ fn online_load_is_the_recent_concurrency_up_to_each_workers_slots() {
     let ledger = Ledger::new(LedgerId::new(1));
     let mut coordinator = Coordinator::new(LedgerId::new(1));
     let mut now = Duration::ZERO;
-    // Each request takes 0.1 s, and each worker has four slots.
-    for (rates, expected) in [([10, 20], 3.0), ([10, 900], 5.0), ([0, 0], 0.0)] {
+    // Each request takes 0.1 s.
+    for (rates, slots, expected) in
+        [([10, 20], 4, 3.0), ([10, 900], 4, 5.0), ([5, 900], 0, 1.5), ([0, 0], 4, 0.0)]
+    {
         for _ in 0..10 {
             now += Duration::from_secs(1);
             for (worker, rate) in ["a", "b"].into_iter().zip(rates) {
@@ -224,7 +226,7 @@ fn online_load_is_the_recent_concurrency_up_to_each_workers_slots() {
                 let version = serde_json::from_str(r#"{"name": "m", "number": 1}"#).unwrap();
                 let mut heartbeat = Heartbeat::default();
                 heartbeat.worker = worker.into();
-                heartbeat.slots = 4;
+                heartbeat.slots = slots;
                 heartbeat.usage.push(("deployment:a:d".parse().unwrap(), version, usage));
                 coordinator.heartbeat(now, &ledger, heartbeat);
             }

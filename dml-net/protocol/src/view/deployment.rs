@@ -48,6 +48,9 @@ pub struct NewDeployment {
     /// The input columns to leave out of the log. Defaults to the current setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_exclude: Option<Vec<String>>,
+    /// Deploy only if this version, as `NAME@NUMBER`, serves, `model` is the canary or the shadow, and no other is loading.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub champion: Option<String>,
 }
 
 impl NewDeployment {

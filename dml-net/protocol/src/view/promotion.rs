@@ -44,7 +44,7 @@ pub struct VersionComparison {
     pub pairs: u64,
     /// The number of those that have an outcome.
     pub outcomes: u64,
-    /// The number of further queries that the champion answered, but for which the challenger gave no prediction.
+    /// The number of further queries that the champion accepts, but for which the challenger gave no prediction.
     pub failures: u64,
     /// The share of the pairs with different labels, or with numbers that differ by more than 1% of the larger one.
     /// Null without pairs.

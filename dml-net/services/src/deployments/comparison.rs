@@ -63,13 +63,11 @@ impl Deployments<'_> {
 
 /// Returns the champion and the challenger, as the log names them.
 fn versions(log: &DeploymentLog, query: &VersionComparisonQuery) -> Result<[String; 2], Problem> {
-    let choose = |given: Option<&str>, default: Option<&ModelVersion>| {
-        match given {
+    let missing =
+        "the deployment has no canary or shadow: deploy one, or name an earlier one as the challenger";
+    let choose = |given: Option<&str>, default: Option<&ModelVersion>| match given {
         Some(given) => parse_version(&log.key, given),
-        None => default.map(ToString::to_string).ok_or_else(|| {
-            Problem::not_found("the deployment has no canary or shadow: deploy one, or name an earlier one as the challenger")
-        }),
-    }
+        None => default.map(ToString::to_string).ok_or_else(|| Problem::not_found(missing)),
     };
     let deployment = &log.deployment;
     let canary = deployment.canary.as_ref().map(|(canary, _)| canary);
@@ -231,7 +229,7 @@ impl PairTally {
         if self.failures > 0 {
             let rows = counted(self.failures, "row");
             let message = format!(
-                "{challenger} failed on {rows} that {champion} answered: the shadow view of the log has the errors"
+                "{challenger} failed on {rows} that {champion} accepts: the shadow view of the log has the errors"
             );
             notes.push(Note::warning("challenger-failed", message));
         } else if self.pairs == 0 {

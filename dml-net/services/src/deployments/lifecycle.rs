@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    Digest, Feature, Note, Scope,
+    Digest, ErrorCode, Feature, Note, Scope,
     ledger::{
         DeploymentChange, Key, ModelVersion, MonitoringChange, Namespace, Operation, Reference, Selector,
     },
@@ -53,7 +53,9 @@ impl Deployments<'_> {
         audit::note("model", &new.model);
         let NewDeployment { canary, min_workers, .. } = new;
         let change = |model, selector| DeploymentChange::Deploy { model, selector, canary, min_workers };
-        let monitoring = log_settings::requested(&new)?;
+        let mut monitoring = log_settings::requested(&new)?;
+        monitoring.champion =
+            new.champion.as_deref().map(|text| status::parse_version(&key, text)).transpose()?;
         // A request that is bound to fail should not register a model first.
         let trial = change(String::new(), Selector::Latest).monitored(&monitoring);
         ledger.command(Digest::MIN, &key, Operation::Deployment(trial))?;
@@ -89,9 +91,18 @@ impl Deployments<'_> {
         if is_strict || current.strict_inputs {
             change = change.compared(current.serving, version.version.number, is_strict);
         }
-        ledger
-            .write_for(idempotency, request, &key, Operation::Deployment(change.monitored(&monitoring)))
-            .await?;
+        let operation = Operation::Deployment(change.monitored(&monitoring));
+        let written = ledger.write_for(idempotency, request, &key, operation).await;
+        if let (Err(problem), Some(champion)) = (&written, &new.champion)
+            && problem.is(ErrorCode::VersionConflict)
+        {
+            let detail = format!(
+                "{} is not the canary or the shadow of {champion} in '{name}', or another version is loading: compare again",
+                new.model
+            );
+            return Err(Problem::of(ErrorCode::VersionConflict, detail));
+        }
+        written?;
         let mut view = changed_view(&ledger, &key).await?;
         view.notes = notes;
         Ok(view)

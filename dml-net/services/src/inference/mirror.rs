@@ -1,10 +1,12 @@
 //! Repeats an answered request on other versions, in the background.
 //!
 //! The shadow gets every request. While there is a log, the serving version gets those of the canary, so that the two can be
-//! compared on the same queries.
+//! compared on the same queries. That includes failed requests, which count against the canary only if the serving version
+//! accepts them.
 
 use std::{sync::Arc, time::Instant};
 
+use arrow_array::StringArray;
 use dml_compute::model::OutputOptions;
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
@@ -39,6 +41,11 @@ impl Mirrors {
     }
 }
 
+/// Returns `true` if a failure says nothing about the version.
+fn is_overload(problem: &Problem) -> bool {
+    problem.status == 503 || problem.is(ErrorCode::TooMuchAtOnce) || problem.is(ErrorCode::NotEnoughMemory)
+}
+
 /// A request that has been answered.
 pub(super) struct AnsweredRequest<S> {
     pub(super) decode: Decoder<S>,
@@ -50,6 +57,28 @@ pub(super) struct AnsweredRequest<S> {
 }
 
 impl Target {
+    /// Returns `true` for the canary of a deployment with a log.
+    pub(super) fn is_paired(&self) -> bool {
+        self.mirrors.as_ref().is_some_and(|mirrors| mirrors.serving.is_some())
+    }
+
+    /// Queues a request that this canary has failed for the serving version, without waiting.
+    pub(super) fn mirror_failure<S: 'static>(&self, request: AnsweredRequest<S>, problem: &Problem) {
+        let Some(Mirrors { queue, serving: Some(serving), .. }) = &self.mirrors else { return };
+        // A mirror computes no explanations, so it cannot tell whether they would have failed too.
+        if is_overload(problem) || request.output.explain {
+            return;
+        }
+        if let Some(permit) = queue.admit(&serving.mirror, request.body_bytes) {
+            tokio::spawn(Arc::new(request).confirm_failure(
+                self.clone(),
+                serving.clone(),
+                problem.clone(),
+                permit,
+            ));
+        }
+    }
+
     /// Queues a request for this version's mirrors, without waiting.
     pub(super) fn mirror<S: 'static>(&self, request: AnsweredRequest<S>) {
         let Some(mirrors) = &self.mirrors else { return };
@@ -83,11 +112,6 @@ impl<S: 'static> AnsweredRequest<S> {
         let mut output = OutputOptions::default();
         output.threshold = self.output.threshold.filter(|_| target.classes() == answered.classes());
         let result = self.clone().predict(target, output, &permit).await;
-        let is_overload = |problem: &Problem| {
-            problem.status == 503
-                || problem.is(ErrorCode::TooMuchAtOnce)
-                || problem.is(ErrorCode::NotEnoughMemory)
-        };
         if result.as_ref().is_err_and(is_overload) {
             version.mirror.skipped.inc();
             return;
@@ -99,34 +123,59 @@ impl<S: 'static> AnsweredRequest<S> {
         let Some(logged) = &self.logged else { return };
         let model = &version.slot.file.version;
         match result {
-            Ok(predictions) => logged.append_shadow(model, &pipeline, &predictions),
+            Ok((predictions, _)) => logged.append_shadow(model, &pipeline, &predictions),
             // The message may quote a column that is excluded from the log.
             Err(problem) => logged.append_shadow_error(model, &pipeline, &problem.code),
         }
     }
 
-    /// Decodes the request by the signature of `target`, as if that version were serving.
+    /// Logs the canary's error, unless the serving version rejects the request too.
+    async fn confirm_failure(
+        self: Arc<Self>,
+        canary: Target,
+        serving: Arc<ServedVersion>,
+        problem: Problem,
+        permit: MirrorPermit,
+    ) -> Option<()> {
+        let _running = serving.mirror.running.lock().await;
+        let pipeline = serving.slot.load().await.ok()?;
+        let target = Target { pipeline: pipeline.clone(), ..canary.clone() };
+        let result = self.predict(target, OutputOptions::default(), &permit).await;
+        serving.mirror.skipped.inc_by(result.as_ref().is_err_and(is_overload).into());
+        let (predictions, ids) = result.ok()?;
+        let version = &canary.served.as_ref()?.slot.file.version;
+        let failed = canary.logging.log.as_ref()?.failed_rows(version, ids, &problem.code)?;
+        failed.append_shadow(&serving.slot.file.version, &pipeline, &predictions);
+        Some(())
+    }
+
+    /// Decodes the request by the signature of `target`, as if that version were serving. Also returns the request's IDs.
     async fn predict(
         self: Arc<Self>,
         target: Target,
         output: OutputOptions,
         permit: &MirrorPermit,
-    ) -> Result<Predictions, Problem> {
+    ) -> Result<(Predictions, StringArray), Problem> {
         let pipeline = target.pipeline.clone();
-        let decode = move || {
+        let decode = move || -> Result<_, Problem> {
             let (mut queries, _) = (self.decode)(&target)?;
-            request_ids::take(&mut queries);
+            let ids =
+                request_ids::take(&mut queries).unwrap_or_else(|| StringArray::new_null(queries.count()));
             target.require_memory(&queries)?;
             match &self.mask {
-                Some(mask) => queries.select(mask),
-                None => Ok(queries),
+                Some(mask) => Ok((queries.select(mask)?, ids)),
+                None => Ok((queries, ids)),
             }
         };
         let call = Invocation { output, ..Invocation::default() };
         if pipeline.is_blocking() {
-            return permit.run(move || pipeline.predict_blocking(decode()?, call)).await;
+            let predict = move || {
+                let (queries, ids) = decode()?;
+                Ok((pipeline.predict_blocking(queries, call)?, ids))
+            };
+            return permit.run(predict).await;
         }
-        let queries = permit.run(decode).await?;
-        pipeline.predict(queries, call).await
+        let (queries, ids) = permit.run(decode).await?;
+        Ok((pipeline.predict(queries, call).await?, ids))
     }
 }

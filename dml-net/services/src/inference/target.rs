@@ -1,6 +1,12 @@
 //! The model that answers a synchronous request, and the accounting for that request.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Instant,
+};
 
 use dml_compute::model::{CategoryReport, OutputOptions};
 use dml_core::ledger::Namespace;
@@ -125,10 +131,31 @@ impl Target {
         encode: impl FnOnce(&Self, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let decode: Decoder<S> = Arc::new(decode);
-        match self.canary.clone() {
+        let request = AnsweredRequest {
+            decode: decode.clone(),
+            body_bytes: offload.body_bytes(),
+            output: options.output,
+            mask: None,
+            logged: None,
+        };
+        // An encoder rejects what the client asks for, such as an unknown output. That must not count against a canary.
+        let has_predicted = Arc::new(AtomicBool::new(false));
+        let flag = has_predicted.clone();
+        let encode = move |target: &Self, state: S, predictions: Predictions, categories: CategoryReport| {
+            flag.store(true, Ordering::Relaxed);
+            encode(target, state, predictions, categories)
+        };
+        let result = match self.canary.clone() {
             Some(canary) => Box::pin(canary.predict(self.clone(), offload, options, decode, encode)).await,
             None => self.predict_all(offload, options, decode, encode).await,
+        };
+        if let Err(problem) = &result
+            && !has_predicted.load(Ordering::Relaxed)
+            && let Some(canary) = self.responders().find(|target| target.is_paired())
+        {
+            canary.mirror_failure(request, problem);
         }
+        result
     }
 
     /// Answers all queries with this version. With a model that computes in this process, all steps run on one thread.

@@ -128,6 +128,23 @@ impl PredictionLog {
         Some(LoggedRows { log: self.clone(), time_ms, ids, version: version.clone(), outputs: outputs? })
     }
 
+    /// Describes a request that a canary has failed. It is logged only beside another version's predictions.
+    pub fn failed_rows(
+        self: &Arc<Self>,
+        version: &ModelVersion,
+        ids: StringArray,
+        code: &str,
+    ) -> Option<LoggedRows> {
+        let outputs = RecordBatch::try_from_iter([("error", constant(code, ids.len()))]).ok()?;
+        Some(LoggedRows {
+            log: self.clone(),
+            time_ms: now_ms(),
+            ids: Arc::new(ids),
+            version: version.clone(),
+            outputs,
+        })
+    }
+
     fn append_to(&self, stream: &Stream, time_ms: i64, rows: Option<RecordBatch>, count: usize) {
         match rows {
             Some(rows) => self.streams.append(stream, time_ms, rows),

@@ -119,6 +119,7 @@ impl Step for Deploy {
             log_sample: arguments.log_sample,
             log_retention: arguments.log_retention,
             log_exclude: arguments.log_exclude,
+            champion: None,
         });
         let deployment =
             once(context, &(&name, &new), |client| roll_out(context, client, &name, &new, &model)).await?;

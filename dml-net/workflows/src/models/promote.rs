@@ -41,7 +41,7 @@ pub(crate) struct PromoteArguments {
     max_disagreement: Option<f64>,
     /// The earliest time of a prediction: an age such as `7d`, a date or a time.
     since: Option<String>,
-    /// Promote the challenger only to a canary with this percentage, from 1 to 99.
+    /// Promote the challenger only to a canary with this percentage, from 1 to 99. A higher one is kept.
     canary: Option<u8>,
 }
 
@@ -193,25 +193,21 @@ impl PromoteArguments {
     ) -> Result<DeploymentView, StepError> {
         let VersionComparison { champion, challenger, .. } = comparison;
         let name = self.deployment.as_str();
-        // Reading a large log takes time, and the verdict must not override what a user has done meanwhile.
         let current = context.client().deployment(name, Duration::ZERO).await?;
-        if current.serving.as_ref() != Some(champion)
-            || self.find_challenger(&current).as_ref() != Some(challenger)
-            || current.loading.as_ref().is_some_and(|loading| loading != challenger)
-        {
-            return Err(StepError::new(format!(
-                "{} has changed '{name}', so {challenger} was not promoted: run the step again",
-                current.author
-            )));
-        }
+        let reached =
+            current.canary.filter(|canary| canary.model == *challenger).map_or(0, |canary| canary.percent);
+        let mut new = NewDeployment::new(challenger);
+        new.canary = self.canary.map(|percent| percent.max(reached));
+        // Reading a large log takes time, and the verdict must not override what a user has done meanwhile.
+        new.champion = Some(champion.clone());
+        let after =
+            once(context, &(name, &new), |client| roll_out(context, client, name, &new, challenger)).await?;
         if let Some(alias) = current.follows.filter(|_| self.canary.is_none()) {
             let message = format!(
                 "'{name}' no longer follows {alias}: move the alias to {challenger}, and deploy it again"
             );
             context.add_notes(&[Note::warning("alias-not-followed", message)]);
         }
-        let mut new = NewDeployment::new(challenger);
-        new.canary = self.canary;
-        once(context, &(name, &new), |client| roll_out(context, client, name, &new, challenger)).await
+        Ok(after)
     }
 }
