@@ -50,11 +50,6 @@ class Options(NamedTuple):
     positive: str | None = None
 
 
-def is_available() -> bool:
-    """Returns True for a full installation, which has both the extension module and the program."""
-    return HAS_MODULE and _program.find() is not None
-
-
 def load(
     model: str | os.PathLike[str] | bytes, *, spec: Spec | None = None, threads: int | None = None
 ) -> LoadedModel:

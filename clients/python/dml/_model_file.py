@@ -21,13 +21,6 @@ from ._predict import INTERVAL_IGNORED, batch_size
 from ._upload import in_batches, multipart
 
 
-def predict_with_program(
-    program: str, model: bytes, rows: Frame, outputs: Sequence[str], interval: float | None = None
-) -> np.ndarray:
-    """Runs `dml predict`, and returns the numeric columns `outputs`."""
-    return _columns(run_program(program, model, rows, {"interval": interval}), outputs)
-
-
 def run_program(program: str, model: bytes, rows: Frame, options: Mapping[str, Any]) -> bytes:
     """Runs `dml predict` with the options that are set, and returns its output."""
     flags = [_flag(name, value) for name, value in rows.prediction_options()]
