@@ -1,5 +1,6 @@
 """Exports of scikit-learn, LightGBM and XGBoost give the outputs of onnxruntime."""
 
+import json
 import time
 
 import graphs
@@ -12,7 +13,7 @@ import pytest
 import xgboost
 from numpy.testing import assert_allclose, assert_array_equal
 from onnxmltools.convert.common.data_types import FloatTensorType
-from server import ROOT, assert_problem, reference
+from server import ROOT, assert_problem, reference, until
 from skl2onnx import to_onnx
 from sklearn.compose import make_column_transformer
 from sklearn.ensemble import GradientBoostingRegressor, IsolationForest, RandomForestClassifier
@@ -257,3 +258,25 @@ def test_tensors_are_logged_as_columns(server):
     assert list(log["prediction_id"]) == [f"{request_id}-1", f"{request_id}-2"]
     assert_close(log[["X_0", "X_1", "X_2"]], X[:2])
     assert_close(log["prediction"], reference(model, {"X": X[:2]})["variable"].ravel())
+
+
+def test_a_shadow_and_a_comparison_have_the_errors_of_onnxruntime(server):
+    models = {"champion": REGRESSORS["boosting"](), "challenger": REGRESSORS["xgboost-regressor"]()}
+    for side, model in models.items():
+        server.register(side, model, {"columns": FEATURES, "target": "mass"})
+    server.dml("deploy", "champion@1", "--name", "trial", "--log-predictions", "--id-column", "id")
+    server.dml("deploy", "challenger@1", "--name", "trial", "--shadow")
+    table = TABLE.assign(id=range(len(TABLE)), mass=MASS)
+    served = server.predict("trial", table.drop(columns="mass"))
+    table.to_csv(server.directory / "labeled.csv", index=False)
+    server.dml("deployment", "outcomes", "trial", "labeled.csv")
+
+    path = "/v1/deployments/trial/comparison"
+    until(lambda: server.get(path).json()["outcomes"] == len(table))
+    offline = server.dml("--json", "model", "compare", "champion@1", "challenger@1", "--on", "labeled.csv")
+    for side, model in models.items():
+        [expected] = reference(model, {"X": X}).values()
+        if side == "champion":
+            assert_close(served["prediction"], expected.ravel())
+        for comparison in [server.get(path).json(), json.loads(offline.stdout)]:
+            assert_close(comparison["metrics"]["mae"][side], np.abs(expected.ravel() - MASS).mean())
