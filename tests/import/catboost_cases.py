@@ -1,5 +1,6 @@
 """Trains the CatBoost models of the differential test."""
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +38,17 @@ def shap_values(model: catboost.CatBoost, json_file: Path, data: catboost.Pool) 
         # which gives each leaf a node of its own.
         model = catboost.CatBoost().load_model(str(json_file), format="json")
     return model.get_feature_importance(data, type="ShapValues", thread_count=1)
+
+
+def use_gpu_ctrs(model: catboost.CatBoost, file: Path) -> None:
+    """Gives a model the CTR types that only training on a GPU produces, and that a CPU can evaluate."""
+    model.save_model(str(file), format="json")
+    content = json.loads(file.read_text())
+    for key in content.keys() & {"ctr_data", "features_info"}:
+        text = json.dumps(content[key]).replace("Counter", "FeatureFreq")
+        content[key] = json.loads(text.replace("BinarizedTarget", "FloatTarget"))
+    file.write_text(json.dumps(content))
+    model.load_model(str(file), format="json")
 
 
 def case(seed: int, folder: Path) -> Case:
@@ -77,6 +89,8 @@ def case(seed: int, folder: Path) -> Case:
     # A shuffled target makes an early iteration the best.
     valid = (train, rng.permutation(target)) if seed % 6 == 5 else None
     model.fit(train, target, cat_features=categorical, eval_set=valid)
+    if seed % 20 in (4, 12) and not catboost.__version__.startswith("0."):
+        use_gpu_ctrs(model, folder / "gpu.json")
     borders = model.get_borders().items()
     rows = probes(rng, train, [(train.columns[n], border) for n, values in borders for border in values])
     # CatBoost rejects missing categories in a data frame, and reads them as empty strings from a file.

@@ -20,7 +20,8 @@ def save(name: str, data: catboost.Pool, formats: list[str], **settings: Any) ->
     # The other metadata would be most of the file.
     small = model.copy()
     metadata = small.get_metadata()
-    metadata["params"] = json.dumps({"loss_function": json.loads(metadata["params"])["loss_function"]})
+    params = json.loads(metadata["params"])
+    metadata["params"] = json.dumps({key: params[key] for key in ("loss_function", "cat_feature_params")})
     for key in set(metadata.keys()) - {"params", "class_params"}:
         del metadata[key]
     for suffix in formats:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import importlib
+import json
 import pathlib
 import tempfile
 import warnings
@@ -16,9 +17,10 @@ import numpy as np
 from . import _model_file
 from ._cluster import Cluster
 from ._frames import is_instance
+from ._http import Problem
 from ._loaded_model import LoadedModel, to_frame
 from ._model_package import Spec, pack
-from ._notes import DMLWarning
+from ._notes import DMLWarning, warn
 from ._program import ProgramError
 from ._tables import library_of, materialize
 from ._types import ArrayLike, Scalar
@@ -35,7 +37,8 @@ ONNX_TOLERANCE = 1e-4
 
 @dataclasses.dataclass
 class _Export:
-    file: bytes
+    file: bytes | str
+    """A model file, or the path of an MLflow model directory."""
     spec: dict[str, Any]
     """Has at least the `columns`."""
     rows: ArrayLike
@@ -47,12 +50,17 @@ class _Export:
 def convert(model: Fitted, example: ArrayLike, spec: Spec, cluster: Cluster) -> bytes:
     """Returns the model as a file, if DML's predictions for the example are the model's own."""
     exporter = _exporter(model)
-    export = exporter(model, _example_rows(example))
+    return _verified(model, exporter(model, _example_rows(example)), spec, cluster)
+
+
+def _verified(model: Fitted, export: _Export, spec: Spec, cluster: Cluster) -> bytes:
     classes = getattr(model, "classes_", None)
     labels = [] if classes is None else [_label(value) for value in classes]
     declared = {**export.spec, **({"labels": labels} if labels else {}), **spec}
     file = pack(export.file, declared)
-    frame = to_frame(export.rows, declared["columns"])
+    # A declaration may rename the columns, but one that reorders them must fail the comparison.
+    own = export.spec["columns"]
+    frame = to_frame(export.rows, own if set(own) == set(declared["columns"]) else declared["columns"])
     with warnings.catch_warnings():
         # Registration repeats the warnings about the model.
         warnings.simplefilter("ignore", DMLWarning)
@@ -70,7 +78,24 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
     with tempfile.TemporaryDirectory(prefix="dml-mlflow-") as scratch:
         directory = mlflow.artifacts.download_artifacts(artifact_uri=uri, dst_path=scratch)
         logged = mlflow.models.Model.load(directory)
+        if example is None:
+            example = logged.load_input_example(directory)
+        inputs = logged.get_input_schema()
+        has_names = inputs is not None and not inputs.is_tensor_spec() and inputs.has_input_names()
+        names = list(map(str, inputs.input_names())) if has_names else []
         if "onnx" in logged.flavors:
+            try:
+                export = _onnx(directory, logged.flavors["onnx"]["data"], example, names, spec)
+                if export is not None:
+                    return _verified(None, export, spec, cluster)
+                reason = "DML does not return its outputs as one value or as class probabilities per row"
+            except Problem as problem:
+                # Only a deployment can run some graphs. Registration refuses one that is invalid.
+                if problem.code not in ("bad-model", "imported-model"):
+                    raise
+                reason = problem.detail
+            message = f"the predictions of {uri} were not compared: {reason}"
+            warn([{"code": "imported-model", "message": message, "warning": True}])
             return pack(directory, spec)
         supported = ("lightgbm", "xgboost", "catboost", "sklearn")
         flavor = next((name for name in supported if name in logged.flavors), None)
@@ -80,11 +105,8 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
                 f"but DML needs {', '.join(supported)} or onnx"
             )
         model = importlib.import_module(f"mlflow.{flavor}").load_model(directory)
-        if example is None:
-            example = logged.load_input_example(directory)
-    inputs = logged.get_input_schema()
-    if inputs is not None and not inputs.is_tensor_spec() and inputs.has_input_names():
-        example, names = _arrange(_example_rows(example), list(map(str, inputs.input_names())), "x{}")
+    if names:
+        example, names = _arrange(_example_rows(example), names, "x{}")
         spec = {"columns": names, **spec}
     return convert(model, example, spec, cluster)
 
@@ -190,6 +212,43 @@ def _catboost(model: Fitted, rows: ArrayLike) -> _Export:
     # The base class predicts raw scores by default.
     options = {"prediction_type": "Class"} if len(model.classes_) else {}
     return _Export(file, {"columns": columns}, rows, lambda rows: model.predict(rows, **options))
+
+
+def _onnx(directory: str, file: str, example: ArrayLike, names: list[str], spec: Spec) -> _Export | None:
+    """Predicts with ONNX Runtime. Returns None unless the graph takes columns and its scores are final."""
+    runtime = _require("onnxruntime", "an ONNX model of MLflow")
+    runtime.disable_telemetry_events()
+    session = runtime.InferenceSession(pathlib.Path(directory, file), providers=["CPUExecutionProvider"])
+    inputs = session.get_inputs()
+    stored = json.loads(session.get_modelmeta().custom_metadata_map.get("dml.spec", "{}"))
+    is_derived = any({**stored, **spec}.get(key) for key in ("softmax", "top_k", "output"))
+    has_columns = all(each.shape[1:] in ([], [1]) for each in inputs)
+    is_matrix = len(inputs) == 1 and len(inputs[0].shape) == 2
+    scores = [each.name for each in session.get_outputs() if "float" in each.type or "double" in each.type]
+    if is_derived or not (has_columns or is_matrix) or len(scores) != 1:
+        return None
+    if len(inputs) > 1:
+        names = stored.get("columns") or [each.name for each in inputs]
+    rows, columns = _arrange(_example_rows(example), names or stored.get("columns", []), "x{}")
+    dtypes = {"float": "float32", "string": "object"}
+
+    def run(batch: np.ndarray) -> ArrayLike:
+        feed = {}
+        for each, part in zip(inputs, np.hsplit(batch, len(inputs)), strict=True):
+            element = each.type.removeprefix("tensor(").removesuffix(")")
+            tensor = part.astype(dtypes.get(element, element))
+            feed[each.name] = tensor if len(each.shape) == 2 else tensor.ravel()
+        [output] = session.run(scores, feed)
+        return [list(row.values()) for row in output] if isinstance(output, list) else output
+
+    def predict(rows: ArrayLike) -> ArrayLike:
+        cells = np.asarray(rows, dtype=object)
+        size = inputs[0].shape[0]
+        if isinstance(size, int):
+            return [run(np.tile(row, (size, 1)))[0] for row in cells]
+        return run(cells)
+
+    return _Export(directory, {"columns": columns}, rows, predict, ONNX_TOLERANCE)
 
 
 def _sklearn(model: Fitted, rows: ArrayLike) -> _Export:

@@ -4,10 +4,12 @@ import concurrent.futures
 import decimal
 import multiprocessing
 import pickle
+import subprocess
 import sys
 import threading
 import warnings
 
+import catboost
 import dml._native
 import lightgbm
 import numpy as np
@@ -128,6 +130,25 @@ def test_a_classifier_agrees_with_its_library(monkeypatch, tmp_path, classifier,
     np.testing.assert_allclose(model.predict_proba(X), classifier.predict_proba(X), rtol=1e-9)
     np.testing.assert_array_equal(model.predict(X), classifier.predict(X), strict=True)
     assert list(model.predict_table(X[5:7]).index) == [5, 6]
+
+
+@pytest.mark.parametrize(
+    "values", [["007", "7", "1.0", "1"], ["NA", "None", "nan", ""], [" pro", "pro", " ?"], [7, -3, 2**60 + 1]]
+)
+def test_catboost_gets_categories_as_written(tmp_path, values):
+    rows = pd.DataFrame({"code": values * 5, "spend": 0.5})
+    fitted = catboost.CatBoostRegressor(5, one_hot_max_size=9, thread_count=1, allow_writing_files=False)
+    fitted.fit(rows, list(range(len(values))) * 5, cat_features=["code"]).save_model(str(tmp_path / "m.cbm"))
+    expected = fitted.predict(rows)
+    assert len(set(expected)) == len(values)
+    model = dml.load(tmp_path / "m.cbm")
+    for table in (rows, rows.astype({"code": "category"}), rows.to_dict("records")):
+        np.testing.assert_allclose(model.predict(table), expected)
+        np.testing.assert_allclose(model.predict(table[:1]), expected[:1])
+    rows.to_csv(tmp_path / "rows.csv", index=False)
+    command = [dml._program.find(), "predict", "m.cbm", "rows.csv", "-o", "out.csv"]
+    subprocess.run(command, cwd=tmp_path, env=dml._program.environment(), check=True)
+    np.testing.assert_allclose(pd.read_csv(tmp_path / "out.csv")["prediction"], expected)
 
 
 def test_every_layout_of_a_matrix(booster, numeric):

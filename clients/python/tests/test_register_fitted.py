@@ -1,6 +1,7 @@
 """Registration of other libraries' fitted models, against their own predictions."""
 
 import catboost
+import dml
 import lightgbm
 import numpy as np
 import pandas as pd
@@ -101,11 +102,45 @@ def test_bad_arguments_are_refused(remote):
         remote.registry.register("changed", StandardScaler(), example=X)
 
 
-def test_an_alias_in_mlflow(remote, tmp_path, monkeypatch):
+@pytest.fixture
+def publish(tmp_path, monkeypatch):
+    """A function that registers a model directory in MLflow, and returns its URI."""
     monkeypatch.setenv("MLFLOW_DISABLE_TELEMETRY", "true")
     monkeypatch.setenv("MLFLOW_ALLOW_FILE_STORE", "true")
     for variable in ("MLFLOW_TRACKING_URI", "MLFLOW_REGISTRY_URI"):
         monkeypatch.setenv(variable, (tmp_path / "store").as_uri())
+    import mlflow
+
+    def publish(saved):
+        client = mlflow.MlflowClient()
+        client.create_registered_model("churn")
+        version = client.create_model_version("churn", str(saved)).version
+        client.set_registered_model_alias("churn", "champion", version)
+        return "models:/churn@champion"
+
+    return publish
+
+
+def test_an_onnx_model_in_mlflow_is_compared(remote, tmp_path, publish):
+    import mlflow.onnx
+    import skl2onnx
+
+    rows = NUMBERS.astype("float32")
+    model = LogisticRegression().fit(rows, CHURN)
+    saved = tmp_path / "model"
+    signature = mlflow.models.infer_signature(rows)
+    graph = skl2onnx.to_onnx(model, rows.to_numpy())
+    mlflow.onnx.save_model(graph, saved, signature=signature, pip_requirements=[])
+    uri = publish(saved)
+    with pytest.raises(ValueError, match="differs on"):
+        remote.registry.register("changed", uri, example=X, spec={"columns": list(rows)[::-1]})
+    with pytest.warns(dml.DMLWarning, match="not compared"):
+        remote.registry.register("fitted", uri, spec={"top_k": 1})
+    found = remote.registry.register("fitted", uri, example=X).model.predict(X)
+    np.testing.assert_allclose(found["probability_left"], model.predict_proba(rows)[:, 0], atol=1e-5)
+
+
+def test_an_alias_in_mlflow(remote, tmp_path, publish):
     import mlflow.lightgbm
 
     model = lightgbm.LGBMClassifier(**LIGHTGBM).fit(NUMBERS, CHURN)
@@ -113,11 +148,5 @@ def test_an_alias_in_mlflow(remote, tmp_path, monkeypatch):
     mlflow.lightgbm.save_model(
         model, saved, input_example=NUMBERS[:20], pip_requirements=[], serialization_format="cloudpickle"
     )
-    client = mlflow.MlflowClient()
-    client.create_registered_model("churn")
-    client.set_registered_model_alias(
-        "churn", "champion", client.create_model_version("churn", str(saved)).version
-    )
-
-    version = remote.registry.register("fitted", "models:/churn@champion")
+    version = remote.registry.register("fitted", publish(saved))
     assert list(version.model.predict(X)["prediction"]) == list(model.predict(NUMBERS))

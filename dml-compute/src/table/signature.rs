@@ -22,6 +22,9 @@ pub struct InputSignature {
     pub(crate) outcomes: Vec<SignatureColumn>,
     #[serde(skip)]
     pub(super) origin: Origin,
+    /// True if the spaces around an unquoted field can belong to its category, as they do in pandas.
+    #[serde(skip)]
+    pub(super) keeps_spaces: bool,
 }
 
 /// The source of a signature, which determines what a column without a format means.
@@ -110,7 +113,7 @@ impl SignatureColumn {
 impl InputSignature {
     pub(crate) fn trained(columns: Vec<SignatureColumn>, formats: &InputFormats) -> Self {
         let origin = if formats.is_empty() { Origin::Unrecorded } else { Origin::Recorded };
-        Self { columns, missing: formats.missing.clone(), outcomes: Vec::new(), origin }
+        Self { columns, missing: formats.missing.clone(), origin, ..Self::default() }
     }
 
     /// Creates the signature of an imported model. Its strings are read as written, and its integers must be integral.
@@ -121,9 +124,9 @@ impl InputSignature {
         Self { columns: columns.collect(), origin: Origin::Declared, ..Self::default() }
     }
 
-    /// Returns the signature with the rules of [`Self::declared`].
+    /// Returns the signature with the rules of [`Self::declared`], for categories that another library has read.
     pub(crate) fn into_declared(self) -> Self {
-        Self { origin: Origin::Declared, ..self }
+        Self { origin: Origin::Declared, keeps_spaces: true, ..self }
     }
 
     /// Creates the signature of the raw columns of a feature set.

@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use super::{
     Result, ctr, ensure,
     objective::Metadata,
-    stored::{self, Ctr, Features, Model, Node, Tree, nullable},
+    stored::{self, Features, Model, Node, Tree, nullable},
     trees::MAX_TREES,
 };
 use crate::{ImportError, error::check_limit};
@@ -86,9 +86,8 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model> {
     let file: File<'_> = serde_json::from_slice(bytes).map_err(ImportError::corrupt)?;
     stored::refuse_features("text", file.features_info.text_features.len())?;
     stored::refuse_features("embedding", file.features_info.embedding_features.len())?;
-    if has_lost_tables(&file)? {
-        let what =
-            "CatBoost's JSON with several CTR tables of one type for a feature, of which it keeps only one";
+    if !file.features_info.ctrs.is_empty() && may_have_lost_tables(&file.model_info)? {
+        let what = "CatBoost's JSON with the CTRs of several models or target binarizations, which can lose a CTR table";
         return Err(ImportError::unsupported(what, "save the model as .cbm"));
     }
     let mut trees = Vec::new();
@@ -121,20 +120,11 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model> {
     })
 }
 
-/// Returns whether different CTR tables had the same key, which consists of only the type and the features.
-fn has_lost_tables(file: &File<'_>) -> Result<bool> {
-    let ctrs = &file.features_info.ctrs;
-    let Some(settings) =
-        file.model_info.params.as_ref().and_then(|params| params.cat_feature_params.as_ref())
-    else {
-        // A sum of models has no settings, but the CTRs of each table are in ascending order.
-        let order = |ctr: &Ctr| {
-            (ctr.target_border_idx, ctr.prior_numerator, ctr.prior_denominator, ctr.shift, ctr.scale)
-        };
-        return Ok(ctrs
-            .windows(2)
-            .any(|pair| pair[0].identifier == pair[1].identifier && order(&pair[0]) >= order(&pair[1])));
-    };
+/// Returns whether different CTR tables may have had the same key, which consists of only the type and the features.
+fn may_have_lost_tables(metadata: &Metadata) -> Result<bool> {
+    let settings = metadata.params.as_ref().and_then(|params| params.cat_feature_params.as_ref());
+    // A sum of models has no settings, and those of a continued training do not cover its initial model.
+    let Some(settings) = settings.filter(|_| metadata.initial_model.is_none()) else { return Ok(true) };
     let settings: CtrSettings<'_> = serde_json::from_str(settings.get()).map_err(ImportError::corrupt)?;
     for list in settings.per_feature_ctrs.values().chain([&settings.simple_ctrs, &settings.combinations_ctrs])
     {
@@ -142,7 +132,7 @@ fn has_lost_tables(file: &File<'_>) -> Result<bool> {
         for setting in list {
             let binarization = setting.target_binarization.map(RawValue::get);
             if *by_type.entry(setting.ctr_type).or_insert(binarization) != binarization {
-                return Ok(!ctrs.is_empty());
+                return Ok(true);
             }
         }
     }

@@ -16,6 +16,9 @@ pub(super) struct Metadata {
     /// A [`Loss`] as JSON, in models that have no training parameters.
     pub(super) loss_function: Option<String>,
     pub(super) binclass_probability_threshold: Option<String>,
+    /// The ID of the model from which training continued. Only read from JSON.
+    #[serde(rename = "initModel:model_guid")]
+    pub(super) initial_model: Option<String>,
 }
 
 #[derive(Deserialize)]

@@ -112,11 +112,13 @@ fn text_and_embedding_features_are_refused_by_name() {
 fn json_that_lost_a_ctr_table_is_refused() {
     let mut trained: Value = serde_json::from_slice(FILES[1].1).unwrap();
     let mut summed = trained.clone();
+    let mut continued = trained.clone();
     let ctrs =
         [1, 5].map(|count| json!({"ctr_type": "Borders", "target_binarization": {"border_count": count}}));
     trained["model_info"]["params"]["cat_feature_params"] = json!({"simple_ctrs": ctrs});
-    summed["features_info"]["ctrs"][1] = summed["features_info"]["ctrs"][0].clone();
-    for file in [trained, summed] {
+    summed["model_info"] = json!({"loss_function": r#"{"type": "RMSE"}"#});
+    continued["model_info"]["initModel:model_guid"] = json!("1");
+    for file in [trained, summed, continued] {
         let error = TreeModel::parse(file.to_string().as_bytes()).unwrap_err();
         assert!(error.to_string().ends_with("save the model as .cbm"), "{error}");
     }

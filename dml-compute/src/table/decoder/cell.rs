@@ -209,6 +209,13 @@ impl<'a> CellDecoder<'a> {
         quoted: bool,
     ) -> Result<(), CellError> {
         let text = value::trim(field);
+        if self.decoder.signature.keeps_spaces && text.len() < field.len() {
+            // A model that hashes its categories does not list them.
+            let categories = &self.column.categories;
+            if categories.is_empty() || categories.iter().any(|category| category == field) {
+                return Ok(builder.push_field(field, true)?);
+            }
+        }
         if text.is_empty() || !value::is_missing(text) {
             return Ok(builder.push_field(field, quoted)?);
         }
