@@ -257,6 +257,26 @@ fn an_mlflow_directory_is_predicted_and_deployed() {
         "mlflow@1"
     );
     assert_eq!(run(&["predict", "mlflow@1", rows]), offline);
+
+    run(&["snapshot", "kept"]);
+    run(&["--data", "other", "restore", "kept"]);
+    assert_eq!(run(&["--data", "other", "predict", "mlflow@1", rows]), offline);
+}
+
+#[test]
+fn the_register_step_takes_a_declaration_and_a_reference() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = |arguments: &[&str]| dml(directory.path(), arguments);
+    let model = concat!(env!("CARGO_MANIFEST_DIR"), "/dml-compute/src/import/fixtures/mlflow/model.lgb");
+    let rows = concat!(env!("CARGO_MANIFEST_DIR"), "/dml-compute/src/import/fixtures/rows.csv");
+    let workflow = "name = 'import'\n[steps.keep.register]\nname = 'churn'\nmodel = 'file:booster'\n\
+                    reference = 'file:rows.csv'\nspec = { labels = ['no', 'yes'] }\n";
+    std::fs::write(directory.path().join("import.toml"), workflow).unwrap();
+    run(&["file", "put", model, "booster"]).done();
+    assert!(run(&["workflow", "run", "import.toml"]).err.contains("there is no file 'rows.csv'"));
+    run(&["file", "put", rows, "rows.csv"]).done();
+    run(&["workflow", "run", "import.toml"]).done();
+    assert_eq!(run(&["predict", "churn@1", rows]).done().matches("\nyes,").count(), 3);
 }
 
 #[test]

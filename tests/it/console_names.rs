@@ -201,6 +201,18 @@ async fn a_model_is_registered_annotated_aliased_and_purged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_uploaded_model_is_imported() {
+    let parts = cluster(1, 1);
+    let browser = Browser(parts.api.clone());
+    let booster = include_bytes!("../../dml-compute/src/import/fixtures/mlflow/model.lgb");
+    put(&browser, "booster", "model.lgb", booster).await;
+    let fields = "model=file%3Abooster&name=churn&reference=&spec=";
+    assert_shows(&browser.post("/registry", fields).await, &["churn@1", "numbers its classes"]);
+    let declared = format!("{fields}%7B%22labels%22%3A%5B%22no%22%2C%22yes%22%5D%7D");
+    assert_shows(&submit(&browser, "/registry", &declared).await, &["<h1>churn@2</h1>", "lightgbm"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_a_version_works_without_its_training() {
     let parts = cluster(1, 1);
     let client = &parts.client;

@@ -6,7 +6,7 @@ use dml::{
     core::{Method, RecordKind, training::State},
     view::{
         AnnotationChange, NameQuery, NewEnsemble, NewModel, NewModelVersion, NewPrediction, NewTraining,
-        Paging, TrainingRequest, TrainingView,
+        Paging, PredictionRequest, TrainingRequest, TrainingView,
     },
 };
 use futures_util::stream;
@@ -282,6 +282,10 @@ async fn an_imported_file_is_an_ordinary_model() {
     assert_eq!(batch_predict(client, "m@2").await, online);
     assert_eq!(client.evaluate("m@2", "houses").await.unwrap().rows, 5);
     assert_eq!(refusal(client.download("m@2", "onnx").await), (422, "not-exportable".into()));
+
+    upload(client, "extremes", "age years,plan\n1.5,10\ninf,10\n".into()).await;
+    let stored = client.create_prediction(&PredictionRequest::new("m@1", "extremes")).await.unwrap();
+    assert!(stored.inputs.notes.iter().any(|note| note.code == "infinite"));
 
     new.reference = Some("absent".into());
     assert_eq!(refusal(client.register_file("m", &new, file()).await).0, 404);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dml_core::{ColumnType, Note, Params, Value};
-use dml_import::{Input, InputKind, TreeModel};
+use dml_import::{Input, InputKind, Library, TreeModel};
 use serde::Deserialize;
 
 use super::{Content, ImportError, Imported, Spec, error, trees::ImportSection};
@@ -16,6 +16,10 @@ use crate::{
 /// The maximum length of a column name or a label.
 const MAX_NAME_BYTES: usize = 1 << 10;
 
+const UNKNOWN_MISSING: &str = "XGBoost files do not record which value was missing in training, so NaN is assumed; \
+                               declare `missing` as the number given to `missing=`, as 0 if the model was trained on a \
+                               sparse matrix, or as null to confirm NaN";
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TreeDeclaration {
@@ -25,6 +29,9 @@ struct TreeDeclaration {
     #[serde(default)]
     categories: BTreeMap<String, DeclaredCategories>,
     missing: Option<f64>,
+    /// The types of columns, as MLflow names them.
+    #[serde(default)]
+    types: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -36,16 +43,19 @@ enum DeclaredCategories {
 
 pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError> {
     let trees = TreeModel::parse(&file).map_err(error)?;
-    let declared: TreeDeclaration = serde_json::from_value(spec.clone().into())
+    let mut declared: TreeDeclaration = serde_json::from_value(spec.clone().into())
         .map_err(|why| error(format!("the declaration is invalid: {why}")))?;
     let names = declared.names(&trees)?;
-    if let Some(unknown) = declared.categories.keys().find(|name| !names.contains(name)) {
-        return Err(mismatch(format!("`categories` has {unknown:?}, which is not one of its columns")));
-    }
+    declared.categories = by_column("categories", declared.categories, &names, &trees)?;
+    declared.types = by_column("types", declared.types, &names, &trees)?;
     check_names("target", declared.target.as_slice())?;
-    let notes = declared.notes(&trees, &names);
+    let mut notes = declared.notes(&trees, &names);
+    if trees.library() == Library::XgBoost && !spec.contains_key("missing") {
+        notes.push(Note::warning("imported-model", UNKNOWN_MISSING));
+    }
     let features = names.into_iter().zip(trees.inputs()).map(|(name, input)| declared.feature(name, input));
     let features = features.collect::<Result<Vec<_>, _>>()?;
+    let float32_features = declared.check_types(&features, &trees)?;
     let classes = declared.classes(&trees)?;
     let kind = trees.library().to_string().to_lowercase();
     let mut model =
@@ -57,6 +67,7 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     ];
     model.params = Params(params.into());
     model.pipeline.sections.imported = Some(ImportSection { missing: declared.missing });
+    model.pipeline.sections.float32_features = (!float32_features.is_empty()).then_some(float32_features);
     model.learner = file;
     Ok(Imported { content: Content::Model(Box::new(model)), notes })
 }
@@ -134,6 +145,33 @@ impl TreeDeclaration {
         Ok(EncodedFeature { name, r#type: ColumnType::Text, code })
     }
 
+    /// Checks the declared types of the features that are read as numbers. Returns the positions of the 32-bit floats.
+    fn check_types(&self, features: &[EncodedFeature], trees: &TreeModel) -> Result<Vec<usize>, ImportError> {
+        let mut float32_features = Vec::new();
+        for (at, (feature, input)) in features.iter().zip(trees.inputs()).enumerate() {
+            let name = &feature.name;
+            let Some(declared) = self.types.get(name).filter(|_| feature.r#type == ColumnType::Float) else {
+                continue;
+            };
+            match declared.as_str() {
+                "float" => float32_features.push(at),
+                // A label such as "10" would be taken for a code.
+                "string" if matches!(input.kind, InputKind::Codes) && !self.categories.contains_key(name) => {
+                    return Err(mismatch(format!(
+                        "{name:?} holds strings, but the file has only their codes: declare its `categories`"
+                    )));
+                }
+                "double" | "integer" | "long" | "boolean" | "string" | "any" => {}
+                other => {
+                    return Err(mismatch(format!(
+                        "{name:?} has the type {other:?}, but the model takes numbers: declare it as \"double\" in `types`"
+                    )));
+                }
+            }
+        }
+        Ok(float32_features)
+    }
+
     fn notes(&self, trees: &TreeModel, names: &[String]) -> Vec<Note> {
         let mut notes = Vec::new();
         // The declaration can settle the warning about codes, so it is issued per column below.
@@ -162,6 +200,27 @@ impl TreeDeclaration {
         ));
         notes
     }
+}
+
+/// Returns the entries of a field under the model's column names, which the library may have respelled.
+fn by_column<T>(
+    field: &str,
+    entries: BTreeMap<String, T>,
+    names: &[String],
+    trees: &TreeModel,
+) -> Result<BTreeMap<String, T>, ImportError> {
+    let names: BTreeSet<&str> = names.iter().map(String::as_str).collect();
+    let mut renamed = BTreeMap::new();
+    for (given, entry) in entries {
+        let name = if names.contains(given.as_str()) { given.clone() } else { trees.stored_name(&given) };
+        if !names.contains(name.as_str()) {
+            return Err(mismatch(format!("`{field}` has {given:?}, which is not one of its columns")));
+        }
+        if renamed.insert(name, entry).is_some() {
+            return Err(error(format!("`{field}` has {given:?} twice")));
+        }
+    }
+    Ok(renamed)
 }
 
 fn is_numbered(classes: &[String]) -> bool {

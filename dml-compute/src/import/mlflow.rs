@@ -1,5 +1,7 @@
 //! MLflow model directories: the flavor and the signature in their `MLmodel` file.
 
+use std::collections::BTreeSet;
+
 use dml_core::Note;
 use dml_import::MAX_FILE_BYTES;
 use serde::Deserialize;
@@ -51,8 +53,9 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
     }
     let mut read = |name: &str| package.read(&format!("{folder}{name}"), MAX_FILE_BYTES);
     let mut file = read(data)?;
-    let mut columns = column_names(&manifest["signature"]["inputs"])?;
-    if let Some([target]) = column_names(&manifest["signature"]["outputs"])?.as_deref()
+    let inputs = entries(&manifest["signature"]["inputs"])?;
+    let mut columns = column_names(&inputs);
+    if let Some([target]) = column_names(&entries(&manifest["signature"]["outputs"])?).as_deref()
         && columns.as_ref().is_none_or(|columns| !columns.contains(target))
     {
         spec.entry("target").or_insert_with(|| target.as_str().into());
@@ -66,6 +69,10 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
     }
     if let Some(columns) = columns {
         spec.entry("columns").or_insert_with(|| columns.into());
+        // A graph states its own types.
+        if flavor != "onnx" {
+            add_types(&mut spec, &inputs);
+        }
     }
     let mut imported = from_file(file, &spec)?;
     if manifest["signature"]["params"].as_str().is_some_and(|params| params != "[]") {
@@ -107,12 +114,28 @@ fn parse(bytes: &[u8]) -> Result<Yaml, ImportError> {
     YamlLoader::load_from_str(text).map_err(invalid)?.pop().ok_or_else(|| invalid("it is empty"))
 }
 
+/// Declares the signature's type for each of the declared columns that has none.
+fn add_types(spec: &mut Spec, inputs: &[SignatureEntry]) {
+    let columns: BTreeSet<String> = serde_json::from_value(spec["columns"].clone()).unwrap_or_default();
+    let Some(types) = spec.entry("types").or_insert_with(|| Spec::new().into()).as_object_mut() else {
+        return;
+    };
+    for input in inputs {
+        if let Some(name) = input.name.as_str().filter(|name| columns.contains(*name)) {
+            types.entry(name).or_insert_with(|| input.r#type.as_str().into());
+        }
+    }
+}
+
+/// Parses one side of a signature.
+fn entries(side: &Yaml) -> Result<Vec<SignatureEntry>, ImportError> {
+    serde_json::from_str(side.as_str().unwrap_or("[]"))
+        .map_err(|why| invalid(format!("in its signature, {why}")))
+}
+
 /// Returns the names in one side of a signature, if it consists of named columns.
-fn column_names(side: &Yaml) -> Result<Option<Vec<String>>, ImportError> {
-    let Some(json) = side.as_str() else { return Ok(None) };
-    let entries: Vec<SignatureEntry> =
-        serde_json::from_str(json).map_err(|why| invalid(format!("in its signature, {why}")))?;
+fn column_names(entries: &[SignatureEntry]) -> Option<Vec<String>> {
     let name =
         |entry: &SignatureEntry| entry.name.as_str().filter(|_| entry.r#type != "tensor").map(String::from);
-    Ok(entries.iter().map(name).collect())
+    entries.iter().map(name).collect::<Option<Vec<_>>>().filter(|names| !names.is_empty())
 }

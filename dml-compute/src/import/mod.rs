@@ -25,7 +25,7 @@ use dml_import::{DETECT_BYTES, MAX_FILE_BYTES, detect, refusal};
 use self::package::Package;
 use crate::Model;
 
-/// A declaration of what a model file lacks: `target`, `columns`, `labels`, `categories` and `missing`.
+/// A declaration of what a model file lacks: `target`, `columns`, `labels`, `categories`, `types` and `missing`.
 pub type Spec = serde_json::Map<String, serde_json::Value>;
 
 /// The memory that an import needs, as a multiple of the uncompressed size.

@@ -1,15 +1,20 @@
 //! The fixtures hold a LightGBM model with the pandas categories 30, 10 and 20, and LightGBM's own predictions.
 
-use std::io::{Cursor, Write};
+use std::{
+    io::{Cursor, Write},
+    sync::Arc,
+};
 
-use arrow_array::{RecordBatch, cast::AsArray, types::Float64Type};
+use arrow_array::{ArrayRef, Float64Array, RecordBatch, cast::AsArray, types::Float64Type};
+use arrow_ipc::writer::StreamWriter;
 use serde_json::{Value, json};
 use zip::{ZipWriter, write::SimpleFileOptions};
 
 use super::{protobuf::field, *};
 use crate::{
     Registry,
-    table::{Limits, read_rows},
+    model::rows_from_json,
+    table::{Limits, ReadOptions, read_rows},
 };
 
 const BOOSTER: &str = include_str!("fixtures/mlflow/model.lgb");
@@ -87,6 +92,68 @@ fn declarations_supply_what_the_file_lacks() {
     assert_close(&predict(None), "expected");
     // Only its age of 55 makes this row positive.
     assert!(predict(Some(55.0))[2] < 0.5);
+}
+
+/// Returns whether each row of a file is positive. With plan 10, those are the ages above 50.5.
+fn positives(model: &Model, file: &[u8]) -> Vec<bool> {
+    let (rows, _) = model.reader(ReadOptions::default()).read_batch(file, 1 << 20).unwrap();
+    let predicted = model.predict(&Registry::default(), &rows).unwrap();
+    floats(&predicted, "probability_1").into_iter().map(|probability| probability > 0.5).collect()
+}
+
+#[test]
+fn the_original_column_names_need_no_declaration() {
+    let model = import(BOOSTER, json!({"types": {"age years": "long"}})).unwrap().into_model().unwrap();
+    assert_close(
+        &floats(&model.predict(&Registry::default(), &rows()).unwrap(), "probability_1"),
+        "expected",
+    );
+    assert_eq!(positives(&model, b"plan,age years\n10,55\n10,30\n"), [true, false]);
+    let row = serde_json::from_value(json!({"age years": 55, "plan": 10})).unwrap();
+    assert_eq!(floats(&rows_from_json(&[&model], vec![row], &[]).unwrap().0, "age_years"), [55.0]);
+}
+
+#[test]
+fn an_infinity_is_not_a_missing_value() {
+    let model = import(BOOSTER, json!({})).unwrap().into_model().unwrap();
+    assert_eq!(positives(&model, b"age years,plan\ninf,10\n-inf,10\n,10\n"), [true, false, false]);
+
+    let column = |values: [f64; 3]| -> ArrayRef { Arc::new(Float64Array::from(values.to_vec())) };
+    let ages = column([f64::INFINITY, f64::NEG_INFINITY, f64::NAN]);
+    let batch = RecordBatch::try_from_iter([("age years", ages), ("plan", column([10.0; 3]))]).unwrap();
+    let mut writer = StreamWriter::try_new(Vec::new(), &batch.schema()).unwrap();
+    writer.write(&batch).unwrap();
+    assert_eq!(positives(&model, &writer.into_inner().unwrap()), [true, false, false]);
+}
+
+#[test]
+fn the_types_of_a_signature_apply() {
+    let with_type = |from: &str, to: &str, booster: &str| {
+        import(
+            archive(&[("MLmodel", MANIFEST.replace(from, to).as_str()), ("model.lgb", booster)]),
+            json!({}),
+        )
+    };
+    for (name, is_above) in [("double", true), ("float", false)] {
+        let model = Model::from_bytes(&with_type("double", name, BOOSTER).unwrap().to_bytes()).unwrap();
+        assert_eq!(positives(&model, b"age years,plan\n50.5000001,10\n"), [is_above]);
+    }
+    assert!(with_type("double", "datetime", BOOSTER).unwrap_err().to_string().contains("takes numbers"));
+    let coded = BOOSTER.replace("[[30, 10, 20]]", "null");
+    assert!(
+        with_type("long", "string", &coded).unwrap_err().to_string().contains("declare its `categories`")
+    );
+}
+
+#[test]
+fn xgboost_warns_until_its_missing_value_is_declared() {
+    let file = include_str!("../../../fuzz/corpus/tree_model/xgboost-dart.json");
+    for (spec, warns) in
+        [(json!({}), true), (json!({"missing": null}), false), (json!({"missing": 0}), false)]
+    {
+        let notes = import(file, spec).unwrap().notes;
+        assert_eq!(notes.iter().any(|note| note.message.contains("sparse matrix")), warns);
+    }
 }
 
 #[test]

@@ -70,6 +70,11 @@ impl ImportedTrees {
                 }
             }
         }
+        for at in pipeline.sections.float32_features.iter().flatten() {
+            for cell in x.chunks_exact_mut(width).filter_map(|row| row.get_mut(*at)) {
+                *cell = f64::from(*cell as f32);
+            }
+        }
         Array2::from_shape_vec((rows.len(), width), x).expect("every row has one cell per input")
     }
 }

@@ -40,6 +40,7 @@ impl Model {
         let formats = if is_derived { InputFormats::default() } else { self.formats() };
         let features = self.pipeline.columns().iter().enumerate().map(|(at, feature)| SignatureColumn {
             categories: self.pipeline.categories(at).to_vec(),
+            saturates: self.is_imported() && feature.r#type == ColumnType::Float,
             ..SignatureColumn::new(&feature.name, feature.r#type, feature.code.width() > 0, &formats)
         });
         let mut signature = InputSignature::trained(features.collect(), &formats);

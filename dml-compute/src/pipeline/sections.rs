@@ -26,6 +26,9 @@ pub(crate) struct Sections {
     /// Set if `learner` is the file of another library.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) imported: Option<ImportSection>,
+    /// The positions of an imported model's features that are rounded to single precision, in ascending order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) float32_features: Option<Vec<usize>>,
     /// The prediction intervals of a regression model.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) intervals: Option<Intervals>,
@@ -52,6 +55,7 @@ impl Sections {
         let mut entries = Entries::new();
         put(&mut entries, "generated", self.generated.as_ref());
         put(&mut entries, "imported", self.imported.as_ref());
+        put(&mut entries, "float32_features", self.float32_features.as_ref());
         put(&mut entries, "intervals", self.intervals.as_ref());
         put(&mut entries, "temperature", self.temperature.as_ref());
         put(&mut entries, "decision_weights", self.decision_weights.as_ref());
@@ -62,6 +66,7 @@ impl Sections {
         let sections = Self {
             generated: take(&mut entries, "generated")?,
             imported: take(&mut entries, "imported")?,
+            float32_features: take(&mut entries, "float32_features")?,
             intervals: take(&mut entries, "intervals")?,
             temperature: take(&mut entries, "temperature")?,
             decision_weights: take(&mut entries, "decision_weights")?,
@@ -96,6 +101,7 @@ mod tests {
         let read = |name: &str, bytes: &[u8]| Sections::from_entries([(name.into(), bytes.to_vec())].into());
         assert_eq!(read("generated", &[0]).unwrap().generated, Some(Vec::new()));
         assert!(read("generated", &[0, 0]).unwrap_err().contains("invalid"));
+        assert_eq!(read("float32_features", &[2, 0, 3]).unwrap().float32_features, Some(vec![0, 3]));
         assert!(read("later", &[0]).unwrap_err().contains("'later' is unknown"));
     }
 

@@ -21,27 +21,41 @@ pub(crate) fn loose_key(text: &str) -> String {
     folded.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Finds names by their exact spelling, or else by [`loose_key`] if that identifies a single one.
+/// Returns the [`loose_key`] of a name as LightGBM stores it, with underscores for spaces.
+fn underscored_key(name: &str) -> String {
+    loose_key(&name.trim().replace(' ', "_"))
+}
+
+/// The keys by which names match, in order of precedence.
+const NAME_KEYS: [fn(&str) -> String; 2] = [loose_key, underscored_key];
+
+/// Finds names by their exact spelling, or else by one of [`NAME_KEYS`] if that identifies a single one.
 #[derive(Debug)]
 pub(crate) struct NameIndex<'a> {
     exact: BTreeMap<&'a str, usize>,
     /// `None` for a key that several names share.
-    loose: BTreeMap<String, Option<usize>>,
+    loose: [BTreeMap<String, Option<usize>>; 2],
 }
 
 impl<'a> NameIndex<'a> {
     pub(crate) fn new(names: impl IntoIterator<Item = &'a str>) -> Self {
-        let mut index = Self { exact: BTreeMap::new(), loose: BTreeMap::new() };
+        let mut index = Self { exact: BTreeMap::new(), loose: Default::default() };
         for (at, name) in names.into_iter().enumerate() {
             index.exact.insert(name, at);
-            index.loose.entry(loose_key(name)).and_modify(|found| *found = None).or_insert(Some(at));
+            for (positions, key) in index.loose.iter_mut().zip(NAME_KEYS) {
+                positions.entry(key(name)).and_modify(|found| *found = None).or_insert(Some(at));
+            }
         }
         index
     }
 
     /// Returns the position of the name.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
-        self.exact.get(name).copied().or_else(|| *self.loose.get(&loose_key(name))?)
+        let mut by_key = self.loose.iter().zip(NAME_KEYS);
+        self.exact
+            .get(name)
+            .copied()
+            .or_else(|| *by_key.find_map(|(positions, key)| positions.get(&key(name)))?)
     }
 }
 
@@ -53,8 +67,10 @@ pub(crate) fn match_names(wanted: &[&str], available: &[&str]) -> Vec<Option<usi
     if found.contains(&None) {
         let index = NameIndex::new(available.iter().copied());
         let mut taken: BTreeSet<usize> = found.iter().flatten().copied().collect();
-        for (name, found) in wanted.iter().zip(&mut found).filter(|(_, found)| found.is_none()) {
-            *found = index.find(name).filter(|at| taken.insert(*at));
+        for (positions, key) in index.loose.iter().zip(NAME_KEYS) {
+            for (name, found) in wanted.iter().zip(&mut found).filter(|(_, found)| found.is_none()) {
+                *found = positions.get(&key(name)).copied().flatten().filter(|at| taken.insert(*at));
+            }
         }
     }
     found
@@ -68,31 +84,49 @@ pub(super) struct ColumnSelection {
     exclusive: bool,
     /// The columns that held integers when a model was trained.
     integers: BTreeSet<String>,
+    /// The columns in which an infinity is read as the largest finite number of its sign.
+    saturating: BTreeSet<String>,
 }
 
 impl ColumnSelection {
     pub(super) fn new<'a>(names: impl IntoIterator<Item = &'a str>, exclusive: bool) -> Self {
-        Self { keys: names.into_iter().map(loose_key).collect(), exclusive, integers: BTreeSet::new() }
+        Self { keys: keys_of(names), exclusive, ..Self::default() }
+    }
+
+    pub(super) fn with_saturating<'a>(self, names: impl IntoIterator<Item = &'a str>) -> Self {
+        Self { saturating: keys_of(names), ..self }
+    }
+
+    pub(super) fn saturates(&self, name: &str) -> bool {
+        has_name(&self.saturating, name)
     }
 
     pub(super) fn with_integers<'a>(self, names: impl IntoIterator<Item = &'a str>) -> Self {
-        Self { integers: names.into_iter().map(loose_key).collect(), ..self }
+        Self { integers: keys_of(names), ..self }
     }
 
     /// Returns true if the column held integers when the model that will predict it was trained.
     pub(super) fn was_integer(&self, name: &str) -> bool {
-        self.integers.contains(&loose_key(name))
+        has_name(&self.integers, name)
     }
 
     /// Returns true if the caller asked for this column. It is then kept even if it is a row index.
     pub(super) fn contains(&self, name: &str) -> bool {
-        !self.keys.is_empty() && self.keys.contains(&loose_key(name))
+        has_name(&self.keys, name)
     }
 
     /// Returns true if the column is left out, without a note, because the caller has no use for it.
     pub(super) fn excludes(&self, name: &str) -> bool {
         self.exclusive && !self.contains(name)
     }
+}
+
+fn keys_of<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
+    names.into_iter().flat_map(|name| NAME_KEYS.map(|key| key(name))).collect()
+}
+
+fn has_name(keys: &BTreeSet<String>, name: &str) -> bool {
+    !keys.is_empty() && NAME_KEYS.iter().any(|key| keys.contains(&key(name)))
 }
 
 /// Trims the names and makes them unique. An unnamed third column becomes `column_3`, and a second `note`
@@ -163,6 +197,13 @@ mod tests {
         let names = unique_names(&["", " a", "a", "a_2", "a", "column_1"], &Limits::default(), &mut notes);
         assert_eq!(names.unwrap(), ["column_1_", "a", "a_2_", "a_2", "a_3", "column_1"]);
         assert_eq!(notes.len(), 2);
+    }
+
+    #[test]
+    fn an_underscore_matches_a_space_as_a_last_resort() {
+        assert_eq!(match_names(&["a_b", "c__d", "_id"], &["c  d", "A b", "id"]), [Some(1), Some(0), None]);
+        assert_eq!(match_names(&["a_b", "a b"], &["A B"]), [None, Some(0)]);
+        assert_eq!(match_names(&["a_b"], &["a b", "A_B"]), [Some(1)]);
     }
 
     #[test]

@@ -63,6 +63,10 @@ pub struct SignatureColumn {
     /// decoding can use them.
     #[serde(skip)]
     pub(crate) plausible: Option<(f64, f64)>,
+    /// True if an infinity is read as the largest finite number of its sign, which takes the same branches of a tree.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub saturates: bool,
 }
 
 /// The range of a column's values in training.
@@ -98,6 +102,7 @@ impl SignatureColumn {
             range: None,
             categories: Vec::new(),
             plausible: None,
+            saturates: false,
         }
     }
 

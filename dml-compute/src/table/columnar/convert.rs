@@ -41,6 +41,8 @@ pub(super) struct Converter {
     is_category: bool,
     /// True if the column is text because it has integers that do not fit in an `i64`.
     overflows: bool,
+    /// True if an infinity becomes the largest finite number of its sign, instead of a missing value.
+    pub(super) saturates: bool,
     /// The number of infinite or out-of-range values that became missing.
     dropped: u64,
     /// The number of dates whose time of day was removed.
@@ -50,7 +52,15 @@ pub(super) struct Converter {
 
 impl Converter {
     pub(super) fn new(source_type: SourceType, is_category: bool, overflows: bool) -> Self {
-        Self { source_type, is_category, overflows, dropped: 0, truncated: 0, losses: Losses::default() }
+        Self {
+            source_type,
+            is_category,
+            overflows,
+            saturates: false,
+            dropped: 0,
+            truncated: 0,
+            losses: Losses::default(),
+        }
     }
 
     pub(super) fn column_type(&self) -> ColumnType {
@@ -200,9 +210,10 @@ impl Converter {
             return Arc::new(Float64Array::new(values, array.nulls.clone()));
         }
         mapped::<Float64Type>(array, |row| {
+            let value = if self.saturates { values[row].clamp(f64::MIN, f64::MAX) } else { values[row] };
             // NaN is an ordinary way to store a missing value, so it is not counted.
-            self.dropped += u64::from(values[row].is_infinite());
-            values[row].is_finite().then_some(values[row])
+            self.dropped += u64::from(value.is_infinite());
+            value.is_finite().then_some(value)
         })
     }
 

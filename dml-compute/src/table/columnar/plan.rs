@@ -109,7 +109,9 @@ impl Plan {
                     if schema.columns[position].is_nested {
                         notes.push(Note::info("struct-field", "flattened from a struct").in_column(&name));
                     }
-                    let converter = Converter::new(source_type, candidate.is_category, candidate.overflows);
+                    let mut converter =
+                        Converter::new(source_type, candidate.is_category, candidate.overflows);
+                    converter.saturates = selection.saturates(&name);
                     columns.push(PlannedColumn { name, position, converter });
                 }
             }

@@ -239,6 +239,10 @@ impl<'a> CellDecoder<'a> {
     /// Appends a value that no format affects, such as a boolean or a placeholder.
     pub(super) fn push_other(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {
         if value::classify(text) == ValueType::Infinite {
+            if self.column.saturates {
+                let extreme = if text.starts_with('-') { f64::MIN } else { f64::MAX };
+                return self.push_value(builder, Cell::Float(extreme));
+            }
             if self.dialect == Dialect::Typed {
                 return Err(ConversionError::NotFinite.into());
             }

@@ -20,7 +20,9 @@ impl ReadContext<'_> {
         let names =
             expected.chain(self.options.types.keys()).chain(&self.options.keep).chain(&self.options.target);
         let integers = self.reader.features().filter(|column| column.r#type == ColumnType::Integer);
+        let saturating = self.reader.features().filter(|column| column.saturates);
         ColumnSelection::new(names.map(String::as_str), self.reader.only_expected)
+            .with_saturating(saturating.map(|column| column.name.as_str()))
             .with_integers(integers.map(|column| column.name.as_str()))
     }
 

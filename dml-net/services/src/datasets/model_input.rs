@@ -171,9 +171,16 @@ pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignatu
 }
 
 fn is_inherited(note: &Note, signature: &InputSignature) -> bool {
+    let noted: Vec<&str> = note.columns.iter().map(String::as_str).collect();
+    let is_noted = |column: &SignatureColumn| {
+        noted.is_empty() || find_columns(std::slice::from_ref(&column.name), &noted).is_ok()
+    };
     let mut required = signature.columns.iter().filter(|column| column.required);
-    INHERITED_WARNINGS.contains(&note.code.as_str())
-        && (note.columns.is_empty() || required.any(|column| note.columns.contains(&column.name)))
+    // To imported trees, an infinity is not the missing value that the dataset has in its place.
+    if matches!(note.code.as_str(), "infinite" | "infinite-values") {
+        return required.any(|column| column.saturates && is_noted(column));
+    }
+    INHERITED_WARNINGS.contains(&note.code.as_str()) && (noted.is_empty() || required.any(is_noted))
 }
 
 /// Pairs each required column with that of the dataset. Returns nothing if one is absent, which the model reports.
