@@ -39,7 +39,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: 'The ledger is {{ $value | humanizePercentage }} full'
-          description: 'New files, models and runs are about to be refused, and triggered runs skipped. See `dml usage`, or raise --ledger-quota.'
+          description: 'New files, models and runs are about to be refused, and run histories to stop growing. See `dml usage`, or raise --ledger-quota.'
       - alert: DmlOwnerShareFilling
         expr: max by (job, owner) (last_over_time(dml_owner_ledger_bytes[5m]) / last_over_time(dml_owner_ledger_limit_bytes[5m])) > 0.8
         for: 5m

@@ -136,7 +136,9 @@ impl Ledger {
             Operation::Import(_) if command.key.namespace() == Namespace::Quota => false,
             Operation::Append { .. } | Operation::Restore { .. } | Operation::Import(_) => true,
             Operation::Purge { .. } | Operation::RollBack { .. } | Operation::Run(_) => false,
-            Operation::Workflow(change) => change.added_bytes().is_some(),
+            Operation::Workflow(change) => {
+                change.added_bytes().is_some() && !self.frees_space(&command.key, change)
+            }
             Operation::Share { is_granted, .. } => *is_granted,
             Operation::Deployment(change) => change.deploys() && self.deployment(&command.key).is_none(),
             Operation::Task(change) => matches!(change, TaskChange::Submit { .. }),

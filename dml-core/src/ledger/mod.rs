@@ -14,6 +14,7 @@ mod backup;
 mod command;
 mod content;
 mod deployment;
+mod displaced;
 mod entry;
 mod health;
 mod monitoring;

@@ -109,9 +109,10 @@ impl Ledger {
             state.histories.entry(key.clone()).or_default().expired_ms = Some(*at);
         }
         for (key, workflow) in &self.data.workflows {
+            let starts = self.runs_of(key, u64::MAX).filter_map(|run| run.started_ms);
             let history = RunHistory {
                 exists: true,
-                kept_from_ms: self.runs_of(key, u64::MAX).filter_map(|run| run.started_ms).min(),
+                kept_from_ms: starts.chain(workflow.displaced.earliest_ms()).min(),
                 expired_ms: self
                     .data
                     .expiries

@@ -14,6 +14,7 @@ use super::{
     Ledger,
     command::{Batch, Outcome, Rejection},
     content::ContentRef,
+    displaced::DisplacedRuns,
     name::{InvalidInput, Key, Namespace},
 };
 use crate::{
@@ -305,9 +306,7 @@ impl Ledger {
         let is_requested = matches!(new.request.cause, Cause::Manual | Cause::Backfill);
         let overlaps = !is_requested && running >= definition.max_active_runs as usize;
         let overlap = if overlaps { definition.triggers.overlap } else { Overlap::Queue };
-        // At `keep_runs`, a new run replaces the oldest, so it needs no lasting space.
-        let ended = self.run_index.by_workflow.get(key).map_or(0, |own| own.ended.len());
-        let lacks_space = self.bytes > batch.quota && ended < definition.keep_runs as usize;
+        let is_over_share = !is_requested && self.exceeds_share(key.owner(), batch);
         let mut run = Run {
             key: new.key,
             number: self.data.created_runs + 1,
@@ -326,13 +325,15 @@ impl Ledger {
         }
         if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
             run.finish(RunState::Skipped, batch.time_ms);
-        } else if !is_requested && (queued > 0 || lacks_space) && self.exceeds_share(key.owner(), batch) {
+        } else if is_over_share && queued > 0 {
             // Triggers cannot be refused, and their runs would take the space of other owners.
             if let Some(first) = run.steps.first_mut() {
                 first.state = StepState::Skipped;
                 first.reason = Some(OVER_SHARE.into());
             }
             run.finish(RunState::Skipped, batch.time_ms);
+        } else if is_over_share && self.bytes > batch.quota {
+            self.displace_run(key, batch);
         }
         self.data.created_runs += 1;
         self.insert_run(run);
@@ -342,6 +343,35 @@ impl Ledger {
         {
             self.update_run(*oldest, batch, |run, _| run.cancel(batch.time_ms));
         }
+    }
+
+    /// Makes space for a new run by removing the record of its workflow's oldest.
+    fn displace_run(&mut self, key: &Key, batch: &Batch) {
+        let Some(workflow) = self.data.workflows.get_mut(key) else { return };
+        let keep_runs = workflow.current().definition.keep_runs;
+        // The latest outcome stays visible. At `keep_runs`, the oldest run expires when the new one ends.
+        if let Some(own) = self.run_index.by_workflow.get(key)
+            && (2..keep_runs as usize).contains(&own.ended.len())
+            && let Some(&(finished_ms, oldest)) = own.ended.first()
+        {
+            workflow.displaced.push(self.data.runs[&oldest].started_ms.unwrap_or(finished_ms), keep_runs);
+            self.remove_run(oldest, batch);
+        }
+    }
+
+    /// Expires a workflow's oldest displaced run, or else the run with this number.
+    fn expire_run(&mut self, key: &Key, number: u64, batch: &Batch) {
+        if self.data.workflows.get_mut(key).is_some_and(|workflow| workflow.displaced.expire_oldest()) {
+            self.record_expiry(key, batch);
+        } else {
+            self.remove_run(number, batch);
+        }
+    }
+
+    /// Returns the memory of a workflow's ended runs, other than the latest `keep_runs`.
+    pub(super) fn bytes_beyond(&self, key: &Key, keep_runs: u32) -> u64 {
+        let ended = self.run_index.by_workflow.get(key).into_iter().flat_map(|own| &own.ended);
+        ended.rev().skip(keep_runs as usize).map(|(_, number)| self.data.runs[number].bytes()).sum()
     }
 
     pub(super) fn insert_run(&mut self, run: Run) {
@@ -433,12 +463,13 @@ impl Ledger {
             // A run that has started may grow beyond the share, so that it can always end.
             let max_active = if self.exceeds_share(key.owner(), batch) { 1 } else { limits.max_active_runs };
             let next = own.queued.first().filter(|_| own.running.len() < max_active as usize);
-            let expired = own.ended.first().filter(|_| own.ended.len() > limits.keep_runs as usize);
+            let ended = own.ended.len() + workflow.displaced.len();
+            let expired = own.ended.first().filter(|_| ended > limits.keep_runs as usize);
             match (next.copied(), expired.copied()) {
                 (Some((_, next)), _) => {
                     self.update_run(next, batch, |run, definition| run.start(definition, batch.time_ms))
                 }
-                (None, Some((_, expired))) => self.remove_run(expired, batch),
+                (None, Some((_, expired))) => self.expire_run(&key, expired, batch),
                 (None, None) => continue,
             }
             self.unsettled.insert(key);
@@ -448,7 +479,14 @@ impl Ledger {
     /// Removes the oldest ended runs after a command of `owner`, so that history does not crowd out files and models.
     pub(super) fn trim_history(&mut self, owner: &str, batch: &Batch) {
         while let Some(oldest) = self.surplus_run(owner, batch) {
-            let key = self.data.runs[&oldest].key.clone();
+            let run = &self.data.runs[&oldest];
+            let key = workflow_key(run);
+            if run.started_ms.is_some()
+                && let Some(workflow) = self.data.workflows.get_mut(&key)
+            {
+                // They are older than this run, and would hold back its cleanup.
+                workflow.displaced = DisplacedRuns::default();
+            }
             self.remove_run(oldest, batch);
             self.accounts.settle(key.owner(), self.bytes);
         }

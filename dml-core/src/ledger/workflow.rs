@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::{
     Ledger,
     command::{Actor, Batch, Outcome, Rejection},
+    displaced::DisplacedRuns,
     entry::Annotations,
     health::RunOutcomes,
     name::{InvalidInput, Key, Namespace},
@@ -66,6 +67,8 @@ pub struct Workflow {
     /// The outcomes of its runs, whether or not they are kept.
     #[serde(default, skip_serializing_if = "RunOutcomes::is_empty")]
     pub(super) outcomes: RunOutcomes,
+    #[serde(default, skip_serializing_if = "DisplacedRuns::is_empty")]
+    pub(super) displaced: DisplacedRuns,
 }
 
 /// One version of a workflow.
@@ -99,6 +102,12 @@ impl Workflow {
     pub fn triggered(&self) -> Option<(u64, &Definition)> {
         let version = self.version(self.applied.filter(|_| !self.is_paused)?)?;
         Some((version.number, &version.definition))
+    }
+
+    /// Returns the number of runs within `keep_runs` whose records were removed because the ledger was full.
+    #[doc(hidden)]
+    pub fn displaced_runs(&self) -> usize {
+        self.displaced.len()
     }
 
     /// Returns the key of a workflow's run whose ID derives from `seed`.
@@ -347,6 +356,16 @@ impl Ledger {
             }
         }
         Ok(0)
+    }
+
+    /// Returns `true` if the change is a definition whose `keep_runs` frees at least the memory that it takes.
+    pub(super) fn frees_space(&self, key: &Key, change: &WorkflowChange) -> bool {
+        let WorkflowChange::Define { definition, applies, .. } = change else { return false };
+        let becomes_current =
+            self.workflow(key).is_some_and(|workflow| *applies || workflow.applied.is_none());
+        self.has_shares()
+            && becomes_current
+            && self.bytes_beyond(key, definition.keep_runs) >= definition.bytes()
     }
 
     fn workflow_mut(&mut self, key: &Key) -> Result<&mut Workflow, Rejection> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dml_core::{
-    ledger::{Expiry, Namespace, Operation},
+    ledger::{Expiry, Namespace, Operation, Rejection, WorkflowChange},
     workflow::{FanOut, RunState, Schedule},
 };
 
@@ -128,26 +128,63 @@ fn the_growth_of_other_owners_is_bounded_and_removes_no_run() {
     model.restart();
 }
 
+/// Returns a full ledger in which the hourly workflow of `busy` has run four times.
+fn full_ledger(model: Model, keep_runs: u32) -> Model {
+    let mut model = small_ledger(model);
+    let mut hourly = model.ledger.workflow(&key("busy:w")).unwrap().current().definition.clone();
+    hourly.keep_runs = keep_runs;
+    model.apply("busy:w", hourly.clone());
+    for _ in 0..4 {
+        model.pass(HOUR);
+        model.work(|_| success());
+    }
+    model.quota = u64::MAX;
+    hourly.source = "#".repeat(20_000);
+    hourly.triggers.schedule = None;
+    model.apply("quiet:w", hourly);
+    model.quota = 40_000;
+    model
+}
+
 #[test]
-fn a_full_ledger_stops_only_the_schedules_whose_history_would_grow() {
-    for (keep_runs, expected) in
-        [(2, [RunState::Succeeded; 2]), (100, [RunState::Succeeded, RunState::Skipped])]
-    {
-        let mut model = small_ledger(upgraded(Model::new()));
-        let mut hourly = model.ledger.workflow(&key("busy:w")).unwrap().current().definition.clone();
-        hourly.keep_runs = keep_runs;
-        model.apply("busy:w", hourly);
+fn a_schedule_keeps_running_in_a_full_ledger_without_growing() {
+    for (keep_runs, records, displaced) in [(2, 2, 0), (6, 4, 2), (100, 4, 10)] {
+        let mut model = full_ledger(upgraded(Model::new()), keep_runs);
+        let bytes = model.ledger.bytes();
         for _ in 0..10 {
-            model.start("quiet:w");
-            model.work(|_| success());
-        }
-        for hour in 0..6 {
-            if hour == 2 {
-                model.quota = model.ledger.bytes() / 4 * 3;
-            }
             model.pass(HOUR);
-            model.work(|_| success());
+            assert_eq!(model.work(|_| success()).len(), 1);
         }
-        assert!(model.states("busy:w").ends_with(&expected), "{:?}", model.states("busy:w"));
+        assert_eq!(model.states("busy:w"), vec![RunState::Succeeded; records]);
+        assert_eq!(model.ledger.workflow(&key("busy:w")).unwrap().displaced_runs(), displaced);
+        assert_eq!(model.ledger.bytes(), bytes);
+        model.restart();
+    }
+}
+
+#[test]
+fn before_the_barrier_no_run_is_displaced() {
+    let mut model = full_ledger(Model::new(), 100);
+    model.pass(HOUR);
+    assert_eq!(model.runs("busy:w").len(), 5);
+}
+
+#[test]
+fn from_the_barrier_on_a_full_ledger_admits_a_definition_that_frees_space() {
+    for (model, is_admitted) in [(Model::new(), false), (upgraded(Model::new()), true)] {
+        let mut model = full_ledger(model, 100);
+        let bytes = model.ledger.bytes();
+        let mut define = |keep_runs, applies| {
+            let mut hourly = model.ledger.workflow(&key("busy:w")).unwrap().current().definition.clone();
+            hourly.keep_runs = keep_runs;
+            model.change(
+                "busy:w",
+                WorkflowChange::Define { definition: hourly.into(), applies, pauses: false },
+            )
+        };
+        assert!(matches!(define(4, true), Err(Rejection::QuotaExceeded(_))));
+        assert!(matches!(define(1, false), Err(Rejection::QuotaExceeded(_))));
+        assert_eq!(define(1, true).is_ok(), is_admitted);
+        assert_eq!(model.ledger.bytes() < bytes, is_admitted);
     }
 }

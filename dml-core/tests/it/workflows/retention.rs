@@ -185,3 +185,24 @@ fn a_run_keeps_its_input_although_the_leaders_clocks_differ() {
         assert_eq!(selected(&model, &Policy::Prune { until_ms: u64::MAX, owner: None }), expected);
     }
 }
+
+#[test]
+fn what_a_displaced_run_created_stays_until_it_falls_out_of_keep_runs() {
+    let mut model = upgraded(hourly(|definition| definition.keep_runs = 4));
+    set_cleanup(&mut model, true);
+    let mut large = definition(vec![step("only", &[])]);
+    large.source = "#".repeat(20_000);
+    model.apply("other:w", large);
+    model.quota = 40_000;
+    let times = [(); 4].map(|()| export(&mut model));
+    assert_eq!(model.runs("w").len(), 2);
+    assert!(removable(&model).is_empty());
+    assert_eq!(
+        json!(model.ledger.workflow(&key("w")))["displaced"],
+        json!([{"runs": 1, "from_ms": times[0]}, {"runs": 1, "from_ms": times[1]}])
+    );
+    model.restart();
+    export(&mut model);
+    export(&mut model);
+    assert_eq!(removable(&model), [1, 2]);
+}

@@ -62,6 +62,19 @@ fn distinct_notes(items: &[ItemView]) -> Vec<Note> {
     all.into_iter().take(MAX_STEP_NOTES).cloned().collect()
 }
 
+fn warnings(workflow: &Workflow) -> Vec<Note> {
+    let mut notes = trigger_warnings(&workflow.current().definition.triggers);
+    let displaced = workflow.displaced_runs();
+    if displaced > 0 {
+        let message = format!(
+            "the ledger was full, so new runs replaced the records of the oldest ({displaced} within keep_runs): \
+             see `dml usage`, and lower keep_runs or raise --ledger-quota"
+        );
+        notes.push(Note::warning("short-history", message));
+    }
+    notes
+}
+
 impl Reader<'_> {
     pub(super) fn read(&self, query: &WorkflowQuery) -> WorkflowResponse {
         let ledger = self.ledger;
@@ -149,7 +162,7 @@ impl Reader<'_> {
             latest_version: workflow.versions.last().map_or(0, |version| version.number),
             description: definition.description.clone(),
             annotations: workflow.annotations.clone(),
-            notes: trigger_warnings(&definition.triggers),
+            notes: warnings(workflow),
             paused: workflow.is_paused,
             triggers: workflow.applied.map(|_| describe_triggers(&definition.triggers)).unwrap_or_default(),
             next_times: next_times.collect(),
