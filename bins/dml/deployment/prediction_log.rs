@@ -50,6 +50,7 @@ pub(super) async fn read(session: &Session<'_>, args: PredictionLogArgs) -> Resu
     let spinner = progress::spinner(session.console, String::from("reading the log"));
     let dataset = session.client.store_prediction_log(&args.name, &new).await?;
     drop(spinner);
+    session.console.notes(&dataset.notes);
     session
         .console
         .show(&dataset, || format!("stored {} as the dataset {name}", counted(dataset.rows, "row")))
@@ -66,7 +67,7 @@ async fn download(
     let default = if console.json { OutputFormat::Json } else { OutputFormat::Csv };
     let format = file.as_ref().map_or(default, |file| file.format);
     let spinner = path.map(|_| progress::spinner(console, String::from("reading the log")));
-    let mut body = session.client.prediction_log(name, query, format).await?;
+    let (mut body, notes) = session.client.prediction_log(name, query, format).await?;
     let mut bytes = 0;
     while let Some(frame) = body.frame().await {
         let frame = frame
@@ -83,6 +84,7 @@ async fn download(
         }
     }
     drop(spinner);
+    console.notes(&notes);
     let Some((file, path)) = file.zip(path) else { return Ok(()) };
     file.finish()?;
     let path = path.display().to_string();

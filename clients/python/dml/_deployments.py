@@ -254,11 +254,7 @@ class Deployment(Resource, Annotated):
         serving = self.view.get("serving") or self.wait().serving
         if self.__dict__.get("_typed_version") != serving:
             try:
-                model = self._cluster.model(serving)
-                self._types = model._output_types
-                if "log" in self.view and self._types.get("prediction") in ("text", "category"):
-                    # A log stores labels as text, and retraining on it must not change their type.
-                    self._types = {**self._types, "prediction": infer_type(model._classes())}
+                self._types = self._cluster.model(serving)._output_types
             except Problem as problem:
                 if problem.status >= 500:
                     raise

@@ -12,8 +12,8 @@ from ._display import Listing
 from ._download import save
 from ._frames import ARROW_STREAM, has_pyarrow
 from ._http import with_query
-from ._notes import read_warned, warned
-from ._tables import Downloadable, Library, infer_type, read_frame
+from ._notes import header_notes, read_warned, warn, warned
+from ._tables import Downloadable, Library, read_frame
 from ._types import DataFrame
 
 if TYPE_CHECKING:
@@ -65,6 +65,7 @@ class PredictionLog(Downloadable):
         route = with_query(self._path, [*self._query.items(), ("format", extension)])
         with self._workers.send("GET", route) as answer:
             save(answer, path)
+            warn(header_notes(answer))
 
     def to_dataset(self, name: str | None = None) -> Dataset:
         """Stores the rows in the cluster, for training or SQL, without downloading them."""
@@ -79,28 +80,7 @@ class PredictionLog(Downloadable):
         route = with_query(self._path, self._query.items())
         with self._workers.send("GET", route, accept=ARROW_STREAM) as answer:
             parts = [read_warned(answer)]
-        types = {}
-        label_type = self._deployment._output_types().get("prediction")
-        if label_type in ("integer", "float", "boolean"):
-            # Labels are logged as text, and those of other versions may not fit the serving one's type.
-            columns = _labels(library, parts)
-            found = infer_type([label for labels in columns.values() for label in labels])
-            if found == label_type or (found, label_type) == ("integer", "float"):
-                types = dict.fromkeys(columns, label_type)
-        return read_frame(library, lambda _: parts, types)
-
-
-def _labels(library: Library, parts: list[bytes]) -> dict[str, list[str]]:
-    """Returns the distinct labels of the predictions, and of the outcomes, which are the last column."""
-    outputs = ("prediction", "served_prediction")
-    if library == "polars":
-        frame = read_frame("polars", lambda _: parts, {})
-        texts = [name for name in (*outputs, frame.columns[-1]) if str(frame.schema.get(name)) == "String"]
-        return {name: frame[name].drop_nulls().unique().to_list() for name in texts}
-    table = read_frame("pyarrow", lambda _: parts, {})
-    names = (*outputs, table.column_names[-1])
-    texts = [field.name for field in table.schema if field.name in names and field.type == "string"]
-    return {name: table[name].drop_null().unique().to_pylist() for name in texts}
+        return read_frame(library, lambda _: parts, {})
 
 
 class Quality(Resource):

@@ -3,6 +3,7 @@
 import datetime
 import time
 import uuid
+import warnings
 
 import dml
 import numpy as np
@@ -130,14 +131,37 @@ def test_a_log_with_generated_ids_is_a_file_and_a_dataset(remote, tmp_path):
     assert deployment.prediction_log(until=pd.Timestamp.now() - week / 2).to_pandas().empty
 
 
-def test_retraining_on_the_log_keeps_integer_labels(remote):
-    first = deploy(remote, [0, 1], id_column="id")
-    rows = table([0, 1], seed=1)
+@pytest.mark.parametrize("classes", [[0, 1], ["0", "1"], [False, True]], ids=["integer", "text", "boolean"])
+def test_retraining_on_the_log_keeps_the_type_of_labels(remote, classes):
+    first = deploy(remote, classes, id_column="id")
+    rows = table(classes, seed=1)
     predict(first, rows)
     first.add_outcomes(rows)
     training = remote.train(first.prediction_log(view="training").to_dataset(), "y", "logistic").wait()
     second = remote.deployments.deploy(first.name, training).wait()
-    assert set(second.predict(rows)["prediction"]) == {0, 1}
+    assert repr(sorted(set(second.predict(rows)["prediction"].tolist()))) == repr(classes)
+
+
+def test_the_training_view_warns_of_stray_labels_and_of_other_versions_columns(remote):
+    deployment = deploy(remote, [0, 1], id_column="id")
+    rows = table([0, 1], seed=1)
+    predict(deployment, rows[:100])
+    log = deployment.prediction_log(view="training")
+    with pytest.warns(dml.DMLWarning, match="unknown-class"):
+        deployment.add_outcomes([{"id": "r0", "y": "maybe"}])
+    with pytest.warns(dml.DMLWarning, match="labels-as-text"):
+        assert list(log.to_pandas()["y"]) == ["maybe"]
+    deployment.add_outcomes(rows)
+    assert log.to_arrow()["y"].type == "int64"
+
+    narrow = remote.train(table([0, 1])[["x", "y"]], "y", "logistic").wait()
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", dml.DMLWarning)
+        remote.deployments.deploy(deployment.name, narrow).wait().predict(rows[["x"]][100:])
+    wait_for(lambda: len(deployment.prediction_log().to_arrow()) == len(rows))
+    for read in (log.to_pandas, log.to_dataset):
+        with pytest.warns(dml.DMLWarning, match="@2 does not use z.*inputs-not-logged"):
+            read()
 
 
 def test_a_shadow_is_compared_and_withdrawn(remote):

@@ -6,7 +6,7 @@ use dml_net_protocol::{
     compile_once,
     routes::{self, escape},
     view::{
-        DatasetView, NewLogDataset, OutcomesQuery, OutcomesView, PredictionLogQuery, QualityQuery,
+        DatasetDetails, NewLogDataset, Note, OutcomesQuery, OutcomesView, PredictionLogQuery, QualityQuery,
         QualityView, ReadOptions,
     },
 };
@@ -30,13 +30,13 @@ fn outcomes_path(name: &str, query: &OutcomesQuery, read: &ReadOptions) -> Strin
 
 #[compile_once]
 impl Client {
-    /// Streams a deployment's logged predictions with their outcomes.
+    /// Streams a deployment's logged predictions with their outcomes, and returns the warnings about them.
     pub async fn prediction_log(
         &self,
         name: &str,
         query: &PredictionLogQuery,
         format: OutputFormat,
-    ) -> Result<Body, ClientError> {
+    ) -> Result<(Body, Vec<Note>), ClientError> {
         let parameters = [
             ("since", query.since.as_deref()),
             ("until", query.until.as_deref()),
@@ -44,7 +44,10 @@ impl Client {
         ];
         let path = path(name, "log", &parameters);
         let response = self.send(Method::GET, &path, Bytes::new(), None, format.media_type()).await?;
-        Ok(error_for_status(response).await?.into_body())
+        let response = error_for_status(response).await?;
+        let header = response.headers().get(routes::NOTES_HEADER);
+        let notes: Option<Vec<Note>> = header.and_then(|json| serde_json::from_slice(json.as_bytes()).ok());
+        Ok((response.into_body(), notes.unwrap_or_default()))
     }
 
     /// Stores a deployment's logged predictions as a dataset, for SQL or for training.
@@ -52,7 +55,7 @@ impl Client {
         &self,
         name: &str,
         new: &NewLogDataset,
-    ) -> Result<DatasetView, ClientError> {
+    ) -> Result<DatasetDetails, ClientError> {
         self.post(&path(name, "log/datasets", &[]), new).await
     }
 

@@ -43,7 +43,7 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
     serde_json::to_string(notes).expect("notes are plain data")
 }
 
-pub(super) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Result<(), Problem> {
+pub(crate) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Result<(), Problem> {
     let annotation = Metadata::notes_name(notes);
     annotate(cx, id, annotation).await
 }

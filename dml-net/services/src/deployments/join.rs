@@ -181,6 +181,13 @@ impl Join {
         (self.outcomes.max_rows() > 0).then_some(r#type)
     }
 
+    /// Starts a finished join again, on the same rows.
+    pub(super) fn rewind(&mut self) {
+        self.index.pass = 0;
+        self.index.repeats = 0;
+        self.unmatched = 0;
+    }
+
     pub(super) async fn next_batch(&mut self) -> Result<Option<JoinedBatch>, Problem> {
         while self.index.pass < self.index.passes {
             let Some(reader) = &mut self.current else {

@@ -6,7 +6,7 @@ use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, new_empty_array};
 use arrow_select::filter::filter_record_batch;
 use bytes::Bytes;
 use dml_compute::table::{InputFormats, OutputFormat, TableWriter, data_type};
-use dml_core::{ColumnType, Scope};
+use dml_core::{ColumnType, Note, Scope};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
@@ -25,12 +25,16 @@ use futures_util::{StreamExt, stream};
 use super::{
     Deployments,
     join::{DeploymentLog, Join, JoinedBatch},
+    log_survey::{LogSurvey, is_prediction, parse_labels},
 };
 use crate::{
     Requester,
     audit::time_range,
     byte_stream::ByteStream,
-    datasets::{dataset_record::record_formats, import::TableImport},
+    datasets::{
+        dataset_record::{record_formats, record_notes},
+        import::TableImport,
+    },
     idempotency::IdempotencyKey,
     lookup::{check_name, internal_error},
     registry::contract::Contract,
@@ -38,14 +42,14 @@ use crate::{
 
 #[compile_once]
 impl Deployments<'_> {
-    /// Streams a deployment's logged predictions with their outcomes.
+    /// Streams a deployment's logged predictions with their outcomes, and returns the warnings about them.
     pub async fn prediction_log(
         &self,
         user: &Requester,
         name: &str,
         query: &PredictionLogQuery,
         format: OutputFormat,
-    ) -> Result<ByteStream, Problem> {
+    ) -> Result<(ByteStream, Vec<Note>), Problem> {
         let log = DeploymentLog::open(&self.0.ledger(user, Scope::Read)?, name).await?;
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
         encode(&log, &log.serving_contract().await?, range, query.view, format).await
@@ -63,7 +67,7 @@ impl Deployments<'_> {
         let import =
             TableImport { name: new.name.as_deref().map(check_name).transpose()?, ..TableImport::default() };
         let contract = log.serving_contract().await?;
-        let bytes = encode(&log, &contract, range, new.view, OutputFormat::Arrow).await?;
+        let (bytes, mut notes) = encode(&log, &contract, range, new.view, OutputFormat::Arrow).await?;
         let mut dataset = import.of_bytes(&log.cx, bytes, false, &IdempotencyKey::default()).await?;
         audit::note("dataset", dataset.id.short());
         // A model that is trained on the log must read requests as the serving one does.
@@ -76,6 +80,11 @@ impl Deployments<'_> {
             record_formats(&log.cx, dataset.id, &formats).await?;
             dataset.formats = formats;
         }
+        if !notes.is_empty() {
+            notes.append(&mut dataset.notes);
+            record_notes(&log.cx, dataset.id, &notes).await?;
+            dataset.notes = notes;
+        }
         Ok(dataset)
     }
 }
@@ -86,15 +95,22 @@ async fn encode(
     range: Selection,
     view: PredictionLogView,
     format: OutputFormat,
-) -> Result<ByteStream, Problem> {
+) -> Result<(ByteStream, Vec<Note>), Problem> {
     let part = if view == PredictionLogView::Shadow { LogPart::Shadow } else { LogPart::Predictions };
-    let join = log.join(part, range, true).await?;
+    let mut join = log.join(part, range, true).await?;
     let is_training = view == PredictionLogView::Training;
-    let outcome = join.outcome_type().or(is_training.then_some(ColumnType::Float));
+    let survey = LogSurvey::new(log, contract, &mut join, is_training).await?;
+    let default_type = if contract.is_classifier { ColumnType::Text } else { ColumnType::Float };
+    let outcome = join.outcome_type().or(is_training.then_some(default_type));
     let outcome = outcome.map(|r#type| Column { source: None, name: contract.target.clone(), r#type });
-    let columns = layout(join.columns(), log.id_column(), outcome, is_training);
+    let mut columns = layout(join.columns(), log.id_column(), outcome, is_training);
+    for column in &mut columns {
+        if column.r#type == ColumnType::Text && column.source.as_deref().is_none_or(is_prediction) {
+            column.r#type = survey.label_type.unwrap_or(ColumnType::Text);
+        }
+    }
     let encoder = Encoder { writer: TableWriter::new(format), columns, is_training, has_rows: false };
-    Ok(stream::try_unfold(Some((join, encoder)), next_bytes).boxed())
+    Ok((stream::try_unfold(Some((join, encoder)), next_bytes).boxed(), survey.notes))
 }
 
 type Download = Option<(Join, Encoder)>;
@@ -169,9 +185,12 @@ impl Encoder {
     }
 
     fn write(&mut self, batch: &JoinedBatch) -> Result<Vec<u8>, Problem> {
-        let mut rows = self.table(|column| match &column.source {
-            Some(source) => batch.rows.column_by_name(source).cloned(),
-            None => Some(batch.stored.clone()),
+        let mut rows = self.table(|column| {
+            let values = match &column.source {
+                Some(source) => batch.rows.column_by_name(source)?,
+                None => &batch.stored,
+            };
+            Some(parse_labels(values, column.r#type))
         })?;
         if self.is_training {
             // A query that was logged without inputs would train as a row of missing values.

@@ -8,6 +8,7 @@ mod lifecycle;
 mod lineage;
 mod log_outputs;
 mod log_settings;
+mod log_survey;
 mod log_table;
 pub(crate) mod metrics;
 mod outcomes;

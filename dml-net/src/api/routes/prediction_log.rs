@@ -25,6 +25,7 @@ use crate::api::{
     call::Call,
     extract::{PathParams, QueryParams},
     negotiation::negotiate_format,
+    note_headers,
     operations::{
         Operations,
         content::{JSON, download_formats, input_formats, json_table, text, upload_form},
@@ -53,7 +54,8 @@ pub(super) fn declare(api: &mut Operations) {
         "The rows and columns.",
     )
     .query("format", text(), "A file extension such as `parquet`, instead of the header `Accept`.")
-    .response("200", "The table.", download_formats());
+    .response("200", "The table.", download_formats())
+    .response_header("DML-Notes", "The warnings about the table, as a JSON array.");
     api.post(
         "/v1/deployments/{name}/log/datasets",
         Write,
@@ -116,8 +118,9 @@ async fn download(
         None => negotiate_format(&headers, OutputFormat::Csv)?,
     };
     let query = literal!(PredictionLogQuery { since, until, view });
-    let bytes = services.deployments().prediction_log(&user, &name, &query, format).await?;
-    Ok(([(header::CONTENT_TYPE, format.media_type())], Body::from_stream(bytes)).into_response())
+    let (bytes, notes) = services.deployments().prediction_log(&user, &name, &query, format).await?;
+    let response = ([(header::CONTENT_TYPE, format.media_type())], Body::from_stream(bytes)).into_response();
+    Ok(note_headers::attach(response, &notes))
 }
 
 async fn store(

@@ -51,6 +51,7 @@ impl Step for LogStep {
         context.progress(format!("reading the log of {deployment}"));
         let new = literal!(NewLogDataset { name, since, until, view });
         let dataset = context.client().store_prediction_log(&deployment, &new).await?;
+        context.add_notes(&dataset.notes);
         context.log(format!("stored {} of {deployment}", counted(dataset.rows, "row")));
         Ok(LogOutputs { dataset: dataset.id.to_string(), rows: dataset.rows })
     }
