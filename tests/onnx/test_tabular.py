@@ -251,10 +251,10 @@ def test_an_mlflow_directory_supplies_weights_and_column_names(server, tmp_path)
 
 def test_tensors_are_logged_as_columns(server):
     model = to_onnx(LinearRegression().fit(X, MASS), X[:1])
-    server.register("logged", model)
-    server.dml("deploy", "logged@latest", "--name", "logged", "--log-predictions")
-    request_id = server.send_tensors("logged", {"X": X[:2]}).json()["id"]
-    log = pd.DataFrame(server.get("/v1/deployments/logged/log?format=json").json())
+    server.register("recorded", model)
+    server.dml("deploy", "recorded@1", "--name", "recorded", "--log-predictions")
+    request_id = server.send_tensors("recorded", {"X": X[:2]}).json()["id"]
+    log = pd.DataFrame(server.get("/v1/deployments/recorded/log?format=json").json())
     assert list(log["prediction_id"]) == [f"{request_id}-1", f"{request_id}-2"]
     assert_close(log[["X_0", "X_1", "X_2"]], X[:2])
     assert_close(log["prediction"], reference(model, {"X": X[:2]})["variable"].ravel())
