@@ -16,6 +16,7 @@ use super::{
     content::ContentRef,
     displaced::DisplacedRuns,
     name::{InvalidInput, Key, Namespace},
+    workflow::Workflow,
 };
 use crate::{
     level::Feature,
@@ -343,6 +344,18 @@ impl Ledger {
         {
             self.update_run(*oldest, batch, |run, _| run.cancel(batch.time_ms));
         }
+    }
+
+    /// Returns `true` if a polled trigger must wait for a later check, because [`Self::create_run`] would skip its run.
+    pub(super) fn defers_trigger(&self, key: &Key, batch: &Batch) -> bool {
+        let triggered = self.workflow(key).and_then(Workflow::triggered);
+        let Some((_, definition)) = triggered else { return false };
+        let (running, queued) = self.active_runs(key);
+        let overlaps = running >= definition.max_active_runs as usize;
+        let is_skipped = (overlaps && definition.triggers.overlap == Overlap::Skip)
+            || queued >= MAX_QUEUED_RUNS
+            || (queued > 0 && self.exceeds_share(key.owner(), batch));
+        is_skipped && self.level() >= Feature::Monitoring.level()
     }
 
     /// Makes space for a new run by removing the record of its workflow's oldest.

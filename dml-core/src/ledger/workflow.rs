@@ -330,6 +330,8 @@ impl Ledger {
             }
             WorkflowChange::RearmDrift => self.workflow_mut(key)?.drifted = None,
             WorkflowChange::RearmQuality => self.workflow_mut(key)?.degraded = None,
+            WorkflowChange::Quality { .. } | WorkflowChange::Drift { .. }
+                if self.defers_trigger(key, batch) => {}
             WorkflowChange::Quality { model, event } => {
                 let workflow = self.workflow_mut(key)?;
                 let is_on =

@@ -3,12 +3,12 @@
 use dml_core::{
     Feature,
     ledger::{Operation, WorkflowChange},
-    workflow::Cause,
+    workflow::{Cause, Overlap, RunState},
 };
 use serde_json::{Value, from_value, json};
 
 use super::{
-    model::{Model, definition, key, step},
+    model::{Model, definition, key, step, success},
     reruns::{restore, upgraded},
 };
 
@@ -36,4 +36,47 @@ fn each_trigger_fires_once_until_it_is_rearmed() {
     let causes: Vec<Cause> = model.runs("w").iter().map(|run| run.request.cause).collect();
     assert_eq!(causes, [Cause::Drift, Cause::Quality, Cause::Drift, Cause::Quality]);
     assert_eq!(json!(restore(&model).ledger.workflow(&key("w")))["degraded"], stored["degraded"]);
+}
+
+/// Reports a change twice while runs are active and twice after them. Returns the states of the runs that it creates.
+fn triggered_while_busy(
+    mut model: Model,
+    overlap: Overlap,
+    quota: u64,
+    change: &WorkflowChange,
+) -> Vec<RunState> {
+    let mut watching = definition(vec![step("a", &[])]);
+    model.apply("other:w", watching.clone());
+    watching.triggers.overlap = overlap;
+    watching.triggers.drift = from_value(json!({"deployment": "d"})).unwrap();
+    if matches!(change, WorkflowChange::Quality { .. }) {
+        watching.triggers.quality =
+            from_value(json!({"deployment": "d", "metric": "r2", "below": 0.8})).unwrap();
+    }
+    model.apply("w", watching);
+    model.start("w");
+    model.start("w");
+    let ample = model.quota;
+    for quota in [quota.min(ample), ample] {
+        model.quota = quota;
+        model.change("w", change.clone()).unwrap();
+        model.change("w", change.clone()).unwrap();
+        model.quota = ample;
+        model.work(|_| success());
+    }
+    model.states("w").split_off(2)
+}
+
+#[test]
+fn from_the_barrier_on_a_trigger_waits_until_its_run_would_not_be_skipped() {
+    let drift = WorkflowChange::Drift { model: "m@1".into(), event: json!({}) };
+    assert_eq!(triggered_while_busy(Model::new(), Overlap::Skip, u64::MAX, &drift), [RunState::Skipped]);
+    for change in [drift, WorkflowChange::quality("m@1".into(), json!({}))] {
+        for (overlap, quota) in [(Overlap::Skip, u64::MAX), (Overlap::Queue, 1000)] {
+            assert_eq!(
+                triggered_while_busy(upgraded(Model::new()), overlap, quota, &change),
+                [RunState::Succeeded]
+            );
+        }
+    }
 }
