@@ -62,7 +62,8 @@ async fn a_model_is_deployed_promoted_rolled_back_and_removed() {
         "{list}"
     );
 
-    submit(&browser, "/deployments", rollout).await;
+    assert_shows(&page, &["name=\"champion\" value=\"año #1@1\""]);
+    submit(&browser, "/deployments", &format!("{rollout}&champion=a%C3%B1o+%231%401")).await;
     let page = settled(client, &browser, name, &path).await;
     assert_shows(&page, &["Return to año #1@1?"]);
     assert_hides(&page, &["Promote"]);
@@ -203,5 +204,7 @@ async fn outcomes_appear_as_metrics_and_a_shadow_is_compared_and_removed() {
     assert_shows(&comparison, &["344</strong> compared", ">0%</strong> disagreement", ">undecided<"]);
     let withdraw = action(&page, "/withdraw?model=other%401");
     assert_hides(&submit(&browser, &withdraw, "").await, &["Promote", "Remove shadow"]);
+    let stale = browser.post("/deployments", "name=birds&model=other%401&champion=birds%401").await;
+    assert!(stale.text.contains("compare again"), "{}", stale.text);
     assert_eq!(client.deployment("birds", WAIT).await.unwrap().serving.as_deref(), Some("birds@1"));
 }

@@ -6,7 +6,7 @@ use axum::{
     Form,
     extract::{Extension, Path, Query},
 };
-use dml_core::ErrorCode;
+use dml_core::{ErrorCode, Feature};
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     literal,
@@ -112,6 +112,7 @@ pub(super) fn controls(deployment: &DeploymentView) -> Markup {
                 }
                 form method="post" action="deployments" {
                     input type="hidden" name="name" value=(deployment.name);
+                    @if let Some(serving) = &deployment.serving { input type="hidden" name="champion" value=(serving); }
                     button name="model" value=(model) { "Promote " (model) }
                 }
             }
@@ -133,6 +134,7 @@ pub(super) struct DeployForm {
     #[serde(default)]
     min_workers: String,
     strict_inputs: Option<bool>,
+    champion: Option<String>,
     #[serde(default)]
     shadow: bool,
     #[serde(flatten)]
@@ -157,6 +159,12 @@ pub(super) async fn deploy(
         shadow: form.shadow,
         ..NewDeployment::new(form.model.trim())
     });
+    // A canary must remain promotable during an upgrade, when the ledger cannot check its champion.
+    if form.champion.is_some()
+        && client.feature_level().await.map_err(layout.error_page())?.level >= Feature::Monitoring.level()
+    {
+        new.champion = form.champion;
+    }
     settings::apply(&form.settings, &mut new).map_err(layout.error_page())?;
     let deployment = client.deploy(form.name.trim(), &new).await.map_err(layout.error_page())?;
     Ok(redirect(&layout, &deployment_path(&deployment.name)))
