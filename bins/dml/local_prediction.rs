@@ -15,7 +15,7 @@ use dml_net::{
     Problem,
     serving::onnx,
     sql::FeatureSetVersion,
-    view::{DownloadOptions, MaxFailed, Note},
+    view::{DatasetDetails, DownloadOptions, MaxFailed, Note},
 };
 use program::onnx::OnnxArgs;
 
@@ -111,15 +111,18 @@ impl LocalPredictor {
         RowDecoder::new(self.predictor.signature().clone(), options).with_bad_rows(bad_rows)
     }
 
-    /// Decodes the rows of a dataset that was uploaded with these missing markers. Also returns the warnings.
+    /// Decodes the rows of a stored dataset. Also returns the warnings.
     pub(crate) fn decode(
         &self,
         rows: ChunkSpool,
-        markers: &[String],
+        dataset: &DatasetDetails,
     ) -> Result<(ChunkSpool, Vec<Note>), Problem> {
+        let markers = &dataset.formats.missing;
         let decoder =
             self.decoder(ReadOptions::from_pairs(markers.iter().map(|marker| ("missing", marker)))?);
-        decode_rows(&decoder, rows)
+        let (rows, mut notes) = decode_rows(&decoder, rows)?;
+        notes.extend(self.predictor.signature().stored_categories_warning(&dataset.notes));
+        Ok((rows, notes))
     }
 
     /// Returns the number of failed rows, unless they are too many.

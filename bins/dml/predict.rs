@@ -77,7 +77,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     let (mut results, mut metadata, predictor) = if let Some((local, name)) = &local {
         let mut rows = download_rows(session, &prepared).await?;
         if !input::is_file(&options.table) && !has_feature_set {
-            (rows, input_notes) = local.decode(rows, &dataset.formats.missing)?;
+            (rows, input_notes) = local.decode(rows, &dataset)?;
         }
         failed = local.count_failures(&mut rows)?;
         let metadata = json!({ "model": model.digest, "dataset": predicted, "target": model.target, "rows": dataset.rows });

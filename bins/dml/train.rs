@@ -96,6 +96,7 @@ fn task_note(dataset: &DatasetView, request: &TrainingRequest, task: Task) -> Op
     let values = counts.len() as u64;
     match task {
         Task::Regression if request.models.iter().any(|model| model.params.0.contains_key("objective")) => None,
+        Task::Classification if values != 2 => None,
         Task::Classification => {
             Some(format!("'{name}' has two values, which are treated as classes; to predict a number, pass `--task regression`"))
         }

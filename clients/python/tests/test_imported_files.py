@@ -40,6 +40,23 @@ def test_an_mlflow_directory(remote, tmp_path, monkeypatch, flavor, model):
     np.testing.assert_allclose(version.model.predict(rows)["prediction"], model.predict(rows), 1e-5)
 
 
+def test_catboost_warns_of_a_stored_dataset_but_not_of_its_file(tmp_path):
+    rows = pd.DataFrame({"code": [" pro", "pro", "NA"] * 5, "spend": 0.5})
+    model = catboost.CatBoostRegressor(3, one_hot_max_size=9, thread_count=1, allow_writing_files=False)
+    model.fit(rows, [0, 1, 2] * 5, cat_features=["code"]).save_model(str(tmp_path / "m.cbm"))
+    rows.to_csv(tmp_path / "rows.csv", index=False)
+
+    def warns(*arguments):
+        command = [os.environ["DML_PROGRAM"], *arguments]
+        return b"exact text" in subprocess.run(command, cwd=tmp_path, check=True, capture_output=True).stderr
+
+    assert not warns("registry", "register", "m.cbm", "m")
+    assert not warns("dataset", "add", "rows.csv", "--name", "stored")
+    assert warns("predict", "m@1", "stored")
+    assert warns("predict", "m@1", "stored", "--explain")
+    assert not warns("predict", "m@1", "rows.csv")
+
+
 def test_the_guide(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     shutil.copytree(ROOT / "data", "data")

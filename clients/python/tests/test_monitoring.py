@@ -23,7 +23,8 @@ def table(classes=None, seed=0):
 
 
 def deploy(cluster, classes=None, **settings):
-    training = cluster.train(table(classes), "y", "logistic" if classes else "ridge").wait()
+    kind, task = ("logistic", "classification") if classes else ("ridge", "regression")
+    training = cluster.train(table(classes), "y", kind, task=task).wait()
     return cluster.deployments.deploy(
         f"m-{uuid.uuid4().hex}", training, log_predictions=True, **settings
     ).wait()
@@ -131,7 +132,7 @@ def test_a_log_with_generated_ids_is_a_file_and_a_dataset(remote, tmp_path):
     assert deployment.prediction_log(until=pd.Timestamp.now() - week / 2).to_pandas().empty
 
 
-@pytest.mark.parametrize("classes", [[0, 1], ["0", "1"], [False, True]], ids=["integer", "text", "boolean"])
+@pytest.mark.parametrize("classes", [[0, 1], [0, 1, 2], ["0", "1"], [False, True]], ids=str)
 def test_retraining_on_the_log_keeps_the_type_of_labels(remote, classes):
     first = deploy(remote, classes, id_column="id")
     rows = table(classes, seed=1)
@@ -162,6 +163,24 @@ def test_the_training_view_warns_of_stray_labels_and_of_other_versions_columns(r
     for read in (log.to_pandas, log.to_dataset):
         with pytest.warns(dml.DMLWarning, match="@2 does not use z.*inputs-not-logged"):
             read()
+
+
+def test_the_training_view_warns_of_an_earlier_exclusion_and_of_numeric_classes(remote):
+    deployment = deploy(remote, [0, 1, 2], id_column="id", log_exclude="z")
+    rows = table([0, 1, 2], seed=1)
+    predict(deployment, rows)
+    deployment.add_outcomes(rows)
+    remote.deployments.deploy(deployment.name, deployment.serving, log_exclude=[]).wait()
+
+    def is_logged():
+        deployment.predict(rows[["x", "z"]][:1])
+        return "z" in deployment.prediction_log().to_arrow().column_names
+
+    wait_for(is_logged)
+    with pytest.warns(dml.DMLWarning) as caught:
+        deployment.prediction_log(view="training").to_arrow()
+    messages = " ".join(str(warning.message) for warning in caught)
+    assert "left out z for a while" in messages and "numeric-classes" in messages
 
 
 def test_a_shadow_is_compared_and_withdrawn(remote):

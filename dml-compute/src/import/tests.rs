@@ -14,7 +14,7 @@ use super::{protobuf::field, *};
 use crate::{
     Registry,
     model::rows_from_json,
-    table::{Limits, ReadOptions, read_rows},
+    table::{Limits, ReadOptions, prepend_columns, read_rows},
 };
 
 const BOOSTER: &str = include_str!("fixtures/mlflow/model.lgb");
@@ -124,6 +124,16 @@ fn an_infinity_is_not_a_missing_value() {
     let mut writer = StreamWriter::try_new(Vec::new(), &batch.schema()).unwrap();
     writer.write(&batch).unwrap();
     assert_eq!(positives(&model, &writer.into_inner().unwrap()), [true, false, false]);
+}
+
+#[test]
+fn a_kept_feature_has_its_infinities() {
+    let model = import(BOOSTER, json!({})).unwrap().into_model().unwrap();
+    let file: &[u8] = b"age_years,plan\ninf,10\n-inf,10\n1.7976931348623157e308,10\n";
+    let (rows, _) = model.reader(ReadOptions::default()).read_batch(file, 1 << 20).unwrap();
+    let predicted = model.predict(&Registry::default(), &rows).unwrap();
+    let kept = prepend_columns(&[rows], &["age_years".into()], &predicted).unwrap();
+    assert_eq!(floats(&kept, "age_years"), [f64::INFINITY, f64::NEG_INFINITY, f64::MAX]);
 }
 
 #[test]

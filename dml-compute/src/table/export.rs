@@ -2,10 +2,10 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray};
+use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray, types::Float64Type};
 use arrow_schema::{Field, Schema};
 
-use super::{chunks::batch, error::TableError, names::match_names};
+use super::{chunks::batch, error::TableError, names::match_names, signature::SATURATED};
 
 /// Returns the position of each of `names` among a table's `columns`. Names may differ in case and spacing.
 pub fn find_columns(names: &[String], columns: &[&str]) -> Result<Vec<usize>, TableError> {
@@ -43,11 +43,19 @@ pub fn prepend_columns(
         let parts: Vec<_> = inputs.iter().map(|input| input.column(at).as_ref()).collect();
         let array = arrow_select::concat::concat(&parts).map_err(std::io::Error::other)?;
         fields.push(Field::new(name, array.data_type().clone(), true).into());
-        arrays.push(array);
+        arrays.push(restore_infinities(&array));
     }
     fields.extend_from_slice(output.schema_ref().fields());
     arrays.extend_from_slice(output.columns());
     Ok(RecordBatch::try_new(Schema::new(fields).into(), arrays).map_err(std::io::Error::other)?)
+}
+
+/// Undoes the replacement of infinities in a feature of imported trees.
+#[doc(hidden)]
+pub fn restore_infinities(array: &ArrayRef) -> ArrayRef {
+    let Some(floats) = array.as_primitive_opt::<Float64Type>() else { return Arc::clone(array) };
+    let restore = |value: f64| if value.abs() == SATURATED { f64::INFINITY.copysign(value) } else { value };
+    Arc::new(floats.unary::<_, Float64Type>(restore))
 }
 
 /// Puts an apostrophe before each string and column name that a spreadsheet would evaluate as a formula, as OWASP's

@@ -81,6 +81,8 @@ pub(crate) use decoder::CategoriesByValue;
 pub use decoder::{BadRows, DecodedRows, ERROR_COLUMN, RowDecoder, RowErrors};
 pub(crate) use error::Truncated;
 pub use error::{Location, TableError};
+#[doc(hidden)]
+pub use export::restore_infinities;
 pub use export::{escape_formulas, find_columns, prepend_columns};
 pub use feather::FeatherWriter;
 pub use formats::{InputFormats, ValueFormat};

@@ -84,7 +84,7 @@ pub(super) struct ColumnSelection {
     exclusive: bool,
     /// The columns that held integers when a model was trained.
     integers: BTreeSet<String>,
-    /// The columns in which an infinity is read as the largest finite number of its sign.
+    /// The columns in which an infinity is read as a huge finite number of its sign.
     saturating: BTreeSet<String>,
 }
 

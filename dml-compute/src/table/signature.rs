@@ -2,10 +2,13 @@
 
 use std::fmt;
 
-use dml_core::{Column, ColumnType, Summary};
+use dml_core::{Column, ColumnType, Note, Summary};
 use serde::{Deserialize, Serialize};
 
-use super::{InputColumn, InputFormats, ValueFormat, names::match_names};
+use super::{InputColumn, InputFormats, ValueFormat, error::NameList, names::match_names, value};
+
+/// Stands in for an infinity, which tables cannot hold. `f64::MAX` itself occurs in data, as after NumPy's `nan_to_num`.
+pub(super) const SATURATED: f64 = f64::MAX.next_down();
 
 /// The columns that a model takes, and the way in which its training file wrote them.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -63,7 +66,7 @@ pub struct SignatureColumn {
     /// decoding can use them.
     #[serde(skip)]
     pub(crate) plausible: Option<(f64, f64)>,
-    /// True if an infinity is read as the largest finite number of its sign, which takes the same branches of a tree.
+    /// True if an infinity is read as a huge finite number of its sign, which takes the same branches of a tree.
     #[serde(skip)]
     #[doc(hidden)]
     pub saturates: bool,
@@ -132,6 +135,38 @@ impl InputSignature {
     /// Returns the signature with the rules of [`Self::declared`], for categories that another library has read.
     pub(crate) fn into_declared(self) -> Self {
         Self { origin: Origin::Declared, keeps_spaces: true, ..self }
+    }
+
+    /// Returns the columns whose categories an upload without the model can change unnoticed, if there are any.
+    fn exact_columns(&self) -> Option<String> {
+        let is_fragile = |text: &String| value::is_missing(text) || value::trim(text).len() < text.len();
+        let texts =
+            self.columns.iter().filter(|column| self.keeps_spaces && column.r#type == ColumnType::Text);
+        // A model that hashes its categories does not list them.
+        let exact =
+            texts.filter(|column| column.categories.is_empty() || column.categories.iter().any(is_fragile));
+        let names: Vec<String> = exact.map(|column| column.name.clone()).collect();
+        (!names.is_empty()).then(|| NameList(&names).to_string())
+    }
+
+    /// Returns the note that marks a dataset as read by this signature, if that matters to its categories.
+    #[doc(hidden)]
+    pub fn exact_categories_note(&self) -> Option<Note> {
+        let message =
+            format!("the values of {} were read as written, for an imported model", self.exact_columns()?);
+        Some(Note::info("exact-categories", message))
+    }
+
+    /// Warns if the upload of a dataset with these notes may have changed categories that must match exactly.
+    #[doc(hidden)]
+    pub fn stored_categories_warning(&self, notes: &[Note]) -> Option<Note> {
+        let message = format!(
+            "the model needs the exact text of {}, but an upload can trim spaces, read NA as missing and turn 1.0 \
+             into 1: if the file has such values, predict it instead of the dataset",
+            self.exact_columns()?
+        );
+        let is_exact = notes.contains(&self.exact_categories_note()?);
+        (!is_exact).then(|| Note::warning("stored-categories", message))
     }
 
     /// Creates the signature of the raw columns of a feature set.

@@ -460,7 +460,7 @@ impl Ledger {
                     .as_ref()
                     .is_some_and(|on| on.workflow == name && on.state.is_none_or(|on| on == state))
             };
-            self.on_event(&key, (Cause::Run, event), &super::Workflow::author(name), batch, matches);
+            self.on_event(&key, (Cause::Run, event), &Workflow::author(name), batch, matches);
         }
         result
     }

@@ -20,6 +20,7 @@ use crate::table::{
     column::{ColumnBuilder, ColumnView},
     losses::{Losses, is_rounded},
     notes::{Note, counted},
+    signature::SATURATED,
     value,
 };
 
@@ -41,7 +42,7 @@ pub(super) struct Converter {
     is_category: bool,
     /// True if the column is text because it has integers that do not fit in an `i64`.
     overflows: bool,
-    /// True if an infinity becomes the largest finite number of its sign, instead of a missing value.
+    /// True if an infinity becomes [`SATURATED`] with its sign, instead of a missing value.
     pub(super) saturates: bool,
     /// The number of infinite or out-of-range values that became missing.
     dropped: u64,
@@ -210,7 +211,8 @@ impl Converter {
             return Arc::new(Float64Array::new(values, array.nulls.clone()));
         }
         mapped::<Float64Type>(array, |row| {
-            let value = if self.saturates { values[row].clamp(f64::MIN, f64::MAX) } else { values[row] };
+            let value = values[row];
+            let value = if self.saturates && value.is_infinite() { SATURATED.copysign(value) } else { value };
             // NaN is an ordinary way to store a missing value, so it is not counted.
             self.dropped += u64::from(value.is_infinite());
             value.is_finite().then_some(value)

@@ -11,7 +11,7 @@ use crate::table::{
     column::{Cell, ColumnBuilder, ConversionError},
     format::ColumnFormat,
     ndjson::NESTED_FIELD,
-    signature::Origin,
+    signature::{Origin, SATURATED},
     value::{self, ValueType, number::DecimalMark},
 };
 
@@ -240,7 +240,7 @@ impl<'a> CellDecoder<'a> {
     pub(super) fn push_other(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {
         if value::classify(text) == ValueType::Infinite {
             if self.column.saturates {
-                let extreme = if text.starts_with('-') { f64::MIN } else { f64::MAX };
+                let extreme = if text.starts_with('-') { -SATURATED } else { SATURATED };
                 return self.push_value(builder, Cell::Float(extreme));
             }
             if self.dialect == Dialect::Typed {

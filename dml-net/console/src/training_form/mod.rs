@@ -118,13 +118,13 @@ async fn render(
 ) -> Result<Response, ClientError> {
     let (banner, fields) = filled.unzip();
     let fields = fields.unwrap_or(FormFields(&[]));
-    let dataset = client.dataset(&query.dataset).await?;
+    let dataset = client.get_dataset(&query.dataset).await?;
     let Some(column) = dataset.columns.iter().find(|column| Some(&column.name) == query.target.as_ref())
     else {
         return Ok(redirect(layout, &format!("datasets/{}", dataset.id)));
     };
     let algorithms = client.kinds().await?;
-    let task = query.task.unwrap_or_else(|| default_task(column));
+    let task = query.task.or(dataset.known_task(&column.name)).unwrap_or_else(|| default_task(column));
     let form = TrainingForm { mode, dataset: &dataset, target: column, task, submitted: fields };
     let mut notes = target_notes(column, task);
     if column.nulls > 0 {

@@ -36,6 +36,18 @@ pub struct DatasetDetails<T = super::DatasetView> {
 }
 
 impl<T> DatasetDetails<T> {
+    /// The code of the note on a numeric column that holds class labels.
+    #[doc(hidden)]
+    pub const NUMERIC_CLASSES: &'static str = "numeric-classes";
+
+    /// Returns the task for a target, if the dataset's origin determines it.
+    #[doc(hidden)]
+    pub fn known_task(&self, target: &str) -> Option<dml_core::Task> {
+        let has_classes =
+            self.notes.iter().any(|note| note.code == Self::NUMERIC_CLASSES && note.columns == [target]);
+        has_classes.then_some(dml_core::Task::Classification)
+    }
+
     /// Adds notes to a dataset.
     pub fn new(view: T, notes: Vec<Note>) -> Self {
         Self { view, notes, formats: InputFormats::default() }

@@ -196,8 +196,15 @@ impl TableImport {
             notes.pop();
         }
         // Predicting a model's training file must not replace the notes of the training data.
-        if stored.notes != notes && (new || self.model.is_none()) {
-            match record_notes(cx, id, &notes).await {
+        let mut kept = if new || self.model.is_none() { notes.clone() } else { stored.notes.clone() };
+        if let Some(note) = self.model.as_ref().and_then(|model| model.signature.exact_categories_note())
+            && !kept.contains(&note)
+            && notes_json(&kept).len() + notes_json(std::slice::from_ref(&note)).len() <= MAX_NOTES_BYTES
+        {
+            kept.push(note);
+        }
+        if stored.notes != kept {
+            match record_notes(cx, id, &kept).await {
                 Err(problem) if problem.is(ErrorCode::TooManyNames) => {
                     let message = "these notes were not stored, because this dataset has been uploaded \
                                    with too many others";

@@ -161,6 +161,7 @@ impl ModelInput {
 pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignature) -> Vec<Note> {
     let inherited = dataset.notes.iter().filter(|note| note.warning && is_inherited(note, signature));
     let mut notes: Vec<Note> = inherited.cloned().collect();
+    notes.extend(signature.stored_categories_warning(&dataset.notes));
     if FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str())).is_none() {
         let columns = matched_columns(&dataset.columns, signature).into_iter();
         notes.extend(

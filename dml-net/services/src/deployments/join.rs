@@ -170,6 +170,13 @@ impl Join {
         self.predictions.columns()
     }
 
+    /// Returns `true` if some rows were logged with inputs, but without this one.
+    pub(super) fn omits_input(&self, name: &str) -> bool {
+        let column = format!("{INPUT}{name}");
+        let mut layouts = self.predictions.layouts().iter();
+        layouts.any(|names| !names.contains(&column) && names.iter().any(|name| name.starts_with(INPUT)))
+    }
+
     /// Returns the number of predictions so far whose outcome an earlier one has too.
     pub(super) fn repeats(&self) -> u64 {
         self.index.repeats

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, cast::AsArray};
 use dml_core::{ColumnType, Note};
-use dml_net_protocol::{format::abbreviate, problem::Problem};
+use dml_net_protocol::{format::abbreviate, problem::Problem, view::DatasetDetails};
 use dml_net_worker::serving::{
     log_columns::{INPUT, OUTPUT, SERVED_OUTPUT},
     request_ids::canonical,
@@ -41,8 +41,16 @@ impl LogSurvey {
             join.rewind();
         }
         if is_training {
-            let note = missing_inputs(log, &survey.versions, join.columns()).await?;
+            let note = missing_inputs(log, &survey.versions, join).await?;
             survey.notes.extend(note);
+            if contract.classes.len() > 2
+                && survey.label_type.is_some_and(|r#type| r#type != ColumnType::Boolean)
+            {
+                let message = "the numbers are classes: set the task to classification when you train on a downloaded copy";
+                survey.notes.push(
+                    Note::warning(<DatasetDetails>::NUMERIC_CLASSES, message).in_column(&contract.target),
+                );
+            }
         }
         Ok(survey)
     }
@@ -133,9 +141,10 @@ async fn label_type(log: &DeploymentLog, contract: &Contract) -> Result<Option<C
 async fn missing_inputs(
     log: &DeploymentLog,
     versions: &BTreeSet<String>,
-    stored: &[(String, ColumnType)],
+    join: &Join,
 ) -> Result<Option<Note>, Problem> {
-    let inputs: Vec<&str> = stored.iter().filter_map(|(name, _)| name.strip_prefix(INPUT)).collect();
+    let inputs: Vec<&str> = join.columns().iter().filter_map(|(name, _)| name.strip_prefix(INPUT)).collect();
+    let mut omitted: Vec<&str> = inputs.iter().copied().filter(|name| join.omits_input(name)).collect();
     let mut gaps = Vec::new();
     for version in versions {
         let Some(contract) = log.contract(version).await? else {
@@ -146,12 +155,13 @@ async fn missing_inputs(
             |name: &str| contract.columns.iter().any(|column| column.name == name && !column.is_unused);
         let unused: Vec<&str> = inputs.iter().copied().filter(|name| !is_used(name)).collect();
         if !unused.is_empty() && !contract.columns.is_empty() {
+            omitted.retain(|name| !unused.contains(name));
             gaps.push(format!("{version} does not use {}", unused.join(", ")));
         }
     }
-    let excluded = log.deployment.log.iter().flat_map(|settings| &settings.exclude);
-    let excluded = excluded.filter(|name| inputs.contains(&name.as_str()));
-    gaps.extend(excluded.map(|name| format!("{name} is now excluded")));
+    if !omitted.is_empty() {
+        gaps.push(format!("the log left out {} for a while", omitted.join(", ")));
+    }
     let message = format!(
         "inputs that were not logged appear as missing values ({}): select the time after the change, or train without these columns",
         abbreviate(&gaps.join("; "), 400)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use arrow_array::{Array, ArrayRef, BooleanArray, RecordBatch, new_empty_array};
 use arrow_select::filter::filter_record_batch;
 use bytes::Bytes;
-use dml_compute::table::{InputFormats, OutputFormat, TableWriter, data_type};
+use dml_compute::table::{InputFormats, OutputFormat, TableWriter, data_type, restore_infinities};
 use dml_core::{ColumnType, Note, Scope};
 use dml_net_protocol::{
     compile_once,
@@ -81,7 +81,12 @@ impl Deployments<'_> {
             dataset.formats = formats;
         }
         if !notes.is_empty() {
+            // Trainings take their task from the stored note, so there is nothing to check.
+            for note in &mut notes {
+                note.warning &= note.code != <DatasetDetails>::NUMERIC_CLASSES;
+            }
             notes.append(&mut dataset.notes);
+            notes.sort_by_key(|note| !note.warning);
             record_notes(&log.cx, dataset.id, &notes).await?;
             dataset.notes = notes;
         }
@@ -190,7 +195,7 @@ impl Encoder {
                 Some(source) => batch.rows.column_by_name(source)?,
                 None => &batch.stored,
             };
-            Some(parse_labels(values, column.r#type))
+            Some(parse_labels(&restore_infinities(values), column.r#type))
         })?;
         if self.is_training {
             // A query that was logged without inputs would train as a row of missing values.

@@ -83,10 +83,15 @@ impl Trainings<'_> {
         let id = resolve_id(&cx, RecordKind::Training, id).await?;
         let view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
         let mut request = TrainingRequest::from(view.training.to_request(view.dataset.to_string()));
-        request.options.default_formats = resolve_dataset(&cx, &request.dataset, None).await?.formats;
+        let details = resolve_dataset(&cx, &request.dataset, None).await?;
+        // The planner does not know the dataset's own default.
+        let task = details.known_task(&request.target).and(request.options.task);
+        request.options.default_formats = details.formats;
         let dataset = cx.dataset(view.dataset).await?;
         let simplify = move || request.simplified(&cx.worker.engine, &dataset);
-        Ok(tokio::task::spawn_blocking(simplify).await.map_err(internal_error)??)
+        let mut simplified = tokio::task::spawn_blocking(simplify).await.map_err(internal_error)??;
+        simplified.options.task = simplified.options.task.or(task);
+        Ok(simplified)
     }
 
     /// Streams the states of a training. Returns `None` if `last_seen` is the ID of its final state.
@@ -125,7 +130,8 @@ pub(super) async fn start(
     mut request: TrainingRequest,
 ) -> Result<StartedTraining, Problem> {
     let engine = &cx.worker.engine;
-    let (dataset_id, dataset) = training_table(cx, &request.dataset, &mut request.options).await?;
+    let (dataset_id, dataset) =
+        training_table(cx, &request.dataset, &request.target, &mut request.options).await?;
     let requested = request.requested_recipe(engine, &dataset)?;
     let build = |recipe: Option<&Recipe>| {
         let spec = request.plan_recipe(engine, dataset_id, &dataset, recipe)?;
@@ -158,15 +164,17 @@ async fn is_submitted(cx: &Context, body: &Body) -> Result<bool, Problem> {
     Ok(training.is_some_and(|training| !training.is_cancelled()))
 }
 
-/// Fetches the dataset of a training or study, and makes its formats the default. If a feature set derived it, adds that
+/// Fetches the dataset of a training or study, and makes its formats and task the default. If a feature set derived it, adds that
 /// set's marker to the selected features, because the marker must reach the model.
 async fn training_table(
     cx: &Context,
     id_or_name: &str,
+    target: &str,
     options: &mut FitOptions,
 ) -> Result<(Digest, Arc<Dataset>), Problem> {
     let details = resolve_dataset(cx, id_or_name, None).await?;
     let id = details.id;
+    options.task = options.task.or(details.known_task(target));
     options.default_formats = details.formats;
     let dataset = cx.dataset(id).await?;
     if let Some(features) = &mut options.features {

@@ -1,6 +1,10 @@
 //! Reads the union of segments in order, with each row once. Only chunks whose ranges overlap are in memory together.
 
-use std::{cmp::Reverse, collections::VecDeque, ops::RangeInclusive};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeSet, VecDeque},
+    ops::RangeInclusive,
+};
 
 use arrow_array::RecordBatch;
 use arrow_select::interleave::interleave_record_batch;
@@ -74,6 +78,8 @@ pub struct StreamReader {
     stream: Option<String>,
     selection: Selection,
     columns: Columns,
+    /// The distinct lists of column names among the selected segments.
+    layouts: BTreeSet<Vec<String>>,
     /// Sorted so that the next chunk is the last.
     unread: Vec<UnreadChunk>,
     open: Vec<OpenChunk>,
@@ -94,7 +100,7 @@ impl StreamReader {
 
     fn new(link: &Link, stream: Option<String>, selection: Selection, segments: &Segments) -> Self {
         let mut unread = Vec::new();
-        let mut selected = Vec::new();
+        let mut selected: Vec<&Segment> = Vec::new();
         for (id, segment) in segments {
             let before = unread.len();
             for (chunk, bounds) in segment.chunks.iter().zip(&segment.bounds) {
@@ -112,11 +118,16 @@ impl StreamReader {
             }
         }
         unread.sort_by_key(|chunk| Reverse(*chunk.keys.start()));
+        let mut layouts = BTreeSet::new();
+        for alike in selected.chunk_by(|a, b| a.columns == b.columns) {
+            layouts.insert(alike[0].columns.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>());
+        }
         Self {
             link: link.clone(),
             stream,
             selection,
             columns: unite_columns(selected),
+            layouts,
             unread,
             open: Vec::new(),
         }
@@ -126,6 +137,11 @@ impl StreamReader {
     /// changed has one that holds all its values.
     pub fn columns(&self) -> &[(String, ColumnType)] {
         &self.columns
+    }
+
+    /// Returns each list of columns with which rows were written. Their other columns are read as null.
+    pub fn layouts(&self) -> &BTreeSet<Vec<String>> {
+        &self.layouts
     }
 
     /// Decodes only the system columns and those that are wanted. Call it before the first batch.

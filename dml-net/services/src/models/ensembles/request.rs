@@ -44,8 +44,13 @@ const DEFAULT_BAGGED_ALGORITHM: &str = "decision_tree";
 
 /// Converts a fit request into the equivalent training request.
 pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
+    let mut task = new.task;
     let (dataset, target) = match (&new.dataset, &new.target) {
-        (Some(dataset), Some(target)) => (resolve_dataset(cx, dataset, None).await?.id, target.clone()),
+        (Some(dataset), Some(target)) => {
+            let details = resolve_dataset(cx, dataset, None).await?;
+            task = task.or(details.known_task(target));
+            (details.id, target.clone())
+        }
         (None, target) => {
             (ensure_houses_dataset(cx).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into()))
         }
@@ -57,7 +62,7 @@ pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result
     let description = cx.dataset(dataset).await?;
     let algorithms = new.models.iter().map(|model| (model.kind.as_str(), &model.params));
     let task =
-        resolve_task(&description, new.task, &target, needs_regression(&cx.worker.engine, algorithms, None));
+        resolve_task(&description, task, &target, needs_regression(&cx.worker.engine, algorithms, None));
     let method = new.method.unwrap_or(Method::Averaging);
     Ok(NewTraining {
         task: Some(task),
