@@ -141,7 +141,7 @@ async fn a_challenger_wins_only_if_it_is_better_or_the_first() {
     let browser = Browser(Peer::router(cluster.workers()[0].router()));
     for (query, expected) in [
         ("", "name=\"challenger\""),
-        ("?challenger=near&dataset=unseen&target=", "<td>better</td>"),
+        ("?challenger=near&dataset=unseen&target=", "badge good\">better<"),
         ("?challenger=near&dataset=near", "was trained on these rows"),
         ("?challenger=near&dataset=unseen&target=x", "is a feature of"),
     ] {

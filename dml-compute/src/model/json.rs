@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use serde_json::json;
 
-use super::{Loaded, Model, Predictor, VERSION};
+use super::{Loaded, Model, Predictor, file::VERSION};
 use crate::{error::WorkError, import::trees::no_json, registry::Registry};
 
 impl Model {

@@ -11,7 +11,7 @@
 //!
 //! Version 2 differs from version 1 only in allowing compact trees in `learner`. Version 3 holds an
 //! [ensemble](Model::ensemble), whose members are in `learner`. Version 4 is any model or ensemble that was
-//! trained with a [`Recipe`]: its pipeline may have derived columns, and its `params` and `learner` may hold what
+//! trained with a [`Recipe`](dml_core::Recipe): its pipeline may have derived columns, and its `params` and `learner` may hold what
 //! earlier versions would ignore. Version 5 also has [input formats](Model::formats) in `params`.
 //! Version 6 is any model or ensemble of recipe 3, or with optional named sections in `pipeline`.
 //! Any other model is written as version 1.
@@ -28,6 +28,7 @@ pub mod drift;
 mod ensemble;
 mod evaluate;
 mod explain;
+mod file;
 mod imported;
 mod inputs;
 mod intervals;
@@ -57,7 +58,7 @@ use std::{
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema};
-use dml_core::{ColumnType, Digest, Params, Recipe, Task};
+use dml_core::{ColumnType, Params, Task};
 use ndarray::{Array1, Array2};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -73,30 +74,12 @@ use crate::{
     explain::ExplainError,
     import::trees::ImportedTrees,
     learner::Scores,
-    learners::trees::TreeEnsemble,
     metrics::{DecisionThreshold, decide},
     pipeline::Pipeline,
     prepare::ColumnValues,
     registry::{AnyModel, Registry},
-    table::{ColumnView, InputFormats, InputSignature, TableError},
+    table::{ColumnView, InputSignature, TableError},
 };
-
-const MAGIC: &[u8; 8] = b"DMLMODEL";
-const VERSION: u16 = 1;
-/// The version of a model with compact trees.
-const COMPACT_VERSION: u16 = 2;
-/// The version of an ensemble.
-const ENSEMBLE_VERSION: u16 = 3;
-/// The version of a model or ensemble that was trained with a recipe.
-const RECIPE_VERSION: u16 = 4;
-/// The version of a model or ensemble with input formats.
-const FORMATS_VERSION: u16 = 5;
-/// The version of a model or ensemble with recipe 3 or optional sections.
-const SECTIONS_VERSION: u16 = 6;
-/// The algorithms whose models can have compact trees.
-const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
-const HEADER_LEN: usize = MAGIC.len() + 2;
-const CHECKSUM_LEN: usize = 32;
 
 /// Number of rows per batch in parallel prediction.
 const BATCH_ROWS: usize = 2048;
@@ -170,106 +153,6 @@ pub enum PredictError {
 }
 
 impl Model {
-    /// Serializes the model in the native format.
-    pub fn to_bytes(&self) -> Vec<u8> {
-        let version = self.format_version(self.decode_ensemble().ok().flatten().as_ref());
-        // Allocate once, because the model may take hundreds of megabytes.
-        let len = postcard::experimental::serialized_size(self).expect("a model is plain data");
-        let mut bytes = Vec::with_capacity(HEADER_LEN + len + CHECKSUM_LEN);
-        bytes.extend(MAGIC);
-        bytes.extend(version.to_le_bytes());
-        let mut bytes = postcard::to_extend(self, bytes).expect("a model is plain data");
-        let checksum = Digest::of(&bytes);
-        bytes.extend(checksum.as_bytes());
-        bytes
-    }
-
-    /// Returns the oldest version that can hold the model, given its decoded members if it is an ensemble.
-    fn format_version(&self, ensemble: Option<&Ensemble<Self>>) -> u16 {
-        let members = ensemble.iter().flat_map(|ensemble| &ensemble.members).map(|(member, _)| member);
-        let has_recipe = |model: &Self| {
-            Recipe::from_params(&model.params).is_some()
-                || model.pipeline.derived().iter().any(|all| !all.is_empty())
-        };
-        let is_extended = |model: &Self| model.params.is_v3() || !model.pipeline.sections.is_empty();
-        if members.clone().chain([self]).any(is_extended) {
-            SECTIONS_VERSION
-        } else if self.params.formats().is_some() {
-            FORMATS_VERSION
-        } else if members.chain([self]).any(has_recipe) {
-            RECIPE_VERSION
-        } else if self.is_ensemble() {
-            ENSEMBLE_VERSION
-        } else if COMPACT_ALGORITHMS.contains(&self.kind.as_str()) && TreeEnsemble::is_compact(&self.learner)
-        {
-            COMPACT_VERSION
-        } else {
-            VERSION
-        }
-    }
-
-    /// Returns `true` if `bytes` start as a model file does.
-    pub fn has_magic(bytes: &[u8]) -> bool {
-        bytes.starts_with(MAGIC)
-    }
-
-    /// Parses and verifies a model in the native format.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
-        let corrupt = |why: String| WorkError::Corrupt { what: "a model", why };
-        if !Self::has_magic(bytes) {
-            return Err(corrupt("it does not start with DMLMODEL".into()));
-        }
-        let Some((version, _)) = bytes[MAGIC.len()..].split_first_chunk() else {
-            return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
-        };
-        let version = u16::from_le_bytes(*version);
-        if !(VERSION..=SECTIONS_VERSION).contains(&version) {
-            return Err(corrupt(format!(
-                "it has format version {version}, but this program supports versions {VERSION} to {SECTIONS_VERSION}"
-            )));
-        }
-        let Some((content, checksum)) =
-            bytes.split_last_chunk::<CHECKSUM_LEN>().filter(|(content, _)| content.len() >= HEADER_LEN)
-        else {
-            return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
-        };
-        if Digest::of(content).as_bytes() != checksum {
-            return Err(corrupt("checksum mismatch: the file is truncated or corrupt".into()));
-        }
-        let model = match postcard::take_from_bytes::<Self>(&content[HEADER_LEN..]) {
-            Ok((model, [])) if model.pipeline_matches_features() => Ok(model),
-            Ok((_, [])) => Err(corrupt("its features do not match its preprocessing pipeline".into())),
-            Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
-            // Postcard drops the message of a failed check.
-            Err(postcard::Error::SerdeDeCustom) if version == SECTIONS_VERSION => Err(corrupt(
-                "it has an invalid or unknown section: if a later release wrote it, upgrade this program"
-                    .into(),
-            )),
-            Err(error) => Err(corrupt(error.to_string())),
-        }?;
-        if model.params.formats().is_some_and(|json| InputFormats::from_json(json).is_none()) {
-            return Err(corrupt("its input formats are invalid".into()));
-        }
-        if model.pipeline.sections.temperature.is_some() && (!model.is_ensemble() || model.classes.is_empty())
-        {
-            return Err(corrupt("it has a temperature, but is not an ensemble of classifiers".into()));
-        }
-        if ![0, model.classes.len()].contains(&model.decision_weights().len()) {
-            return Err(corrupt("its decision weights do not match its classes".into()));
-        }
-        let expected = model.format_version(model.decode_ensemble()?.as_ref());
-        // Versions 1 and 2 are interchangeable, because the algorithm recognizes compact trees itself.
-        if version.max(COMPACT_VERSION) != expected.max(COMPACT_VERSION) {
-            return Err(corrupt(format!("its content does not match its format version {version}")));
-        }
-        Ok(model)
-    }
-
-    fn pipeline_matches_features(&self) -> bool {
-        let encoded = self.pipeline.columns().iter().map(|column| (&column.name, column.r#type));
-        encoded.eq(self.features.iter().map(|(name, r#type)| (name, *r#type)))
-    }
-
     /// Loads the model for prediction.
     pub fn predictor(&self, registry: &Registry) -> Result<Predictor<&Self>, WorkError> {
         Predictor::new(self, registry)

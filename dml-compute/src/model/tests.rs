@@ -1,8 +1,11 @@
 use arrow_array::{Array, Int64Array};
-use dml_core::Value;
+use dml_core::{Digest, Recipe, Value};
 use proptest::prelude::*;
 
-use super::*;
+use super::{
+    file::{CHECKSUM_LEN, HEADER_LEN, MAGIC},
+    *,
+};
 
 /// 1 + 2 * (x - 3) / 0.5 + 4 * (colour is red).
 fn model() -> Model {

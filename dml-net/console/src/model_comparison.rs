@@ -10,14 +10,14 @@ use axum::{
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
     routes::escape,
-    view::{ComparisonRequest, MetricComparison},
+    view::{ComparisonRequest, ComparisonVerdict, MetricComparison},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use crate::{
     extract::LenientQuery,
-    format::number,
+    format::{self, number},
     layout::{self, Layout, PageResult},
     upload,
 };
@@ -89,8 +89,17 @@ pub(super) fn metrics_table(
                 th scope="row" { (name) }
                 @for value in [metric.champion, metric.challenger, metric.difference] { td.number { (number(value)) } }
                 td.number { @if let Some([low, high]) = metric.interval { (number(low)) " to " (number(high)) } }
-                td { (metric.verdict.name()) }
+                td { (badge(metric.verdict)) }
             } } }
         } }
     }
+}
+
+fn badge(verdict: ComparisonVerdict) -> Markup {
+    let class = match verdict {
+        ComparisonVerdict::Better => "good",
+        ComparisonVerdict::Worse => "bad",
+        ComparisonVerdict::Undecided | _ => "idle",
+    };
+    format::badge(verdict.name(), class)
 }

@@ -2,13 +2,13 @@
 
 use axum::extract::{Extension, Path, Query};
 use dml_net_client::Client;
-use dml_net_protocol::view::{ComparisonVerdict, VersionComparison, VersionComparisonQuery};
-use maud::{Markup, html};
+use dml_net_protocol::view::VersionComparisonQuery;
+use maud::html;
 
-use super::history::interval;
 use crate::{
     format,
     layout::{Layout, PageResult},
+    model_comparison::metrics_table,
     names::{deployment_path, model_link},
 };
 
@@ -37,37 +37,8 @@ pub(super) async fn page(
             @if let Some(share) = comparison.disagreement { li { strong { (format::number(100.0 * share)) "%" } " disagreement" } }
             @if let Some(mean) = comparison.mean_absolute_difference { li { strong { (format::number(mean)) } " mean absolute difference" } }
         }
-        @if comparison.metrics.is_empty() { p.muted { "Metrics need outcomes for these queries." } } @else { (metrics(&comparison)) }
+        @if comparison.metrics.is_empty() { p.muted { "Metrics need outcomes for these queries." } } @else { (metrics_table(&comparison.champion, &comparison.challenger, &comparison.metrics)) }
         (crate::upload::notes("Notes", &comparison.notes))
     };
     Ok(layout.page(&format!("Versions of {name}"), main))
-}
-
-fn metrics(comparison: &VersionComparison) -> Markup {
-    let headings =
-        [comparison.champion.as_str(), comparison.challenger.as_str(), "Difference", "95% interval"];
-    html! {
-        div.wide { table.full {
-            thead { tr { th { "Metric" } @for heading in headings { th.number { (heading) } } th { "Paired test" } } }
-            tbody {
-                @for (name, metric) in &comparison.metrics {
-                    tr {
-                        th scope="row" { (name) }
-                        @for value in [metric.champion, metric.challenger, metric.difference] { td.number { (format::number(value)) } }
-                        td.number { @if let Some(bounds) = metric.interval { (interval(bounds)) } }
-                        td { (badge(metric.verdict)) }
-                    }
-                }
-            }
-        } }
-    }
-}
-
-fn badge(verdict: ComparisonVerdict) -> Markup {
-    let class = match verdict {
-        ComparisonVerdict::Better => "good",
-        ComparisonVerdict::Worse => "bad",
-        ComparisonVerdict::Undecided | _ => "idle",
-    };
-    format::badge(verdict.name(), class)
 }
