@@ -5,6 +5,7 @@
 mod pool;
 mod predict;
 mod rows;
+mod stages;
 
 use dml_compute::{
     Model, Registry,
@@ -16,7 +17,7 @@ use dml_net_protocol::problem::Problem;
 use pyo3::{create_exception, exceptions::PyException, prelude::*, types::PyByteArray};
 use serde_json::json;
 
-use crate::{predict::Options, rows::Rows};
+use crate::{predict::Options, rows::Rows, stages::Stages};
 
 create_exception!(_native, Error, PyException, "An error whose argument is a problem in JSON.");
 
@@ -40,6 +41,17 @@ impl LoadedModel {
         let classes = &self.predictor.model().classes;
         json!({ "columns": self.predictor.signature().columns, "classes": classes, "notes": self.notes })
             .to_string()
+    }
+
+    /// Returns the number of splits on each feature, or `None` for an ensemble.
+    fn split_counts(&self) -> Option<Vec<(String, u64)>> {
+        self.predictor.split_counts()
+    }
+
+    /// Encodes rows, to predict them after each boosting iteration.
+    fn stages(&self, py: Python<'_>, rows: &Bound<'_, Rows>, threads: usize) -> PyResult<Stages> {
+        let rows = rows.get();
+        pool::run(py, threads, |_| Stages::new(&self.predictor, rows))?.map_err(raise)
     }
 
     /// Returns the columns of the predictions, and the notes in JSON if there are any.
@@ -92,6 +104,7 @@ fn raise(problem: Problem) -> PyErr {
 fn native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<LoadedModel>()?;
     module.add_class::<Rows>()?;
+    module.add_class::<Stages>()?;
     module.add_function(wrap_pyfunction!(load, module)?)?;
     module.add("Error", module.py().get_type::<Error>())
 }

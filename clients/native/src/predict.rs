@@ -32,12 +32,14 @@ pub(crate) struct Options {
     interval: Option<f64>,
     threshold: Option<f64>,
     positive: Option<String>,
+    explained_class: Option<usize>,
 }
 
 impl Options {
     fn resolve(&self, model: &Model) -> Result<OutputOptions, Problem> {
         let mut output = OutputOptions::default();
         output.explain = self.explain;
+        output.explained_class = self.explained_class;
         if let Some(share) = self.interval {
             let invalid = || {
                 Problem::unprocessable(

@@ -7,7 +7,7 @@ import importlib
 import json
 import os
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from . import _program
@@ -48,6 +48,8 @@ class Options(NamedTuple):
     interval: float | None = None
     threshold: float | None = None
     positive: str | None = None
+    explained_class: int | None = None
+    """The index of the class to explain. Only the extension module has this option."""
 
 
 def load(
@@ -158,6 +160,42 @@ class LoadedModel:
             if name in columns:
                 matrix[:, at] = columns[name].values
         return matrix
+
+    def _explain_class(self, rows: ArrayLike, names: Sequence[str], label: str) -> dict[str, np.ndarray]:
+        """Returns the output columns with the contributions to one class."""
+        self._in_process("explaining more than two classes")
+        classes = self._description["classes"]
+        if label not in classes:
+            raise ValueError(f"cannot explain the class {label!r}: it had no weight in training")
+        options = Options(explain=True, explained_class=classes.index(label))
+        return {name: column.decoded() for name, column in self._run(rows, names, options).items()}
+
+    def _stages(self, rows: Frame, labels: Sequence[str]) -> Iterator[np.ndarray]:
+        """Yields the predicted values, or the probabilities of `labels`, after each boosting iteration."""
+        model = self._in_process("early stopping by eval_set")
+        stages = _call(model.stages, _native_rows.from_frame(rows), self.threads or 0)
+        positions = [labels.index(label) for label in self._description["classes"]]
+        while (content := stages.advance(self.threads or 0)) is not None:
+            scores = np.frombuffer(content)
+            if labels:
+                matrix = np.zeros((len(rows), len(labels)))
+                matrix[:, positions] = scores.reshape(len(rows), len(positions))
+                yield matrix
+            else:
+                yield scores
+
+    def _split_counts(self, names: Sequence[str]) -> np.ndarray:
+        """Returns the number of splits on each of these features."""
+        counts = self._in_process("importance_type='split'").split_counts()
+        if counts is None:
+            raise ValueError("an ensemble has no split counts: set importance_type='gain'")
+        by_name = dict(counts)
+        return np.array([by_name.get(name, 0) for name in names])
+
+    def _in_process(self, purpose: str) -> _native.Model:
+        if self._model is None:
+            raise ValueError(f"{purpose} needs the package dml-cluster, which predicts in this process")
+        return self._model
 
     def _run(self, table: ArrayLike, names: Sequence[str] | None, options: Options) -> dict[str, _Column]:
         if isinstance(table, list) and table and isinstance(table[0], Mapping):

@@ -27,6 +27,8 @@ pub struct OutputOptions {
     pub threshold: Option<DecisionThreshold>,
     /// `true` to append the columns of an [`Explanation`].
     pub explain: bool,
+    /// The index of the class to explain, instead of the positive or the predicted one.
+    pub explained_class: Option<usize>,
     /// The coverage of the columns `lower` and `upper`. See [`Model::check_interval`].
     pub interval: Option<IntervalCoverage>,
 }
@@ -94,7 +96,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         if !options.explain {
             return Ok(predicted);
         }
-        let positive = threshold.map(|threshold| threshold.positive);
+        let positive = options.explained_class.or(threshold.map(|threshold| threshold.positive));
         Ok(self.explain_scores(batch, scores, positive)?.append_to(&predicted))
     }
 

@@ -20,6 +20,8 @@
 //! in readable form, which cannot be imported.
 
 pub(crate) mod batches;
+#[doc(hidden)]
+pub mod boosting;
 mod categories;
 #[doc(hidden)]
 pub mod comparison;

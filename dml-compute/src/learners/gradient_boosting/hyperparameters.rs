@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// See [`Learner::optional_params`](crate::Learner::optional_params).
-pub(super) const OPTIONAL: [&str; 14] = [
+pub(super) const OPTIONAL: [&str; 17] = [
     "objective",
     "alpha",
     "tweedie_variance_power",
@@ -24,6 +24,9 @@ pub(super) const OPTIONAL: [&str; 14] = [
     "keep_best",
     "random_strength",
     "linear_trend",
+    "l1_regularization",
+    "min_child_weight",
+    "min_split_gain",
     "arithmetic_features",
     "category_crosses",
     "group_statistics",
@@ -150,6 +153,9 @@ pub(super) fn all() -> Vec<Param> {
             about: "For regression, fit the trees on top of a sparse linear model, so that predictions can extrapolate.",
             domain: Domain::Bool { default: false },
         },
+        float("l1_regularization", "L1 penalty on leaf values.", 0.0, 0.0, 1e15),
+        float("min_child_weight", "Minimum sum of the loss's second derivatives in a leaf.", 0.0, 0.0, 1e15),
+        float("min_split_gain", "Gain that a split must exceed.", 0.0, 0.0, 1e15),
     ];
     all.extend(generation_params());
     all

@@ -89,6 +89,7 @@ fn options_and_weights_give_the_same_trees_on_any_shards_and_threads() {
         "",
         "random_splits=true,max_delta_step=0.5",
         "colsample_bytree=0.6,subsample=0.8",
+        "l1_regularization=2,min_child_weight=15,min_split_gain=0.5",
         "colsample_bytree=0.7,max_features=0.4",
         "early_stopping=true,keep_best=true,learning_rate=1,min_samples_leaf=2",
     ];
@@ -298,7 +299,7 @@ proptest! {
         offset in 0..1_000_000u64,
         directions in [-1..=1i32, -1..=1, -1..=1],
         (classes, objective) in prop::sample::select(vec![(0, ""), (0, "objective=huber"), (0, "objective=tweedie"), (2, "")]),
-        more in prop::sample::select(vec!["", "random_splits=true", "max_delta_step=0.2", "l2_regularization=0,subsample=0.5"]),
+        more in prop::sample::select(vec!["", "l1_regularization=1", "random_splits=true", "max_delta_step=0.2", "l2_regularization=0,subsample=0.5"]),
         is_weighted in any::<bool>(),
     ) {
         let table = block(700, |row| if classes == 0 { positive(row + offset) } else { binary(row + offset) });

@@ -16,7 +16,7 @@ use super::{
     objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH, StatsLayout},
     regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
     split_noise,
-    split_rules::{SplitRules, features_per_tree, sample_features},
+    split_rules::{Penalties, SplitRules, features_per_tree, sample_features},
     stats::GradientStats,
 };
 use crate::{error::WorkError, learner::Fit};
@@ -312,6 +312,7 @@ pub(super) fn split_rules(fit: &Fit, objective: &BoostingObjective, seed: u64) -
         monotone: objective.monotone.clone(),
         max_step: max_step(fit, objective),
         noise: 0.0,
+        penalties: Penalties::of(fit),
     }
 }
 

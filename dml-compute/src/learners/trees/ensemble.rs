@@ -318,12 +318,26 @@ impl TreeEnsemble {
     }
 
     /// Returns the raw scores before the first tree.
-    fn initial_scores(&self, x: &Array2<f64>) -> Array2<f64> {
+    pub(crate) fn initial_scores(&self, x: &Array2<f64>) -> Array2<f64> {
         let shape = (x.nrows(), self.base.len());
         match self.trend() {
             Some(trend) => Array2::from_shape_fn(shape, |(row, _)| self.base[0] + trend.predict(x.row(row))),
             None => Array2::from_shape_fn(shape, |(_, output)| self.base[output]),
         }
+    }
+
+    /// Adds one boosting iteration to the raw scores of `x`, and returns the predictions after it. Returns `None` past
+    /// the last iteration.
+    pub(crate) fn add_iteration(
+        &self,
+        iteration: usize,
+        x: &Array2<f64>,
+        scores: &mut Array2<f64>,
+    ) -> Option<Scores> {
+        let outputs = self.base.len();
+        let flat = FlatTrees::new(self.trees.chunks(outputs).nth(iteration)?, outputs);
+        self.add(&|values, width, scores| flat.add_scores(values, width, scores), x, scores);
+        Some(self.apply_link(scores.clone(), (iteration + 1) * outputs))
     }
 
     /// Adds the predictions of `add_scores` for the encoded rows `x` to `scores`, in parallel batches.

@@ -3,11 +3,13 @@
 //! Each node has a range of allowed Newton steps, and its step is clamped to that range. A split on a constrained
 //! feature must order the steps of its children, and divides the range at their midpoint. Every leaf on one side
 //! is then at most every leaf on the other, so each tree is monotone, and so is their sum.
+//!
+//! The same search applies the [`Penalties`], so that the unconstrained search does not pay for them.
 
 use super::{
     grow::GrowingNode,
     split::{BinSplit, MIN_RELATIVE_GAIN},
-    split_rules::SplitRules,
+    split_rules::{Penalties, SplitRules},
     stats::{SplitStats, add_all, leaf_score},
 };
 
@@ -33,12 +35,22 @@ pub(crate) struct Constraints<'a> {
 }
 
 impl Constraints<'_> {
+    fn penalties(&self) -> Penalties {
+        self.rules.penalties.unwrap_or_default()
+    }
+
+    fn direction(&self, feature: usize) -> i8 {
+        self.rules.monotone.get(feature).copied().unwrap_or(0)
+    }
+
     /// Returns the best step within `range` for rows with this total, and its score.
     fn step(&self, total: &[i64], range: StepRange) -> (f64, f64) {
         let gradient = total[0] as f64;
         let hessian = total[1] as f64 * self.hessian_unit + self.l2;
-        let step = if hessian > 0.0 { gradient / hessian } else { 0.0 }.max(range.min).min(range.max);
-        (step, step * (2.0 * gradient - hessian * step))
+        let l1 = self.penalties().l1 / self.gradient_unit;
+        let shrunk = (gradient.abs() - l1).max(0.0).copysign(gradient);
+        let step = if hessian > 0.0 { shrunk / hessian } else { 0.0 }.max(range.min).min(range.max);
+        (step, step * (2.0 * gradient - hessian * step) - 2.0 * l1 * step.abs())
     }
 
     /// Returns the ranges of the two children of a node that is split on `feature`.
@@ -51,7 +63,7 @@ impl Constraints<'_> {
         let [left, right] = totals.map(|total| self.step(total, range).0);
         let lower = StepRange { max: left.midpoint(right), ..range };
         let upper = StepRange { min: lower.max, ..range };
-        match self.rules.monotone[feature] {
+        match self.direction(feature) {
             0 => [range; 2],
             1.. => [lower, upper],
             ..0 => [upper, lower],
@@ -86,7 +98,7 @@ impl Constraints<'_> {
     }
 }
 
-/// The split search of one node under monotone constraints.
+/// The split search of one node under monotone constraints or penalties.
 pub(super) struct ConstrainedSearch<'a, S: SplitStats> {
     pub(super) constraints: Constraints<'a>,
     pub(super) stats: &'a S,
@@ -115,7 +127,8 @@ impl<S: SplitStats> ConstrainedSearch<'_, S> {
         // A clamped score can be small while its terms, and so its rounding errors, are large.
         let free_score =
             leaf_score(total[0] as f64, total[1] as f64 * constraints.hessian_unit + constraints.l2);
-        let mut best_gain = MIN_RELATIVE_GAIN * node_score.abs().max(free_score);
+        let min_gain = constraints.penalties().min_gain / stats.gain_unit();
+        let mut best_gain = min_gain.max(MIN_RELATIVE_GAIN * node_score.abs().max(free_score));
         let mut best = None;
         let mut below = stats.zero();
         let mut bins = occupied.take_while(|&bin| bin < missing).peekable();
@@ -154,9 +167,13 @@ impl<S: SplitStats> ConstrainedSearch<'_, S> {
         if S::count(left.as_ref()).min(S::count(right.as_ref())) < self.min_leaf.max(1) {
             return None;
         }
+        let hessian = left.as_ref()[1].min(right.as_ref()[1]) as f64 * self.constraints.hessian_unit;
+        if hessian < self.constraints.penalties().min_hessian {
+            return None;
+        }
         let (left_step, left_score) = self.constraints.step(left.as_ref(), self.range);
         let (right_step, right_score) = self.constraints.step(right.as_ref(), self.range);
-        let direction = f64::from(self.constraints.rules.monotone[feature]);
+        let direction = f64::from(self.constraints.direction(feature));
         (direction * (right_step - left_step) >= 0.0).then_some(left_score + right_score)
     }
 }

@@ -29,6 +29,7 @@ use super::{
     shortlist::Shortlist,
     split::SplitSearch,
     split_finder::Scratch,
+    split_rules::Penalties,
     stats::add_all,
 };
 use crate::{error::WorkError, learner::Fit};
@@ -128,7 +129,9 @@ impl ShardedIteration {
         // The bounds prove the best split over all features and cuts, so shortlists cannot be used with
         // feature sampling, random splits or constraints.
         let uses_all_features = split_sampling(fit, bins.width(), 0).features >= bins.width();
-        let uses_all_cuts = !fit.params.bool("random_splits") && objective.monotone.is_empty();
+        let uses_all_cuts = !fit.params.bool("random_splits")
+            && objective.monotone.is_empty()
+            && Penalties::of(fit).is_none();
         let use_shortlists =
             has_spare_rounds && uses_all_features && uses_all_cuts && Shortlist::is_worthwhile(bins.width());
         let root_state = if use_shortlists { NodeState::NeedsShortlist } else { NodeState::NeedsHistogram };

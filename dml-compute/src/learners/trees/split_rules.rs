@@ -19,6 +19,32 @@ pub(crate) struct SplitRules {
     pub(super) max_step: f64,
     /// The standard deviation of the [noise](super::split_noise) on split scores. It is 0 in a sharded fit.
     pub(super) noise: f64,
+    pub(super) penalties: Option<Penalties>,
+}
+
+/// The regularization that only the [constrained search](super::monotone) applies.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(super) struct Penalties {
+    /// The L1 penalty on leaf values.
+    pub(super) l1: f64,
+    /// The minimum sum of Hessians in a leaf.
+    pub(super) min_hessian: f64,
+    /// The gain that a split must exceed.
+    pub(super) min_gain: f64,
+}
+
+impl Penalties {
+    /// Returns the penalties of a fit, or `None` if all are 0.
+    pub(super) fn of(fit: &Fit) -> Option<Self> {
+        // An omitted hyperparameter is NaN, which `max` ignores.
+        let given = |name: &str| fit.params.float(name).max(0.0);
+        let penalties = Self {
+            l1: given("l1_regularization"),
+            min_hessian: given("min_child_weight"),
+            min_gain: given("min_split_gain"),
+        };
+        (penalties != Self::default()).then_some(penalties)
+    }
 }
 
 /// No restrictions.
@@ -28,6 +54,7 @@ pub(super) static NO_RULES: SplitRules = SplitRules {
     monotone: Vec::new(),
     max_step: f64::INFINITY,
     noise: 0.0,
+    penalties: None,
 };
 
 /// Returns the number of features that each tree of a fit may use.

@@ -80,7 +80,7 @@ pub(crate) trait SplitStats: Sync + Sized {
         &NO_RULES
     }
 
-    /// Returns the tree's monotone constraints, if it has any.
+    /// Returns the tree's monotone constraints and penalties, if it has any.
     fn constraints(&self) -> Option<Constraints<'_>> {
         None
     }
@@ -395,7 +395,8 @@ impl<const C: usize, const WIDE: bool> SplitStats for GradientStats<C, WIDE> {
     #[inline]
     fn constraints(&self) -> Option<Constraints<'_>> {
         let Self { ref rules, gradient_unit, hessian_unit, l2, rate, .. } = *self;
-        (!rules.monotone.is_empty()).then_some(Constraints { rules, gradient_unit, hessian_unit, l2, rate })
+        let is_constrained = !rules.monotone.is_empty() || rules.penalties.is_some();
+        is_constrained.then_some(Constraints { rules, gradient_unit, hessian_unit, l2, rate })
     }
 }
 

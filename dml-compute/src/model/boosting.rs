@@ -1,0 +1,69 @@
+//! Inspects a gradient boosting model: its predictions after each iteration, and its splits.
+
+use std::ops::Deref;
+
+use arrow_array::RecordBatch;
+use ndarray::Array2;
+
+use super::{Loaded, Model, PredictError, Predictor};
+use crate::{error::WorkError, explain::background, learner::Scores, learners::trees::TreeEnsemble};
+
+/// Yields the predicted values or probabilities of some rows after each iteration, in row-major order.
+pub struct Stages {
+    trees: TreeEnsemble,
+    /// The encoded rows and the raw scores of each batch.
+    batches: Vec<(Array2<f64>, Array2<f64>)>,
+    iteration: usize,
+}
+
+impl Iterator for Stages {
+    type Item = Vec<f64>;
+
+    fn next(&mut self) -> Option<Vec<f64>> {
+        let mut all: Vec<f64> = Vec::new();
+        for (x, raw) in &mut self.batches {
+            match self.trees.add_iteration(self.iteration, x, raw)? {
+                Scores::Values(values) => all.extend(values.iter()),
+                Scores::Probabilities(probabilities) => all.extend(probabilities.iter()),
+            }
+        }
+        self.iteration += 1;
+        (!all.is_empty()).then_some(all)
+    }
+}
+
+impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    /// Returns the [`Stages`] of decoded rows. Fails unless the model is a single booster.
+    #[doc(hidden)]
+    pub fn stages(&self, chunks: &[RecordBatch]) -> Result<Stages, PredictError> {
+        let kind = &self.model.kind;
+        if kind != "gradient_boosting" {
+            let why = format!("scores per iteration need a single gradient_boosting model, not {kind}");
+            return Err(WorkError::Input(why).into());
+        }
+        let (fitted, _) = background::split(&self.model.learner);
+        let trees: TreeEnsemble = postcard::from_bytes(fitted)
+            .map_err(|error| WorkError::Corrupt { what: "a model", why: error.to_string() })?;
+        let mut batches = Vec::new();
+        for chunk in chunks {
+            let rows: Vec<usize> = (0..chunk.num_rows()).collect();
+            let x = self.with_columns(chunk, None, |columns| Ok(self.encode(columns, &rows)))?;
+            let raw = trees.initial_scores(&x);
+            batches.push((x, raw));
+        }
+        Ok(Stages { trees, batches, iteration: 0 })
+    }
+
+    /// Returns the number of splits that depend on each feature, or `None` for an ensemble.
+    #[doc(hidden)]
+    pub fn split_counts(&self) -> Option<Vec<(String, u64)>> {
+        let Loaded::Single(loaded) = &self.loaded else { return None };
+        let mut counts: Vec<_> = self.model.features.iter().map(|(name, _)| (name.clone(), 0_u64)).collect();
+        loaded.for_each_split(&mut |encoded, _| {
+            for feature in self.model.pipeline.sources(encoded) {
+                counts[feature].1 += 1;
+            }
+        });
+        Some(counts)
+    }
+}
