@@ -95,6 +95,10 @@ impl Target {
 }
 
 impl<S: 'static> AnsweredRequest<S> {
+    pub(super) fn new(decode: Decoder<S>, body_bytes: u64, output: OutputOptions) -> Self {
+        Self { decode, body_bytes, output, mask: None, logged: None }
+    }
+
     async fn repeat(
         self: Arc<Self>,
         answered: Target,

@@ -131,13 +131,7 @@ impl Target {
         encode: impl FnOnce(&Self, S, Predictions, CategoryReport) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
         let decode: Decoder<S> = Arc::new(decode);
-        let request = AnsweredRequest {
-            decode: decode.clone(),
-            body_bytes: offload.body_bytes(),
-            output: options.output,
-            mask: None,
-            logged: None,
-        };
+        let request = AnsweredRequest::new(decode.clone(), offload.body_bytes(), options.output);
         // An encoder rejects what the client asks for, such as an unknown output. That must not count against a canary.
         let has_predicted = Arc::new(AtomicBool::new(false));
         let flag = has_predicted.clone();
@@ -168,13 +162,7 @@ impl Target {
     ) -> Result<T, Problem> {
         let target = self.clone();
         let mut categories = CategoryReport::default();
-        let request = AnsweredRequest {
-            decode: decode.clone(),
-            body_bytes: offload.body_bytes(),
-            output: options.output,
-            mask: None,
-            logged: None,
-        };
+        let request = AnsweredRequest::new(decode.clone(), offload.body_bytes(), options.output);
         let (response, logged) = if self.pipeline.is_blocking() {
             let answer = move || {
                 let (mut queries, state) = decode(&target)?;
