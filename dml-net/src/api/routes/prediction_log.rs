@@ -54,8 +54,8 @@ pub(super) fn declare(api: &mut Operations) {
         "The rows and columns.",
     )
     .query("format", text(), "A file extension such as `parquet`, instead of the header `Accept`.")
-    .response("200", "The table.", download_formats())
-    .response_header("DML-Notes", "The warnings about the table, as a JSON array.");
+    .response_header("DML-Notes", "The warnings about the table, as a JSON array.")
+    .response("200", "The table.", download_formats());
     api.post(
         "/v1/deployments/{name}/log/datasets",
         Write,
