@@ -12,11 +12,19 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-from sklearn.base import BaseEstimator, clone
+from sklearn.base import BaseEstimator, clone, is_classifier
 from sklearn.utils import Tags
 from sklearn.utils.validation import check_is_fitted, check_random_state
 
-from . import _estimator_eval, _estimator_input, _estimator_params, _local, _model_file, _program
+from . import (
+    _estimator_eval,
+    _estimator_input,
+    _estimator_params,
+    _loaded_model,
+    _local,
+    _model_file,
+    _program,
+)
 from ._cluster import Cluster, Training, TrainingFailed
 from ._estimator_input import Samples
 from ._frames import Frame
@@ -34,6 +42,9 @@ INTERVAL_FOLDS = 5
 
 _MIN_INTERVAL_ROWS = 19
 """The rows that a 90% interval needs."""
+
+_FIRST_TRIAL_ITERATIONS = 250
+"""With early stopping, `n_estimators` is often far more than is needed, so shorter fits come first."""
 
 _LOADED: weakref.WeakKeyDictionary[DMLEstimator, LoadedModel] = weakref.WeakKeyDictionary()
 """Parsed models. They are not attributes, because predicting must not change an estimator or its pickle."""
@@ -173,52 +184,70 @@ class DMLEstimator(BaseEstimator):
         eval_names: Sequence[str] | None = None,
         eval_sample_weight: ArrayLike = None,
         eval_metric: str | Sequence[str] | None = None,
+        categorical_feature: ArrayLike = None,
         callbacks: Sequence[object] | None = None,
     ) -> Self:
         """Trains the model. Rows with the same value in ``groups`` stay on one side of each validation split.
 
-        ``eval_set`` lists ``(X, y)`` pairs, whose ``eval_metric`` goes into ``best_score_``. With early
-        stopping, the first metric on the last pair that is not the training set selects ``best_iteration_``.
+        The other keywords are LightGBM's. The ``(X, y)`` pairs of ``eval_set`` give ``evals_result_`` and
+        ``best_score_``, and with early stopping select ``best_iteration_``.
         """
         table = materialize(X)
-        frame = self._fit_features(table)
+        if categorical_feature is None:
+            categorical_feature = self._given().get("categorical_feature")
+        frame = self._fit_features(table, categorical_feature)
         given = (self.params or {}) | self._hyperparameters
         _estimator_params.threads(given.get("n_jobs"))
         params = _estimator_params.translate(given, self.kind, self._task, frame.names, len(frame))
         groups = _estimator_input.group_codes(groups, len(frame))
-        sets = _estimator_eval.named_sets(eval_set, eval_names, eval_sample_weight)
+        sets = _estimator_eval.named_sets(eval_set, eval_names, eval_sample_weight, X)
         metric = None
-        rounds = 0
+        stopping = _estimator_eval.Stopping()
         if self.kind == _estimator_params.BOOSTING:
             metric = params.pop("metric", None)
-            rounds = _estimator_eval.take_stopping_rounds(params, callbacks or (), bool(sets))
+            stopping = _estimator_eval.take_stopping(params, callbacks or (), bool(sets))
         elif callbacks:
             raise ValueError("callbacks need kind='gradient_boosting'")
-        held_out = [each for each in sets.values() if each.X is not X]
-        if rounds and not held_out:
+        is_booster = self.kind == _estimator_params.BOOSTING and self.effort != "best"
+        if stopping.rounds and not is_booster:
+            raise ValueError("effort='best' fits an ensemble, which eval_set cannot stop: remove effort")
+        if stopping.rounds and all(each.is_training for each in sets.values()):
             raise ValueError("early stopping needs an eval_set other than the training set")
         if not sets:
             self._fit(frame, y, sample_weight, groups, params)
             return self
-        metrics = _estimator_eval.metric_names(eval_metric or metric, self._task, params.get("objective"), y)
+        metrics = _estimator_eval.metric_names(eval_metric, metric, self._task, params.get("objective"), y)
 
-        def loss(iterations: int) -> float:
+        def evaluate(iterations: int) -> _estimator_eval.Evaluation:
             trial = clone(self)
-            vars(trial).update(keep=False, folds=2)
-            rows = trial._fit_features(table)
+            # A classifier's folds decide the order of its rows, and so its subsamples.
+            vars(trial).update(keep=False, folds=self.folds if is_classifier(self) else 2)
+            rows = trial._fit_features(table, categorical_feature)
             trial._fit(rows, y, sample_weight, groups, params | {"n_estimators": iterations})
-            score = held_out[-1].score(trial, metrics[0])
-            return -score if metrics[0] in _estimator_eval.MAXIMIZED else score
+            return _estimator_eval.evaluate(trial, sets, metrics, stopping)
 
-        if rounds:
+        self.best_iteration_ = 0
+        if stopping.rounds:
             limit = int(params.get("n_estimators", 100))
-            self.best_iteration_ = _estimator_eval.best_iteration(loss, rounds, limit)
-            params["n_estimators"] = self.best_iteration_
+            size = _FIRST_TRIAL_ITERATIONS
+            while not (found := evaluate(min(size, limit))).has_stopped and size < limit:
+                size = min(4 * size, limit)
+            self.evals_result_ = found.curves
+            # Refitting gives the same first trees, with the metrics, intervals and ID of the shorter model.
+            params["n_estimators"] = self.best_iteration_ = found.best_iteration
         self._fit(frame, y, sample_weight, groups, params)
-        self.best_score_ = {
-            name: {metric: each.score(self, metric) for metric in metrics} for name, each in sets.items()
-        }
+        if not stopping.rounds and is_booster and _loaded_model.HAS_MODULE:
+            self.evals_result_ = _estimator_eval.evaluate(self, sets, metrics, stopping).curves
+        self.best_score_ = {}
+        for name, each in sets.items():
+            predicted = self.predict_proba(each.X) if is_classifier(self) else self.predict(each.X)
+            self.best_score_[name] = {metric: each.score(self, metric, predicted) for metric in metrics}
         return self
+
+    def _stages(self, X: ArrayLike) -> Iterator[np.ndarray]:
+        """Yields the predicted values or probabilities after each boosting iteration."""
+        rows = to_frame(*_estimator_input.features(self, X, reset=False))
+        return self._loaded()._stages(rows, vars(self).get("_labels", []))
 
     def _fit(
         self, frame: Frame, y: ArrayLike, sample_weight: ArrayLike, groups: ArrayLike, params: dict[str, Any]
@@ -229,23 +258,41 @@ class DMLEstimator(BaseEstimator):
     def explain(self, X: ArrayLike) -> shap.Explanation:
         """Returns each feature's contribution to each prediction, for ``shap.plots``. Needs ``shap``.
 
-        Of two classes, ``classes_[1]`` is explained. Of more, each row's predicted class is.
+        Of two classes, ``classes_[1]`` is explained. More classes are the last axis.
         """
         import shap
 
         check_is_fitted(self)
         rows, names = _estimator_input.features(self, X, reset=False)
-        with _as_estimator():
-            columns = self._loaded()._columns(rows, names=names, explain=True)
-        unused = np.zeros(len(rows))
-        values = np.column_stack([columns.get(f"contribution_{name}", unused) for name in names])
-        values, base = self._oriented(values, columns)
+        cells = self._contributions(rows, names)
+        cells = cells[:, 0] if cells.shape[1] == 1 else cells.transpose(0, 2, 1)
         shown = list(getattr(self, "feature_names_in_", names))
-        return shap.Explanation(values, base, data=np.asarray(rows), feature_names=shown)
+        return shap.Explanation(cells[:, :-1], cells[:, -1], data=np.asarray(rows), feature_names=shown)
 
-    def _oriented(self, values: np.ndarray, columns: dict[str, np.ndarray]) -> tuple[np.ndarray, np.ndarray]:
-        """Returns the contributions and base values for the output that `explain` promises."""
-        return values, columns["base_value"]
+    def _contributions(self, rows: ArrayLike, names: Sequence[str]) -> np.ndarray:
+        """Returns for each row and explained output the features' contributions, and then the base value."""
+        labels = vars(self).get("_labels", [])
+        loaded = self._loaded()
+        with _as_estimator():
+            if len(labels) > 2:
+                outputs = [loaded._explain_class(rows, names, label) for label in labels]
+            else:
+                # A threshold's positive class is the one that is explained.
+                options = {"threshold": 0.5, "positive": labels[1]} if labels else {}
+                outputs = [loaded._columns(rows, names=names, explain=True, **options)]
+        wanted = [*(f"contribution_{name}" for name in names), "base_value"]
+        unused = np.zeros(len(rows))
+        return np.stack([np.column_stack([each.get(name, unused) for name in wanted]) for each in outputs], 1)
+
+    def _pred_contrib(self, X: ArrayLike) -> np.ndarray:
+        """Returns the contributions in LightGBM's layout."""
+        cells = self._contributions(*_estimator_input.features(self, X, reset=False))
+        return cells.reshape(len(cells), -1)
+
+    def _check_can_predict(self, num_iteration: int | None) -> None:
+        check_is_fitted(self)
+        if num_iteration and 0 < num_iteration < self._fitted_params_.get("n_estimators", 0):
+            raise ValueError(f"num_iteration cannot shorten a model: fit with n_estimators={num_iteration}")
 
     def _loaded(self) -> LoadedModel:
         threads = _estimator_params.threads(self._given().get("n_jobs"))
@@ -255,11 +302,11 @@ class DMLEstimator(BaseEstimator):
         loaded.threads = threads
         return loaded
 
-    def _fit_features(self, X: ArrayLike) -> Frame:
+    def _fit_features(self, X: ArrayLike, categorical: ArrayLike) -> Frame:
         """Forgets the previous model, so that a failed fit leaves none, and validates `X`."""
         for name in [name for name in vars(self) if name.endswith("_")]:
             delattr(self, name)
-        frame = to_frame(*_estimator_input.features(self, X, reset=True))
+        frame = to_frame(*_estimator_input.features(self, X, reset=True, categorical=categorical))
         if len(frame) == 1:
             raise ValueError("cannot train on 1 sample")
         return frame
@@ -286,7 +333,9 @@ class DMLEstimator(BaseEstimator):
         self._fitted_params_ = best.view.get("params") or {}
         self.notes_ = training.notes
         self.budget_ = training.budget or self.budget
-        if best.view.get("importance"):
+        if self.kind == _estimator_params.BOOSTING and self._given().get("importance_type") == "split":
+            self.feature_importances_ = self._loaded()._split_counts(samples.features.names)
+        elif best.view.get("importance"):
             shares = dict(best.view["importance"])
             self.feature_importances_ = np.array([shares.get(name, 0.0) for name in samples.features.names])
         self.model_id_: str = best.id

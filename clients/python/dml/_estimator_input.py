@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import numbers
 import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -16,7 +17,7 @@ from sklearn.utils.validation import check_array, column_or_1d, validate_data
 
 from ._frames import Frame, is_missing
 from ._tables import library_of, materialize
-from ._types import ArrayLike
+from ._types import ArrayLike, Scalar
 
 MAX_LABEL_BYTES = 256
 """Length up to which the cluster tells categories apart."""
@@ -74,7 +75,9 @@ class Samples:
         return table, options
 
 
-def features(estimator: BaseEstimator, X: ArrayLike, *, reset: bool) -> tuple[ArrayLike, list[str]]:
+def features(
+    estimator: BaseEstimator, X: ArrayLike, *, reset: bool, categorical: ArrayLike = None
+) -> tuple[ArrayLike, list[str]]:
     """Validates `X` as scikit-learn does. Returns a frame or matrix, and the model's column names."""
     X = materialize(X)
     if library_of(X) is None:
@@ -82,8 +85,57 @@ def features(estimator: BaseEstimator, X: ArrayLike, *, reset: bool) -> tuple[Ar
     elif 0 in X.shape:
         raise ValueError(f"X has the shape {X.shape}, but at least one row and one column are required")
     validate_data(estimator, X, reset=reset, skip_check_array=True)
+    if categorical is not None:
+        estimator._coded_columns_ = _coded_columns(X, categorical)
+    if coded := vars(estimator).get("_coded_columns_"):
+        X = _with_categories(X, coded)
     given = getattr(estimator, "feature_names_in_", None)
     return X, list(_column_names(("",) * X.shape[1] if given is None else tuple(given)))
+
+
+def _coded_columns(X: ArrayLike, categorical: ArrayLike) -> list[int]:
+    """Returns the positions of the columns in `categorical_feature` that hold numbers."""
+    if isinstance(categorical, str) and categorical == "auto":
+        return []
+    if np.ndim(categorical) != 1:
+        raise ValueError("categorical_feature must be a list of column names or positions")
+    names = list(getattr(X, "columns", []))
+    positions = set()
+    for column in categorical:
+        at = names.index(column) if isinstance(column, str) and column in names else column
+        if isinstance(at, bool) or not isinstance(at, numbers.Integral) or not 0 <= int(at) < X.shape[1]:
+            raise ValueError(f"categorical_feature has {column!r}, which is no column of X")
+        values = _column(X, int(at))
+        is_boxed = values.dtype == object and not any(isinstance(value, str) for value in values)
+        if values.dtype.kind in "iuf" or is_boxed:
+            positions.add(int(at))
+    return sorted(positions)
+
+
+def _column(X: ArrayLike, at: int) -> ArrayLike:
+    if library_of(X) not in (None, "pandas"):
+        raise ValueError("categorical_feature needs an array or a pandas frame: use string columns instead")
+    return X[:, at] if isinstance(X, np.ndarray) else X.iloc[:, at]
+
+
+def _with_categories(X: ArrayLike, positions: Sequence[int]) -> ArrayLike:
+    """Returns a copy of `X` with strings in place of the category codes in these columns."""
+    columns = {at: np.array([_category(code) for code in _column(X, at)], dtype=object) for at in positions}
+    X = X.astype(object) if isinstance(X, np.ndarray) else X.copy(deep=False)
+    for at, labels in columns.items():
+        if isinstance(X, np.ndarray):
+            X[:, at] = labels
+        else:
+            X.isetitem(at, labels)
+    return X
+
+
+def _category(code: Scalar) -> str | None:
+    if is_missing(code):
+        return None
+    if not float(code).is_integer():
+        raise ValueError(f"a column in categorical_feature has {code}, but category codes must be integers")
+    return str(int(code))
 
 
 def batches(X: ArrayLike) -> Iterable[ArrayLike]:
@@ -121,6 +173,8 @@ def take_class_weights(params: dict[str, Any], classes: np.ndarray, counts: np.n
     is_unbalanced = params.pop("is_unbalance", False) not in (False, "false")
     if (positive != 1 or is_unbalanced) and len(labels) != 2:
         raise ValueError("scale_pos_weight and is_unbalance need two classes: use class_weight")
+    if positive != 1 and is_unbalanced:
+        raise ValueError("scale_pos_weight and is_unbalance both weight the classes: remove one")
     factors[1] *= positive
     if not (np.isfinite(factors) & (factors >= 0)).all() or np.count_nonzero(factors) < 2:
         raise ValueError("class weights must be finite, not negative, and positive for at least two classes")

@@ -22,25 +22,20 @@ ALIASES = {
     "extra_trees": "random_splits",
     "feature_fraction": "colsample_bytree",
     "feature_fraction_bynode": "max_features",
-    "lambda_l1": "reg_alpha",
+    "lambda_l1": "l1_regularization",
     "lambda_l2": "l2_regularization",
     "max_bin": "max_bins",
     "min_child_samples": "min_samples_leaf",
     "min_data_in_leaf": "min_samples_leaf",
+    "min_gain_to_split": "min_split_gain",
+    "min_sum_hessian_in_leaf": "min_child_weight",
     "num_iterations": "n_estimators",
     "num_leaves": "max_leaves",
+    "reg_alpha": "l1_regularization",
     "reg_lambda": "l2_regularization",
 }
 
-_FIXED = {
-    "boosting_type": "gbdt",
-    "importance_type": "gain",
-    "min_child_weight": 0.001,
-    "min_split_gain": 0,
-    "reg_alpha": 0,
-    "subsample_for_bin": 200_000,
-    "subsample_freq": 1,
-}
+_FIXED = {"boosting_type": "gbdt", "subsample_for_bin": 200_000}
 """LightGBM's parameters that DML cannot vary, and the value that is accepted."""
 
 _NOT_FOR_TRAINING = ("n_jobs", "verbose", "verbosity", "deterministic", "force_col_wise", "force_row_wise")
@@ -57,6 +52,7 @@ _OTHER_NAMES = """
     max_depth max_iter max_tree_kib metric min_samples_split monotone_constraints n_iter_no_change n_neighbors
     objective one_hot_max_size penalty power power_t random_strength scale_pos_weight shards tol
     tweedie_variance_power validation_fraction var_smoothing weight_decay weights
+    categorical_feature first_metric_only importance_type
 """
 
 NAMES = frozenset([*ALIASES, *ALIASES.values(), *_FIXED, *_NOT_FOR_TRAINING, *_OTHER_NAMES.split()])
@@ -80,12 +76,13 @@ def translate(
         if name not in _NOT_FOR_TRAINING:
             params[name] = value
             spellings[name] = spelling
-    if params.get("subsample_freq") == 0:
-        del params["subsample_freq"]
-        params.pop("subsample", None)
+    _take_subsample_freq(params, is_lightgbm=any(name in ALIASES for name in given))
     for name, accepted in _FIXED.items():
         if params.pop(name, accepted) != accepted:
             raise ValueError(f"DML supports only {spellings[name]}={accepted!r}: remove the parameter")
+    if params.pop("importance_type", "gain") not in ("gain", "split"):
+        raise ValueError("importance_type must be 'gain' or 'split'")
+    params.pop("categorical_feature", None)
     if params.get("max_depth") == -1:
         params["max_depth"] = 0
     if params.get("objective") in _DEFAULT_OBJECTIVES[task]:
@@ -101,6 +98,17 @@ def translate(
     if isinstance(signs, (str, Mapping, numbers.Number)) or len(signs) != len(features):
         raise ValueError(f"monotone_constraints must list -1, 0 or 1 for all {len(features)} features")
     return params | {f"monotone.{name}": sign for name, sign in zip(features, signs, strict=True) if sign}
+
+
+def _take_subsample_freq(params: dict[str, Any], *, is_lightgbm: bool) -> None:
+    """Removes `subsample_freq`. `subsample` is also DML's own name, which applies without a frequency."""
+    frequency = params.pop("subsample_freq", None if is_lightgbm else 1)
+    if frequency == 0:
+        params.pop("subsample", None)
+    elif frequency != 1 and params.get("subsample", 1) != 1:
+        other = "ignores it without subsample_freq" if frequency is None else f"does so every {frequency}"
+        message = f"subsample draws rows in every iteration, but LightGBM {other}: set subsample_freq=1 or 0"
+        warnings.warn(DMLWarning(message), stacklevel=4)
 
 
 def threads(n_jobs: Scalar) -> int | None:

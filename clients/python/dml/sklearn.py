@@ -84,9 +84,11 @@ class DMLRegressor(RegressorMixin, DMLEstimator):
         weights = _estimator_input.weights(sample_weight, len(frame))
         self._train(Samples(frame, y, weights, groups=groups).repeated(), target, params)
 
-    def predict(self, X: Any) -> np.ndarray:
-        """Returns one value per row."""
-        check_is_fitted(self)
+    def predict(self, X: Any, *, num_iteration: int | None = None, pred_contrib: bool = False) -> np.ndarray:
+        """Returns one value per row, or with ``pred_contrib`` each feature's contribution and then the base value."""
+        self._check_can_predict(num_iteration)
+        if pred_contrib:
+            return self._pred_contrib(X)
         return self._predict(X, ["prediction"])[:, 0]
 
     def predict_interval(self, X: Any, coverage: float = 0.9) -> np.ndarray:
@@ -166,29 +168,25 @@ class DMLClassifier(ClassifierMixin, DMLEstimator):
         model = self._train(replace(samples, y=values[samples.y]), target, params, **options)
         self.threshold_: float | None = model.get("threshold") if options else None
 
-    def _oriented(self, values: np.ndarray, columns: dict[str, np.ndarray]) -> tuple[np.ndarray, np.ndarray]:
-        explained = set(columns["explained_class"])
-        if len(explained) > 1:
-            message = "each row explains its own predicted class: to summarize one class, explain only the rows predicted as it"
-            warnings.warn(DMLWarning(message), stacklevel=3)
-        if len(self._labels) > 2 or explained == {self._labels[1]}:
-            return values, columns["base_value"]
-        # The model's positive class is `classes_[0]`.
-        total = 1 if columns["explanation_scale"][0] == "probability" else 0
-        return -values, total - columns["base_value"]
+    def predict(self, X: Any, *, num_iteration: int | None = None, pred_contrib: bool = False) -> np.ndarray:
+        """Returns one of ``classes_`` per row, or with ``pred_contrib`` the contributions in LightGBM's layout."""
+        self._check_can_predict(num_iteration)
+        if pred_contrib:
+            return self._pred_contrib(X)
+        return self._decide(self.predict_proba(X))
 
-    def predict(self, X: Any) -> np.ndarray:
-        """Returns one of ``classes_`` per row."""
-        probabilities = self.predict_proba(X)
+    def _decide(self, probabilities: np.ndarray) -> np.ndarray:
         # An estimator that was pickled by release 0.1.0 does not have the attribute.
         threshold = getattr(self, "threshold_", None)
         if threshold is None:
             return self.classes_[np.argmax(probabilities, axis=1)]
         return self.classes_[(probabilities[:, 1] >= threshold).astype(int)]
 
-    def predict_proba(self, X: Any) -> np.ndarray:
-        """Returns the probability of each of ``classes_`` per row."""
-        check_is_fitted(self)
+    def predict_proba(self, X: Any, *, num_iteration: int | None = None, pred_contrib: bool = False) -> np.ndarray:
+        """Returns the probability of each of ``classes_`` per row. The keywords are those of :meth:`predict`."""
+        self._check_can_predict(num_iteration)
+        if pred_contrib:
+            return self._pred_contrib(X)
         # Release 0.1.0 numbered all classes.
         labels = getattr(self, "_labels", None) or _estimator_input.numbered_labels(len(self.classes_))
         return self._predict(X, [f"probability_{label}" for label in labels])
