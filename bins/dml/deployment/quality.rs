@@ -30,9 +30,18 @@ pub(super) async fn run(session: &Session<'_>, args: QualityArgs) -> Result<(), 
     drop(spinner);
     console.notes(&report.notes);
     console.show(&report, || {
-        let parts =
+        let mut parts =
             Vec::from_iter(report.versions.iter().map(|version| describe(console, version, args.history)));
-        if parts.is_empty() { "there are no logged predictions".into() } else { parts.join("\n\n") }
+        if parts.is_empty() {
+            parts.push("there are no logged predictions".into());
+        }
+        if report.unmatched_outcomes > 0 {
+            parts.push(format!(
+                "{} matched none of these predictions; `dml deployment log` shows the logged IDs",
+                counted(report.unmatched_outcomes, "outcome")
+            ));
+        }
+        parts.join("\n\n")
     })
 }
 

@@ -148,7 +148,10 @@ fn to_text(value: &Value) -> Value {
 fn summary(results: &[FileResult<'_>]) -> String {
     let rows = results.iter().flat_map(|result| &result.response.predictions);
     let queries = rows.filter(|row| !row.get("error").is_some_and(Value::is_string)).count();
-    let versions: BTreeSet<&str> =
-        results.iter().filter_map(|result| result.response.model_version.as_deref()).collect();
-    format!("predicted {} with {}", counted(queries as u64, "query"), Vec::from_iter(versions).join(" and "))
+    let predicted = format!("predicted {}", counted(queries as u64, "query"));
+    // A response that a sticky canary has split names no version.
+    let versions: Option<BTreeSet<&str>> =
+        results.iter().map(|result| result.response.model_version.as_deref()).collect();
+    let Some(versions) = versions else { return predicted };
+    format!("{predicted} with {}", Vec::from_iter(versions).join(" and "))
 }

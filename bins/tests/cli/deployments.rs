@@ -346,13 +346,33 @@ fn a_classifiers_log_and_outcomes_outlast_each_command() {
     assert_eq!(added.done(), "added 2 outcomes to birds\n");
     let report = run(at, "--json deployment quality birds").json();
     assert_eq!(report["versions"][0]["metrics"]["accuracy"], 0.5);
+    fs::write(at.join("mistyped.csv"), "id,species\ngg,Gentoo\n").unwrap();
+    run(at, "deployment outcomes birds mistyped.csv").done();
     assert_contains(
         &run(at, "deployment quality birds --history").done(),
-        &["birds@1: 2 predictions", "log loss"],
+        &["birds@1: 2 predictions", "log loss", "1 outcome matched none"],
     );
     run(at, "deployment log birds --since 7d -o log.csv").done();
     let log = fs::read_to_string(at.join("log.csv")).unwrap();
     assert_eq!([column(&log, "id"), column(&log, "species")], [["g", "a"], ["Gentoo", "Emperor"]]);
     assert_contains(&run(at, "deployment log birds --dataset served").done(), &["2 rows"]);
     assert_contains(&run(at, "deployment rm birds").err, &["deleted the prediction log"]);
+}
+
+#[test]
+fn a_split_query_and_a_changed_positive_class_are_reported() {
+    let directory = TempDir::new().unwrap();
+    let at = directory.path();
+    // The rarer class is the positive one.
+    for (name, limit) in [("old", 3), ("new", 7)] {
+        let rows = (0..60).map(|n| format!("{},{}\n", n % 10, if n % 10 < limit { "bad" } else { "good" }));
+        fs::write(at.join(format!("{name}.csv")), format!("x,y\n{}", String::from_iter(rows))).unwrap();
+        run(at, &format!("train {name}.csv --target y --model gaussian_nb --effort fast")).done();
+    }
+    run(at, "deploy old-y --name d --log-predictions").done();
+    run(at, "deploy new-y --name d --canary 50 --sticky x").done();
+    assert_contains(&run(at, "deployment query d new.csv").err, &["predicted 60 queries\n"]);
+    for command in ["deployment quality d", "deployment compare d"] {
+        assert_contains(&run(at, command).err, &["positive class", r#""bad" in d@1"#, r#""good" in d@2"#]);
+    }
 }

@@ -55,7 +55,8 @@ pub(super) fn chart(title: &str, all: &[Series]) -> Markup {
                 text x="0" y=(PLOT_HEIGHT + 20.0) { (format::ago(first)) }
                 @if last > first { text x="100%" y=(PLOT_HEIGHT + 20.0) text-anchor="end" { (format::ago(last)) } }
                 @for (index, series) in all.iter().enumerate() {
-                    g class=(series_class(index)) {
+                    // Shifted by a few pixels, so that the intervals of one period do not hide each other.
+                    g class=(series_class(index)) transform=(format!("translate({})", 4 * (index % 4))) {
                         @if let Some(value) = series.reference { line.dashed x1="0" x2="100%" y1=(y(value)) y2=(y(value)) {} }
                         svg width="100%" height=(PLOT_HEIGHT) viewBox={ "0 0 100 " (PLOT_HEIGHT) } preserveAspectRatio="none" {
                             polyline points=(line(series)) {}
@@ -90,6 +91,16 @@ mod tests {
         let svg = render(&[(10, 0.0), (11, -1.0), (14, -2.0)], Some([-3.0, 0.5]), Some(1.0));
         assert!(svg.contains(r#"points="0.0,50.0 25.0,100.0 100.0,150.0""#), "{svg}");
         assert!(svg.contains(r#"x2="25.0%" y1="200.0" y2="25.0""#), "{svg}");
+    }
+
+    #[test]
+    fn the_intervals_of_one_period_are_side_by_side() {
+        let all = ["m@1", "m@2"].map(|name| {
+            let point = Point { time_ms: 0, value: 1.0, interval: Some([0.0, 2.0]) };
+            Series { name: name.into(), points: vec![point], reference: None }
+        });
+        let svg = chart("rmse", &all).into_string();
+        assert!(svg.contains("translate(0)") && svg.contains("translate(4)"), "{svg}");
     }
 
     #[test]

@@ -21,6 +21,7 @@ use super::{
     Deployments,
     join::{DeploymentLog, JoinedBatch, Outputs, Side, update},
     log_outputs::{strings, text},
+    positive_class,
     status::parse_version,
 };
 use crate::{Requester, audit::time_range, lookup::internal_error};
@@ -50,6 +51,7 @@ impl Deployments<'_> {
         let log = DeploymentLog::open(&ledger, name).await?;
         let range = time_range(query.since.as_deref(), query.until.as_deref())?;
         let mut tally = PairTally::new(&log, versions(&log, query)?).await?;
+        let warning = positive_class::warning(&log, &tally.versions, "refer to the former here").await?;
         let mut join = log.join(LogPart::Shadow, range, false).await?;
         while let Some(batch) = join.next_batch().await? {
             update(&mut tally, move |tally| tally.record(&batch)).await?;
@@ -57,7 +59,10 @@ impl Deployments<'_> {
         if log.key.owner() != ledger.own() {
             tally.versions = tally.versions.map(|version| format!("{}:{version}", log.key.owner()));
         }
-        tokio::task::spawn_blocking(move || tally.into_view()).await.map_err(internal_error)
+        let mut view =
+            tokio::task::spawn_blocking(move || tally.into_view()).await.map_err(internal_error)?;
+        view.notes.extend(warning);
+        Ok(view)
     }
 }
 

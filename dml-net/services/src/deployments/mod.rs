@@ -12,6 +12,7 @@ mod log_survey;
 mod log_table;
 pub(crate) mod metrics;
 mod outcomes;
+mod positive_class;
 mod quality;
 mod quality_tally;
 pub(crate) mod quality_trigger;

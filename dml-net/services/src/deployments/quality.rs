@@ -20,6 +20,7 @@ use super::{
     Deployments,
     join::{DeploymentLog, Side, update},
     log_outputs::{strings, text},
+    positive_class,
     quality_tally::{QualityTally, VersionTally},
 };
 use crate::{Requester, audit::time_range, lookup::internal_error};
@@ -192,6 +193,10 @@ async fn compute(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Pro
     if extent.has_shadow {
         add_part(log, LogPart::Shadow, extent, &mut report).await?;
     }
+    let versions: Vec<String> = report.versions.iter().map(|version| version.model.clone()).collect();
+    let warning =
+        positive_class::warning(log, &versions, "refer to each version's own, also in triggers").await?;
+    report.notes.extend(warning);
     Ok(report)
 }
 
