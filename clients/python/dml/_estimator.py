@@ -181,6 +181,8 @@ class DMLEstimator(BaseEstimator):
         *,
         groups: ArrayLike = None,
         eval_set: ArrayLike = None,
+        eval_X: ArrayLike = None,
+        eval_y: ArrayLike = None,
         eval_names: Sequence[str] | None = None,
         eval_sample_weight: ArrayLike = None,
         eval_metric: str | Sequence[str] | None = None,
@@ -190,7 +192,8 @@ class DMLEstimator(BaseEstimator):
         """Trains the model. Rows with the same value in ``groups`` stay on one side of each validation split.
 
         The other keywords are LightGBM's. The ``(X, y)`` pairs of ``eval_set`` give ``evals_result_`` and
-        ``best_score_``, and with early stopping select ``best_iteration_``.
+        ``best_score_``, and with early stopping select ``best_iteration_``. ``eval_X`` and ``eval_y`` are
+        another way to give one pair, or as tuples several.
         """
         table = materialize(X)
         if categorical_feature is None:
@@ -200,6 +203,7 @@ class DMLEstimator(BaseEstimator):
         _estimator_params.threads(given.get("n_jobs"))
         params = _estimator_params.translate(given, self.kind, self._task, frame.names, len(frame))
         groups = _estimator_input.group_codes(groups, len(frame))
+        eval_set = _estimator_eval.paired(eval_set, eval_X, eval_y)
         sets = _estimator_eval.named_sets(eval_set, eval_names, eval_sample_weight, X)
         metric = None
         stopping = _estimator_eval.Stopping()

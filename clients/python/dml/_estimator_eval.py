@@ -3,16 +3,31 @@
 from __future__ import annotations
 
 import numbers
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
 from sklearn import metrics
 from sklearn.base import BaseEstimator, is_classifier
+from sklearn.utils import check_consistent_length
 
 from ._types import ArrayLike, Scalar
 
-_METRICS = {
+
+def _mean(loss: Callable[..., np.ndarray]) -> Callable[..., float]:
+    """Returns the metric that averages a loss per row."""
+
+    def metric(y: np.ndarray, predicted: np.ndarray, sample_weight: ArrayLike, **options: float) -> float:
+        check_consistent_length(y, predicted)
+        mean = float(np.average(loss(y.astype("float64"), predicted, **options), weights=sample_weight))
+        if not np.isfinite(mean):
+            raise ValueError("cannot score eval_set: a target is not finite, or a prediction is not positive")
+        return mean
+
+    return metric
+
+
+_METRICS: dict[str, dict[str, Callable[..., float]]] = {
     "classification": {
         "binary_logloss": metrics.log_loss,
         "multi_logloss": metrics.log_loss,
@@ -26,6 +41,11 @@ _METRICS = {
         "rmse": metrics.root_mean_squared_error,
         "l1": metrics.mean_absolute_error,
         "quantile": metrics.mean_pinball_loss,
+        "mape": _mean(lambda y, mu: np.abs(y - mu) / np.maximum(1, np.abs(y))),
+        # Negative log-likelihoods without their constant terms, as in LightGBM.
+        "poisson": _mean(lambda y, mu: mu - y * np.log(mu)),
+        "gamma": _mean(lambda y, mu: y / mu + np.log(mu)),
+        "tweedie": _mean(lambda y, mu, p: mu ** (2 - p) / (2 - p) - y * mu ** (1 - p) / (1 - p)),
     },
 }
 
@@ -60,9 +80,24 @@ class EvalSet(NamedTuple):
             return float(function(y == model.classes_[1], predicted[:, 1], **options))
         if metric == "quantile":
             options["alpha"] = getattr(model, "alpha", None) or 0.9
+        if metric == "tweedie":
+            options["p"] = getattr(model, "tweedie_variance_power", None) or 1.5
         if is_classifier(model):
             predicted = model._decide(predicted)
         return float(function(y, predicted, **options))
+
+
+def paired(eval_set: ArrayLike, X: ArrayLike, y: ArrayLike) -> ArrayLike:
+    """Returns `eval_set`, or its equivalent for `eval_X` and `eval_y`."""
+    if X is None and y is None:
+        return eval_set
+    if eval_set is not None or X is None or y is None:
+        raise ValueError("give either eval_set, or both eval_X and eval_y")
+    if not isinstance(X, tuple):
+        return [(X, y)]
+    if not isinstance(y, tuple) or len(X) != len(y):
+        raise ValueError(f"eval_X has {len(X)} tables, so eval_y must be a tuple of as many targets")
+    return list(zip(X, y, strict=True))
 
 
 def named_sets(

@@ -52,7 +52,7 @@ _OTHER_NAMES = """
     max_depth max_iter max_tree_kib metric min_samples_split monotone_constraints n_iter_no_change n_neighbors
     objective one_hot_max_size penalty power power_t random_strength scale_pos_weight shards tol
     tweedie_variance_power validation_fraction var_smoothing weight_decay weights
-    categorical_feature first_metric_only importance_type
+    categorical_feature first_metric_only importance_type num_class
 """
 
 NAMES = frozenset([*ALIASES, *ALIASES.values(), *_FIXED, *_NOT_FOR_TRAINING, *_OTHER_NAMES.split()])
@@ -83,6 +83,9 @@ def translate(
     if params.pop("importance_type", "gain") not in ("gain", "split"):
         raise ValueError("importance_type must be 'gain' or 'split'")
     params.pop("categorical_feature", None)
+    if task == "classification":
+        # The target decides.
+        params.pop("num_class", None)
     if params.get("max_depth") == -1:
         params["max_depth"] = 0
     if params.get("objective") in _DEFAULT_OBJECTIVES[task]:

@@ -106,9 +106,21 @@ def test_early_stopping_and_contributions_agree_with_lightgbm(remote, monkeypatc
         model.predict(X, num_iteration=1)
 
 
+def test_regression_metrics_agree_with_lightgbm(remote):
+    y = np.abs(Y)
+    params = COMMON | {"metric": ["mape", "poisson", "gamma", "tweedie"]}
+    sets = {"eval_X": (X[:50], X[50:]), "eval_y": (y[:50], y[50:]), "eval_sample_weight": [y[:50], None]}
+    peer = lightgbm.LGBMRegressor(**params).fit(X, y, **sets)
+    model = DMLRegressor(cluster=remote, folds=2, **params).fit(X, y, **sets)
+    for name in ("valid_0", "valid_1"):
+        assert model.best_score_[name] == pytest.approx(dict(peer.best_score_[name]), rel=1e-4)
+    with pytest.raises(ValueError, match="both eval_X and eval_y"):
+        model.fit(X, y, eval_X=X)
+
+
 def test_all_classes_are_scored_and_explained(remote):
     y = np.array([2, 10, 33])[np.digitize(Y, [1.5, 3.5])]
-    model = DMLClassifier(cluster=remote, **COMMON).fit(X, y, eval_set=(X, y))
+    model = DMLClassifier(cluster=remote, num_class=3, **COMMON).fit(X, y, eval_X=X, eval_y=y)
     curve = model.evals_result_["training"]["multi_logloss"]
     assert curve[2:] == pytest.approx([model.best_score_["training"]["multi_logloss"]])
     cells = model.predict(X, pred_contrib=True).reshape(200, 3, 4)
