@@ -98,7 +98,7 @@ POST /train dataset=<datasets>&target=y&kind=ridge
 POST /train/features dataset=<datasets>&target=y&feature_set=doubled
 POST /tune dataset=<datasets>&target=y&kind=ridge&trials=2
 POST /v1/datasets/{id}/retype {"column": "x", "type": "float"}
-POST /v1/deployments/{name}/outcomes x,y|1,2|
+POST /v1/deployments/{name}/outcomes x,topsecret|1,2|
 POST /v1/deployments/{name}/outcomes?dataset=<datasets>
 POST /v1/deployments/{name}/tasks {"dataset": "<datasets>"}
 POST /v1/deployments/{name}/tasks {"files": ["<files>"]}
