@@ -11,6 +11,7 @@ venv=$("$root/.ci/python-env")
 python=$venv/bin/python
 # Keeps bytecode, outside the sources. Without it, every process would compile pandas and scikit-learn again.
 export PYTHONPYCACHEPREFIX=$venv/pycache
+unset PYTHONDONTWRITEBYTECODE
 
 # Starts a whole cluster of one process there, and waits until it is ready.
 cluster() {

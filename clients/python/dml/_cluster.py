@@ -619,7 +619,8 @@ class Model(_Thing):
             if isinstance(error, Problem) and error.status != 404:
                 raise
             # The dataset was deleted, or the model was registered from a file.
-            label = infer_type(self._classes())
+            classes = self._classes()
+            label = infer_type(classes) if classes else "class"
         return {"prediction": label, "explained_class": label, "explanation_scale": "text"}
 
     def _classes(self) -> list[str]:

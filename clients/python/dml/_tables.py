@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import io
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -83,8 +84,13 @@ def from_columns(names: Sequence[str], columns: Sequence[Column]) -> Frame:
 def read_frame(library: Library, fetch: Fetch, types: Mapping[str, str]) -> DataFrame:
     """Downloads a table into a data frame. `types` gives the DML type of each column that may not be a float.
 
-    Arrow has the types already, except that predicted classes are always text.
+    Arrow has the types already, except that predicted classes are always text. The type "class" is for an
+    ONNX model, whose classes only its predictions show.
     """
+    if types.get("prediction") == "class":
+        parts = functools.cache(lambda accept: list(fetch(accept)))
+        as_text = read_frame(library, parts, {**types, "prediction": "text"})
+        return read_frame(library, parts, {**types, "prediction": _class_type(library, as_text)})
     if library == "polars":
         return _read_polars(fetch(ARROW_STREAM), types)
     if library == "pyarrow":
@@ -92,6 +98,16 @@ def read_frame(library: Library, fetch: Fetch, types: Mapping[str, str]) -> Data
     if has_pyarrow():
         return _to_pandas(_read_arrow(fetch(ARROW_STREAM), types))
     return _read_csv(fetch("text/csv"), types)
+
+
+def _class_type(library: Library, predictions: DataFrame) -> str:
+    """Returns the type of the classes that are predicted or have a column of scores."""
+    names = predictions.column_names if library == "pyarrow" else predictions.columns
+    labels = [name.partition("_")[2] for name in names if name.startswith(("probability_", "score_"))]
+    predicted = predictions["prediction"].unique()
+    values = predicted.to_pylist() if library == "pyarrow" else predicted
+    labels += [value for value in values if isinstance(value, str)]
+    return infer_type(labels) if labels else "text"
 
 
 def infer_type(labels: Sequence[str]) -> str:

@@ -1,4 +1,4 @@
-"""Files that MLflow and LightGBM wrote, against the predictions of the models in them."""
+"""Files that other libraries wrote, against the predictions of the models in them."""
 
 import importlib
 import os
@@ -11,8 +11,11 @@ import subprocess
 import catboost
 import numpy as np
 import pandas as pd
+import polars as pl
+import pyarrow as pa
 import pytest
 import xgboost
+from sklearn.linear_model import LogisticRegression
 
 ROOT = pathlib.Path(__file__).parents[3]
 
@@ -40,6 +43,23 @@ def test_an_mlflow_directory(remote, tmp_path, monkeypatch, flavor, model):
     np.testing.assert_allclose(version.model.predict(rows)["prediction"], model.predict(rows), 1e-5)
 
 
+@pytest.mark.parametrize("classes", [["1", "2", "many"], [0, 1, 2]], ids=str)
+def test_an_onnx_classifier_keeps_the_type_of_its_classes(remote, monkeypatch, classes):
+    rows = pd.DataFrame({"x": [0.0, 5.0, 10.0]})
+    version = remote.registry.register("typed", LogisticRegression().fit(rows, classes), example=rows)
+    deployment = remote.deployments.deploy(f"typed-{classes[0]}", version).wait()
+
+    def assert_classes(table):
+        for model in (version.model, deployment):
+            assert repr(np.asarray(model.predict(table[:2])["prediction"]).tolist()) == repr(classes[:2])
+
+    for table in (rows, pl.from_pandas(rows), pa.table(rows)):
+        assert_classes(table)
+    monkeypatch.setattr("dml._tables.has_pyarrow", lambda: False)
+    assert_classes(rows)
+    deployment.delete()
+
+
 def test_catboost_warns_of_a_stored_dataset_but_not_of_its_file(tmp_path):
     rows = pd.DataFrame({"code": [" pro", "pro", "NA"] * 5, "spend": 0.5})
     model = catboost.CatBoostRegressor(3, one_hot_max_size=9, thread_count=1, allow_writing_files=False)
@@ -48,7 +68,8 @@ def test_catboost_warns_of_a_stored_dataset_but_not_of_its_file(tmp_path):
 
     def warns(*arguments):
         command = [os.environ["DML_PROGRAM"], *arguments]
-        return b"exact text" in subprocess.run(command, cwd=tmp_path, check=True, capture_output=True).stderr
+        result = subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
+        return b"needs the exact text" in result.stderr
 
     assert not warns("registry", "register", "m.cbm", "m")
     assert not warns("dataset", "add", "rows.csv", "--name", "stored")

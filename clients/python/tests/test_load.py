@@ -56,7 +56,7 @@ TABLES = {
 
 @pytest.fixture(scope="module")
 def own(remote):
-    return DMLRegressor(cluster=remote, keep=False).fit(X, Y).model_file_
+    return DMLRegressor(cluster=remote, keep=False, n_estimators=20).fit(X, Y).model_file_
 
 
 @pytest.fixture(scope="module")
