@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import dataclasses
 import importlib
 import json
@@ -29,6 +31,8 @@ Fitted: TypeAlias = Any
 """A fitted model of LightGBM, XGBoost, CatBoost or scikit-learn."""
 
 MAX_EXAMPLE_ROWS = 10_000
+MAX_PROBED_COLUMNS = 200
+PROBE_ROWS = 10
 
 TREE_TOLERANCE = 1e-5
 ONNX_TOLERANCE = 1e-4
@@ -50,7 +54,36 @@ class _Export:
 def convert(model: Fitted, example: ArrayLike, spec: Spec, cluster: Cluster) -> bytes:
     """Returns the model as a file, if DML's predictions for the example are the model's own."""
     exporter = _exporter(model)
-    return _verified(model, exporter(model, _example_rows(example)), spec, cluster)
+    export = exporter(model, _example_rows(example))
+    file = _verified(model, export, spec, cluster)
+    if exporter is _sklearn and (probes := _with_missing_values(export)) is not None:
+        try:
+            _verified(model, dataclasses.replace(export, rows=probes), spec, cluster)
+        except (ValueError, Problem):
+            message = (
+                "the converted model differs from the original on rows with missing values; "
+                "if queries can have any, add a SimpleImputer to the pipeline"
+            )
+            warn([{"code": "imported-model", "message": message, "warning": True}])
+    return file
+
+
+def _with_missing_values(export: _Export) -> ArrayLike:
+    """Returns example rows with a missing value in each column that accepts one, or None if none does."""
+    rows = export.rows[:PROBE_ROWS]
+    is_frame = hasattr(rows, "columns")
+    accepted = []
+    for at in range(min(rows.shape[1], MAX_PROBED_COLUMNS)):
+        mask = np.zeros(rows.shape, dtype=bool)
+        mask[:, at] = True
+        with contextlib.suppress(ValueError, TypeError), warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            probe = rows.mask(mask) if is_frame else np.where(mask, np.nan, rows)
+            export.predict(probe)
+            accepted.append(probe)
+    if not accepted:
+        return None
+    return _require("pandas", "a data frame").concat(accepted) if is_frame else np.concatenate(accepted)
 
 
 def _verified(model: Fitted, export: _Export, spec: Spec, cluster: Cluster) -> bytes:
@@ -257,10 +290,11 @@ def _sklearn(model: Fitted, rows: ArrayLike) -> _Export:
     check_is_fitted(model)
     skl2onnx = _require("skl2onnx", "a scikit-learn model")
     rows, columns = _arrange(rows, list(getattr(model, "feature_names_in_", ())), "x{}")
+    adapted = _with_empty_strings(model)
     errors = []
     for inputs in _onnx_inputs(model, rows, columns):
         try:
-            graph = skl2onnx.convert_sklearn(model, "model", initial_types=inputs)
+            graph = skl2onnx.convert_sklearn(adapted, "model", initial_types=inputs)
         except (RuntimeError, ValueError, TypeError) as error:
             errors.append(error)
         else:
@@ -268,6 +302,35 @@ def _sklearn(model: Fitted, rows: ArrayLike) -> _Export:
                 graph.SerializeToString(), {"columns": columns}, rows, model.predict, ONNX_TOLERANCE
             )
     raise ValueError(f"skl2onnx cannot convert the model: {errors[0]}") from errors[0]
+
+
+class _MissingCategory(float):
+    """A NaN that skl2onnx still recognizes, but writes as the empty string."""
+
+    def __str__(self) -> str:
+        return ""
+
+
+def _with_empty_strings(model: Fitted) -> Fitted:
+    """Returns a copy whose imputers and encoders expect a missing string to be empty, as DML passes it."""
+    from sklearn.impute import SimpleImputer
+    from sklearn.preprocessing import OneHotEncoder, OrdinalEncoder
+
+    def is_missing(value: object) -> bool:
+        return not isinstance(value, str) and str(value) in ("nan", "None", "<NA>")
+
+    # The memo lists every step, however it is nested.
+    copies: dict[int, Any] = {}
+    adapted = copy.deepcopy(model, copies)
+    for step in copies.values():
+        if isinstance(step, SimpleImputer) and is_missing(step.missing_values):
+            if any(isinstance(value, str) for value in getattr(step, "statistics_", ())):
+                step.missing_values = ""
+        elif isinstance(step, (OneHotEncoder, OrdinalEncoder)):
+            for labels in getattr(step, "categories_", ()):
+                if isinstance(labels[0], str) and is_missing(labels[-1]) and "" not in list(labels[:-1]):
+                    labels[-1] = _MissingCategory("nan") if isinstance(labels[-1], float) else ""
+    return adapted
 
 
 def _onnx_inputs(model: Fitted, rows: ArrayLike, columns: list[str]) -> list[list[tuple[str, Any]]]:
@@ -337,7 +400,7 @@ def _check(agree: ArrayLike, expected: np.ndarray, found: np.ndarray) -> None:
         raise ValueError(
             f"the converted model differs on {len(wrong)} of {len(agree)} example rows, so nothing was "
             f"registered: for row {row + 1}, it predicts {found[row]} instead of {expected[row]}. "
-            "Check for custom prediction code, and for values that need more than 32-bit floats"
+            "Check for custom prediction code, missing values, and values that need more than 32-bit floats"
         )
 
 

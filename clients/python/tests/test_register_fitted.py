@@ -1,5 +1,9 @@
 """Registration of other libraries' fitted models, against their own predictions."""
 
+import json
+import os
+import urllib.request
+
 import catboost
 import dml
 import lightgbm
@@ -8,9 +12,10 @@ import pandas as pd
 import pytest
 import xgboost
 from sklearn.compose import make_column_transformer
+from sklearn.impute import SimpleImputer
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.pipeline import make_pipeline
-from sklearn.preprocessing import OneHotEncoder, StandardScaler
+from sklearn.preprocessing import OneHotEncoder, OrdinalEncoder, StandardScaler
 
 rng = np.random.default_rng(0)
 X = pd.DataFrame(
@@ -60,6 +65,54 @@ def test_a_classifier_keeps_its_columns_and_classes(remote, model, y):
 def test_a_regressor_keeps_its_predictions(remote, model, rows):
     version = remote.registry.register("fitted", model.fit(rows, Y), example=rows[:50])
     np.testing.assert_allclose(version.model.predict(rows)["prediction"], model.predict(rows), atol=1e-5)
+
+
+@pytest.mark.parametrize(
+    "encoder",
+    [
+        OneHotEncoder(handle_unknown="ignore"),
+        OrdinalEncoder(encoded_missing_value=-5),
+        make_pipeline(SimpleImputer(strategy="most_frequent"), OneHotEncoder()),
+    ],
+)
+def test_a_pipeline_keeps_its_handling_of_missing_strings(remote, encoder):
+    rows = X.assign(plan=X.plan.mask(X.visits == 4))
+    model = make_pipeline(make_column_transformer((encoder, ["plan"])), LinearRegression()).fit(rows, Y)
+    expected = model.predict(rows)
+    version = remote.registry.register("fitted", model, example=rows.dropna())
+    np.testing.assert_allclose(version.model.predict(rows)["prediction"], expected, atol=1e-5)
+    np.testing.assert_array_equal(model.predict(rows), expected)
+
+
+def test_missing_values_are_checked_even_if_the_example_has_none(remote):
+    # The graph cannot tell an empty string from a missing one.
+    rows = pd.DataFrame({"plan": ["", "pro", np.nan]})
+    model = make_pipeline(OneHotEncoder(), LinearRegression()).fit(rows, [1, 2, 3])
+    with pytest.warns(dml.DMLWarning, match="rows with missing values"):
+        remote.registry.register("fitted", model, example=rows[:2])
+
+
+def test_a_deployed_graph_finds_columns_with_surrounding_spaces(remote):
+    rows = NUMBERS.add_prefix(" ")
+    model = LinearRegression().fit(rows, Y)
+    version = remote.registry.register("padded", model, example=rows)
+    deployment = remote.deployments.deploy("padded", version).wait()
+    np.testing.assert_allclose(deployment.predict(rows)["prediction"], model.predict(rows), atol=1e-5)
+    deployment.delete()
+
+
+def test_catboost_categories_that_look_missing_are_served_as_written(remote):
+    rows = pd.DataFrame({"plan": ["nan", "None", "<NA>", "NaT", ""] * 4, "spend": 0.5})
+    model = catboost.CatBoostRegressor(one_hot_max_size=9, **CATBOOST).fit(rows, [1, 2, 3, 4, 9] * 4)
+    version = remote.registry.register("hashed", model, example=rows)
+    deployment = remote.deployments.deploy("hashed", version).wait()
+    body = json.dumps({"instances": rows.to_dict("records")}).encode()
+    for path in ("models/hashed:predict", "deployments/hashed/invocations"):
+        url = f"{os.environ['DML_TEST_URL']}/v1/{path}"
+        request = urllib.request.Request(url, body, {"Content-Type": "application/json"})
+        with urllib.request.urlopen(request) as response:
+            np.testing.assert_allclose(json.load(response)["predictions"], model.predict(rows), 1e-5)
+    deployment.delete()
 
 
 def test_the_example_names_the_columns_of_a_booster(remote):

@@ -114,6 +114,18 @@ fn the_original_column_names_need_no_declaration() {
 }
 
 #[test]
+fn a_name_with_surrounding_spaces_is_explained() {
+    let padded = BOOSTER.replace("age_years", "_age_years");
+    let model = import(padded.as_str(), json!({})).unwrap().into_model().unwrap();
+    for (name, has_hint) in [("age years", true), ("height", false)] {
+        let message = model.find_inputs(&["plan", name]).unwrap_err().to_string();
+        assert_eq!(message.contains("`columns`"), has_hint, "{message}");
+    }
+    let declared = import(padded, json!({"columns": [" age years", "plan"]})).unwrap().into_model().unwrap();
+    assert_eq!(positives(&declared, b"plan, age years\n10,55\n10,30\n"), [true, false]);
+}
+
+#[test]
 fn an_infinity_is_not_a_missing_value() {
     let model = import(BOOSTER, json!({})).unwrap().into_model().unwrap();
     assert_eq!(positives(&model, b"age years,plan\ninf,10\n-inf,10\n,10\n"), [true, false, false]);

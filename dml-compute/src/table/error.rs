@@ -215,7 +215,7 @@ pub enum TableError {
         texts: Vec<String>,
     },
     /// Required columns are missing.
-    #[error("the table is missing {}; its columns are {}", NameList(.missing), NameList(.found))]
+    #[error("the table is missing {}; its columns are {}{}", NameList(.missing), NameList(.found), padding_hint(.missing, .found))]
     MissingColumns {
         /// The required columns that the table lacks.
         missing: Vec<String>,
@@ -338,6 +338,18 @@ pub enum TableError {
     /// The temporary file could not be written or read.
     #[error("the table could not be stored in a temporary file: {0}: is the disk full?")]
     Io(#[from] std::io::Error),
+}
+
+/// Explains a missing `_age` if the table has `age`. They are not matched, because `_id` and `id` can be different columns.
+fn padding_hint(missing: &[String], found: &[String]) -> &'static str {
+    let Some(padded) = missing.iter().find(|name| name.starts_with('_') || name.ends_with('_')) else {
+        return "";
+    };
+    if found.iter().any(|name| name.trim().replace(' ', "_") == padded.trim_matches('_')) {
+        "; LightGBM stores the spaces around a name as '_', so for its models declare the original names as `columns`"
+    } else {
+        ""
+    }
 }
 
 impl TableError {

@@ -12,7 +12,7 @@ use dml_compute::{
     Model,
     table::{DecodedRows, Limits, RowDecoder, find_columns},
 };
-use dml_core::ErrorCode;
+use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::problem::Problem;
 use dml_net_sql::FeatureTransform;
 use dml_net_worker::serving::ModelSignature;
@@ -187,8 +187,11 @@ impl<'a> Frame<'a> {
         let mut columns = Vec::with_capacity(positions.len());
         for ((at, feature), position) in used.zip(positions) {
             let mut values = mem::take(&mut frame.columns[position]);
+            // An imported model follows its library's rules. CatBoost does not list its categories, which may include `nan`.
+            let is_verbatim = model.is_imported() && feature.r#type == ColumnType::Text;
             for value in &mut values {
-                if matches!(value, Datum::Text(text) if stands_for_missing(text, model.pipeline.categories(at)))
+                if !is_verbatim
+                    && matches!(value, Datum::Text(text) if stands_for_missing(text, model.pipeline.categories(at)))
                 {
                     *value = Datum::Null;
                 }

@@ -5,7 +5,7 @@ use arrow_array::{
     cast::AsArray,
     types::{Date32Type, Float64Type, Int64Type, TimestampMillisecondType},
 };
-use dml_compute::table::{Limits, cast};
+use dml_compute::table::{Limits, cast, find_columns};
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_protocol::{
     format::counted,
@@ -73,7 +73,7 @@ impl TableInput {
         let all = [rows.num_columns()];
         let widths = self.widths.as_deref().unwrap_or(&all);
         let table = match &self.columns {
-            Some(columns) => cast(rows, columns)?,
+            Some(columns) => cast(rows, &by_name(columns, rows)?)?,
             None => cast(rows, &by_position(inputs, widths, rows)?)?,
         };
         let fields = table.schema_ref().fields().iter();
@@ -134,6 +134,17 @@ fn is_exported_schema(inputs: &[TensorSpec], schema: &[(String, ColumnType)]) ->
         input.name == *name && input.datatype == datatype
     };
     inputs.len() == schema.len() && inputs.iter().zip(schema).all(matches)
+}
+
+/// Returns the model's columns as the table spells them. A reader trims names, for example.
+fn by_name(
+    columns: &[(String, ColumnType)],
+    rows: &RecordBatch,
+) -> Result<Vec<(String, ColumnType)>, Problem> {
+    let (wanted, types): (Vec<String>, Vec<ColumnType>) = columns.iter().cloned().unzip();
+    let names: Vec<&str> = rows.schema_ref().fields().iter().map(|field| field.name().as_str()).collect();
+    let positions = find_columns(&wanted, &names)?;
+    Ok(positions.into_iter().map(|at| names[at].to_owned()).zip(types).collect())
 }
 
 fn by_position(
