@@ -134,6 +134,37 @@ async fn every_protocol_is_logged_and_each_outcome_counts_once() {
 }
 
 #[tokio::test]
+async fn a_quiet_week_succeeds_and_an_undone_correction_warns_until_it_is_sent_again() {
+    let s = Setup::new().await;
+    s.deploy(json!({"log_predictions": true, "id_column": "order"})).await;
+    for table in [json!("order,y\n"), json!([]), json!({"rows": []})] {
+        assert_eq!(s.ok("POST", "outcomes", table).await["outcomes"], 0);
+    }
+    assert_eq!(s.ok("POST", "outcomes", "".into()).await["notes"][0]["code"], "empty-outcomes");
+    assert_eq!(s.send("POST", "outcomes", "a,b\n".into()).await.status(), 422);
+    let workflow = r#"
+        name = "w"
+        [steps]
+        late.sql = { query = "select 'a' as \"order\", 1.5 as y where false", allow_empty = true }
+        add.outcomes = { deployment = "d", dataset = "${late.dataset}" }
+        read.log = { deployment = "d", view = "training", name = "after${add.outcomes}" }
+    "#;
+    succeed(&s.0.client, workflow).await;
+    assert_eq!(s.0.client.dataset("after0").await.unwrap().rows, 0);
+
+    s.ok("POST", "predict", queries(3)).await;
+    let original = "order,y\no0,1\no1,2\no2,3\n";
+    let corrections = "order,y\no0,5\no1,6\n";
+    for (table, warns) in [(original, false), (corrections, false), (original, true), (corrections, false)] {
+        s.ok("POST", "outcomes", table.into()).await;
+        let report = s.ok("GET", "quality", "".into()).await;
+        assert_eq!(report.to_string().contains("outcome of 2 IDs"), warns, "{report}");
+        let download = s.send("GET", "log", "".into()).await;
+        assert_eq!(format!("{:?}", download.headers()).contains("reverted-outcomes"), warns);
+    }
+}
+
+#[tokio::test]
 async fn settings_decide_what_is_logged_and_a_quota_drops_rows_but_fails_no_request() {
     let s = Setup::new().await;
     s.deploy(json!({})).await;

@@ -125,12 +125,18 @@ async fn a_shadow_changes_no_response_and_is_promoted_only_on_evidence() {
     client.withdraw_version("d", "m@3").await.unwrap();
 
     succeed(client, "name = 'w'\nsteps.s.deploy = { name = 'd', model = 'm@2', shadow = true }").await;
+    assert_eq!(promote(client, "metric = 'mae'").await, ["undecided", "m@1"], "without traffic");
     assert_eq!(post(api, PREDICT, with_ids()).await, alone);
     assert_eq!(compared(client, ROWS).await.disagreement, Some(1.0));
     assert_eq!(promote(client, "metric = 'mae'").await, ["undecided", "m@1"]);
 
     let truth = |row: usize| 3.0 * x(row) + (row % 7) as f64;
     add_outcomes(client, csv("id,y", |row| format!("{row},{}", truth(row)))).await;
+    for (value, warns) in [(-1.0, false), (truth(0), true)] {
+        add_outcomes(client, format!("id,y\n0,{value}\n")).await;
+        let notes = compared(client, ROWS).await.notes;
+        assert_eq!(notes.iter().any(|note| note.code == "reverted-outcomes"), warns);
+    }
     let mae = compared(client, ROWS).await.metrics["mae"];
     for (model, found) in [("m@1", mae.champion), ("m@2", mae.challenger)] {
         let predicted = offline(api, model).await;

@@ -62,6 +62,7 @@ impl Deployments<'_> {
         let mut view =
             tokio::task::spawn_blocking(move || tally.into_view()).await.map_err(internal_error)?;
         view.notes.extend(warning);
+        view.notes.extend(join.reversion_warning());
         Ok(view)
     }
 }

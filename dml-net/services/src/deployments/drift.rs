@@ -23,7 +23,7 @@ use dml_net_worker::{
 };
 
 use super::{
-    Deployments,
+    Deployments, bin_labels,
     status::{self, not_found, own_key, version_name},
 };
 use crate::{Requester, ledger::UserLedger};
@@ -180,7 +180,8 @@ pub(crate) async fn measure(
 }
 
 fn describe(test: &ColumnTest) -> ColumnDrift {
-    let bins = test.column.labels().into_iter().zip(test.expected.iter().zip(&test.observed));
+    let bins =
+        bin_labels::shorten(test.column.labels()).into_iter().zip(test.expected.iter().zip(&test.observed));
     let bins = bins.map(|(label, (&training, &recent))| literal!(DriftBin { label, training, recent }));
     literal!(ColumnDrift {
         name: test.column.name().into(),

@@ -10,10 +10,10 @@ use arrow_array::{
 };
 use arrow_select::filter::filter_record_batch;
 use dml_core::{
-    ColumnType,
+    ColumnType, Note,
     ledger::{Deployment, Item, Key, LogSettings, Namespace, Selector},
 };
-use dml_net_protocol::{ledger::Consistency, problem::Problem, view::Lineage};
+use dml_net_protocol::{format::counted, ledger::Consistency, problem::Problem, view::Lineage};
 use dml_net_transport::memory::{MemoryUse, Reservation};
 use dml_net_worker::{
     serving::{
@@ -44,6 +44,9 @@ pub(super) const LABEL: &str = "label";
 /// The most slots of the hash table, and the size of each.
 const MAX_SLOTS: u64 = 1 << 22;
 const SLOT_BYTES: u64 = size_of::<([u64; 2], Outcome)>() as u64 + 1;
+
+/// The most replaced values that are remembered per ID, so that a few IDs cannot overfill their partition.
+const MAX_HISTORY: u8 = 32;
 
 /// The memory for the chunks that are being read and for the caller's statistics, per row and at most.
 const WORKING_BYTES_PER_ROW: u64 = 512;
@@ -182,6 +185,15 @@ impl Join {
         self.index.repeats
     }
 
+    /// Returns a warning if a correction was undone for any of the predictions so far.
+    pub(super) fn reversion_warning(&self) -> Option<Note> {
+        let message = format!(
+            "the latest outcome of {} is a value that had been corrected: if an older table was sent again, as by a rerun or a backfill, send the corrections again",
+            counted(self.index.reverted, "ID")
+        );
+        (self.index.reverted > 0).then(|| Note::warning("reverted-outcomes", message))
+    }
+
     /// Returns the type of [`JoinedBatch::stored`], or `None` if there are no outcomes.
     pub(super) fn outcome_type(&self) -> Option<ColumnType> {
         let r#type = if self.index.has_labels { ColumnType::Text } else { ColumnType::Float };
@@ -192,6 +204,7 @@ impl Join {
     pub(super) fn rewind(&mut self) {
         self.index.pass = 0;
         self.index.repeats = 0;
+        self.index.reverted = 0;
         self.unmatched = 0;
     }
 
@@ -251,16 +264,30 @@ struct Outcome {
     /// An index into [`OutcomeIndex::labels`], or [`u32::MAX`] for a number.
     label: u32,
     is_matched: bool,
+    /// The position of this value among the ID's distinct values, in the order of their first arrival.
+    revision: u8,
+    /// The ID's highest revision. A lower `revision` means that a correction was undone.
+    last_revision: u8,
+}
+
+impl Outcome {
+    /// Returns the key under which this value of an ID is remembered. It never equals the ID's key.
+    fn history_key(self, id: [u64; 2]) -> [u64; 2] {
+        [id[0] ^ self.value.to_bits(), id[1] ^ (u64::from(self.label) + 1)]
+    }
 }
 
 /// The outcomes of one partition of the IDs.
 #[derive(Default)]
 struct OutcomeIndex {
+    /// Each ID's latest outcome, and the values that it replaced. A row adds at most one entry, as [`plan`] assumes.
     outcomes: HashMap<[u64; 2], Outcome>,
     labels: Vec<String>,
     label_indices: HashMap<String, u32>,
     has_labels: bool,
     repeats: u64,
+    /// The number of matched IDs whose correction was undone.
+    reverted: u64,
     pass: u64,
     passes: u64,
 }
@@ -284,8 +311,24 @@ impl OutcomeIndex {
             let label = text(labels, row).map_or(u32::MAX, |label| self.intern(label));
             let value =
                 values.filter(|values| values.is_valid(row)).map_or(f64::NAN, |values| values.value(row));
-            self.outcomes.insert(key, Outcome { value, label, is_matched: false });
+            self.set(key, Outcome { value, label, is_matched: false, revision: 0, last_revision: 0 });
         }
+    }
+
+    /// Sets the latest outcome of an ID, and gives it its revision.
+    fn set(&mut self, key: [u64; 2], new: Outcome) {
+        let old = *self.outcomes.entry(key).or_insert(new);
+        if old.history_key(key) == new.history_key(key) {
+            return;
+        }
+        if old.revision < MAX_HISTORY {
+            // A replaced value must not count as an outcome without a prediction.
+            self.outcomes.insert(old.history_key(key), Outcome { is_matched: true, ..old });
+        }
+        let earlier = self.outcomes.get(&new.history_key(key));
+        let revision = earlier.map_or(old.last_revision.saturating_add(1), |earlier| earlier.revision);
+        let last_revision = old.last_revision.max(revision);
+        self.outcomes.insert(key, Outcome { revision, last_revision, ..new });
     }
 
     fn intern(&mut self, label: &str) -> u32 {
@@ -329,6 +372,7 @@ impl OutcomeIndex {
     fn find(&mut self, key: [u64; 2]) -> Option<Outcome> {
         let outcome = self.outcomes.get_mut(&key)?;
         self.repeats += u64::from(outcome.is_matched);
+        self.reverted += u64::from(!outcome.is_matched && outcome.revision < outcome.last_revision);
         outcome.is_matched = true;
         Some(*outcome)
     }
@@ -374,6 +418,40 @@ mod tests {
             let latest = |n: i32| (n >= 50).then(|| String::from(if n < 90 { "1.5" } else { "2.5" }));
             assert_eq!(joined, Vec::from_iter((-1..100).map(|n| (n, latest(n)))));
             assert_eq!(unmatched, 10);
+        }
+    }
+
+    #[test]
+    fn an_id_is_reverted_until_its_last_correction_is_sent_again() {
+        let ids = |count: usize| std::iter::repeat_n(Some(String::from("a")), count);
+        let histories = [
+            ("00", 0),
+            ("011", 0),
+            ("010", 1),
+            ("0100", 1),
+            ("0101", 0),
+            ("0120", 1),
+            ("01201", 1),
+            ("0102", 0),
+        ];
+        for (history, reverted) in histories {
+            let mut numbers = OutcomeIndex { passes: 1, ..OutcomeIndex::default() };
+            let mut labels = OutcomeIndex { passes: 1, has_labels: true, ..OutcomeIndex::default() };
+            for digit in history.chars().map(String::from) {
+                let rows = table(ids(1), digit.parse().unwrap());
+                numbers.insert(&rows);
+                let label: ArrayRef = Arc::new(StringArray::from(vec![digit]));
+                labels.insert(
+                    &RecordBatch::try_from_iter([(ID, rows.column(0).clone()), (LABEL, label)]).unwrap(),
+                );
+            }
+            for mut index in [numbers, labels] {
+                assert!(index.outcomes.len() <= history.len());
+                let batch = index.probe(&table(ids(2), 0.0)).unwrap();
+                assert!(history.ends_with(batch.outcome(0).unwrap()));
+                assert_eq!(index.reverted, reverted, "{history}");
+                assert_eq!(index.finish_pass(), 0);
+            }
         }
     }
 

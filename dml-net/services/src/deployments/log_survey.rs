@@ -1,4 +1,4 @@
-//! A first pass over a prediction log, which decides the type of its labels and finds gaps in its inputs.
+//! A first pass over a prediction log, which decides the type of its labels and finds what its table must warn of.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -34,10 +34,11 @@ impl LogSurvey {
         is_training: bool,
     ) -> Result<Self, Problem> {
         let mut survey = Self { label_type: label_type(log, contract).await?, ..Self::default() };
-        if is_training || survey.label_type.is_some() {
+        if is_training || survey.label_type.is_some() || join.outcome_type().is_some() {
             while let Some(batch) = join.next_batch().await? {
                 update(&mut survey, move |survey| survey.add(&batch, is_training)).await?;
             }
+            survey.notes.extend(join.reversion_warning());
             join.rewind();
         }
         if is_training {

@@ -1,5 +1,6 @@
 //! Deployments and their tasks.
 
+mod bin_labels;
 mod comparison;
 mod differences;
 mod drift;

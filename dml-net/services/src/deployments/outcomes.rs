@@ -6,7 +6,9 @@ use arrow_array::{
     Array, ArrayRef, BooleanArray, RecordBatch, StringArray, cast::AsArray, types::Float64Type,
 };
 use arrow_select::filter::filter_record_batch;
-use dml_compute::table::{self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder};
+use dml_compute::table::{
+    self, ChunkSpool, InputSignature, OutputFormat, ReadOptions, RowDecoder, TableError,
+};
 use dml_core::{ColumnType, ErrorCode, Note, Scope, ledger::Namespace};
 use dml_net_protocol::{
     format::{abbreviate, counted},
@@ -135,7 +137,17 @@ impl OutcomeTable {
         let reader =
             RowDecoder::new(signature, options).reader().skipping_unused_columns().allowing_no_rows();
         let mut spool = ChunkSpool::within(SPOOL_BYTES);
-        let mut notes = reader.assuming_json(upload.is_json).read(upload.body, &mut spool)?.notes;
+        let mut notes = match reader.assuming_json(upload.is_json).read(upload.body, &mut spool) {
+            Ok(summary) => summary.notes,
+            Err(TableError::HeaderOnly { .. }) if spool.rows() == 0 => Vec::new(),
+            Err(TableError::EmptyFile) if spool.rows() == 0 => {
+                // Empty JSON has no header, but any other table without one may come from a failed export.
+                let message =
+                    "the table has neither rows nor columns: if you expected outcomes, check its source";
+                Vec::from_iter((!upload.is_json).then(|| Note::warning("empty-outcomes", message)))
+            }
+            Err(error) => return Err(error.into()),
+        };
         notes.retain(|note| note.warning);
         let mut outcomes = 0;
         for chunk in spool.chunks() {
@@ -147,7 +159,9 @@ impl OutcomeTable {
             notes.push(Note::warning("incomplete-outcomes", message));
         }
         notes.extend(self.unknown_classes());
-        self.store(log, &mut spool, outcomes)?;
+        if outcomes > 0 {
+            self.store(log, &mut spool, outcomes)?;
+        }
         Ok(literal!(OutcomesView { outcomes, notes }))
     }
 

@@ -228,5 +228,8 @@ async fn add_part(
         );
         report.notes.push(Note::warning("repeated-ids", message));
     }
+    if part == LogPart::Predictions {
+        report.notes.extend(join.reversion_warning());
+    }
     Ok(join.unmatched)
 }
