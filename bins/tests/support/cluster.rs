@@ -125,7 +125,9 @@ impl<const N: usize> DbCluster<N> {
         let log = File::options().create(true).append(true).open(self.path(&format!("{n}.log"))).unwrap();
         let join = self.dbs.map(|db| db.to_string()).join(",");
         let mut command = program(path);
-        command.args(["--join", &join, "--listen", &self.dbs[n].to_string(), "--data"]);
+        // With `--join`, a single node would wait for a second one before creating the ledger.
+        command.args(if N == 1 { ["--expect", "1"] } else { ["--join", join.as_str()] });
+        command.args(["--listen", &self.dbs[n].to_string(), "--data"]);
         command.arg(&self.data[n]).stdout(Stdio::null()).stderr(log);
         command
     }
