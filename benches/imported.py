@@ -109,7 +109,8 @@ def main() -> None:
                 rivals = {library: train(library, scale * 3_000, trees, arguments.threads, file)}
                 if arguments.compiled and library == "LightGBM":
                     rivals[arguments.compiled] = compile_model(arguments.compiled, file, arguments.threads)
-                own = dml.load(file, threads=arguments.threads)
+                spec = {"missing": None} if library == "XGBoost" else None
+                own = dml.load(file, spec=spec, threads=arguments.threads)
                 for rival, predict in rivals.items():
                     compare(f"{rival}, {trees}", predict, own.predict, frame)
 

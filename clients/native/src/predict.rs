@@ -73,8 +73,10 @@ pub(crate) struct Column {
 impl Column {
     fn append(&mut self, array: &ArrayRef) {
         let Some(strings) = array.as_string_opt::<i32>() else {
-            let numbers = array.as_primitive::<Float64Type>().iter();
-            self.values.extend(numbers.flat_map(|number| number.unwrap_or(f64::NAN).to_ne_bytes()));
+            self.values.reserve(array.len() * size_of::<f64>());
+            for number in array.as_primitive::<Float64Type>() {
+                self.values.extend_from_slice(&number.unwrap_or(f64::NAN).to_ne_bytes());
+            }
             return;
         };
         let labels = self.labels.get_or_insert_default();

@@ -12,9 +12,13 @@ from ._types import ArrayLike, DataFrame
 
 
 def directly(table: ArrayLike, names: Sequence[str] | None, text_features: Collection[str]) -> Rows | None:
-    """Converts a matrix of floats, or one simple row, without an Arrow array for each column."""
-    if is_instance(table, "pandas", "DataFrame") and len(table) == 1:
-        return _frame_row(table, names or list(map(str, table.columns.tolist())), text_features)
+    """Converts a matrix or frame of floats, or one simple row, without an Arrow array for each column."""
+    if is_instance(table, "pandas", "DataFrame"):
+        names = names or list(map(str, table.columns.tolist()))
+        if len(table) == 1:
+            return _frame_row(table, names, text_features)
+        if len(names) == table.shape[1] and _has_one_float_type(table):
+            table = table.to_numpy()
     if type(table) is not np.ndarray or table.dtype not in (np.float32, np.float64) or not names:
         return None
     if len(table) == 1:
@@ -34,6 +38,11 @@ def from_frame(frame: Frame) -> Rows:
     if isinstance(frame, PolarsFrame) and has_pyarrow():
         return Rows.arrow(frame._frame.to_arrow())
     return Rows.file(b"".join(frame.prediction_chunks()), frame.prediction_options())
+
+
+def _has_one_float_type(frame: DataFrame) -> bool:
+    dtypes = frame.dtypes.tolist()
+    return all(isinstance(dtype, np.dtype) and dtype.kind == "f" and dtype == dtypes[0] for dtype in dtypes)
 
 
 def _frame_row(frame: DataFrame, names: Sequence[str], text_features: Collection[str]) -> Rows | None:

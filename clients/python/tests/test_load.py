@@ -116,6 +116,16 @@ def test_a_late_infinity_restarts_the_table(monkeypatch, numeric):
     assert_same_as_program(monkeypatch, numeric.model_file_, table)
 
 
+@pytest.mark.parametrize("dtype", ["float32", "float64"])
+@pytest.mark.parametrize("order", ["C", "F"])
+def test_a_frame_of_floats_is_read_as_a_matrix_by_name(monkeypatch, booster, numeric, dtype, order):
+    monkeypatch.delattr("dml._native_rows.from_frame")
+    matrix = MATRIX[:50].astype(dtype, order=order)
+    table = pd.DataFrame(matrix, columns=numeric.features, copy=False)
+    for rows in (table, table.iloc[:, ::-1], table.assign(extra=table.c0)):
+        np.testing.assert_allclose(numeric.predict(rows), booster.predict(matrix), rtol=1e-9)
+
+
 def test_an_unseen_category_warns(own):
     with pytest.warns(dml.DMLWarning, match="gold"):
         dml.load(own).predict(X[:1].assign(plan="gold"))
