@@ -328,7 +328,7 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     let metrics = String::from_utf8(request(cluster.dbs[3], "GET", "/metrics", b"").unwrap()).unwrap();
     assert!(
         metrics.contains("\ndml_ledger_names 1\n"),
-        "the old replica has received entries after the barrier"
+        "the old replica has received entries after the barrier: {metrics}"
     );
 
     // The old program also refuses a data directory that has the barrier.

@@ -10,8 +10,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
 
-/// Takes a [`Command`](dml_core::ledger::Command) and returns its [`Outcome`](dml_core::ledger::Outcome).
-pub const WRITE: &str = "/v1/ledger/write";
+/// Returns the route that takes a [`Command`](dml_core::ledger::Command) of a feature level and returns its
+/// [`Outcome`](dml_core::ledger::Outcome).
+///
+/// Each level has its own, because an earlier db node would apply the command without the fields that it does not know.
+pub fn write_route(level: FeatureLevel) -> String {
+    match level.stated() {
+        Some(level) => format!("/v1/ledger/write/{level}"),
+        None => "/v1/ledger/write".into(),
+    }
+}
 
 /// Takes a [`ReadRequest`] and returns a [`ReadResponse`].
 pub const READ: &str = "/v1/ledger/read";

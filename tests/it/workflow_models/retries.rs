@@ -48,7 +48,7 @@ impl Fixture {
         let peer = Peer::router(db.router());
         let armed = trap.clone();
         let proxy = Router::new().fallback(async move |mut request: Request| {
-            if request.uri().path() == "/v1/ledger/write" {
+            if request.uri().path().starts_with("/v1/ledger/write") {
                 let bytes = to_bytes(std::mem::take(request.body_mut()), usize::MAX).await.unwrap();
                 *request.body_mut() = Body::from(bytes.clone());
                 let sprung = armed

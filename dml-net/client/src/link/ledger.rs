@@ -34,7 +34,15 @@ impl Link {
     /// Applies a command. It is safe to retry, because the ledger recognizes its ID.
     #[doc(hidden)]
     pub async fn write_ledger(&self, command: &Command) -> Result<Outcome, Problem> {
-        self.ask_ledger(&post(ledger::WRITE, command)).await
+        let level = command.operation.level();
+        match self.ask_ledger(&post(&ledger::write_route(level), command)).await {
+            Err(problem) if problem.is(ErrorCode::UpgradeIncomplete) && level.stated().is_some() => {
+                Err(ledger::level_too_low(format!(
+                    "this change needs feature level {level}, but a db node runs an earlier version: upgrade every node first"
+                )))
+            }
+            result => result,
+        }
     }
 
     #[doc(hidden)]
@@ -159,4 +167,37 @@ impl Link {
 
 pub(super) fn post(path: &str, body: &impl Serialize) -> RpcRequest {
     RpcRequest::post(path, JSON, Bytes::from(serde_json::to_vec(body).expect("requests have string keys")))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::{Json, Router, routing};
+    use dml_core::{
+        FeatureLevel,
+        ledger::{Actor, Operation, Quota},
+    };
+    use dml_net_transport::peer::Peer;
+
+    use super::*;
+
+    /// Returns a db node that accepts the commands of one level, and responds with its number.
+    fn node_at(level: FeatureLevel) -> Peer {
+        let respond = async move || Json(Outcome::Ok(level.number().into()));
+        Peer::router(Router::new().route(&ledger::write_route(level), routing::post(respond)))
+    }
+
+    #[tokio::test]
+    async fn a_command_reaches_no_db_node_below_its_level() -> Result<(), Box<dyn std::error::Error>> {
+        let actor = Actor::new("hr", "admin", true);
+        let operation = Operation::SetQuota(Quota::default());
+        let level = operation.level();
+        let command = Command::new(Digest::of(b"quota"), actor, Quota::key("hr")?, operation)?;
+
+        let refused = Link::new([node_at(FeatureLevel::UNSTATED)]).write_ledger(&command).await;
+        assert!(refused.is_err_and(|problem| problem.detail.contains("feature level 3")));
+
+        let mixed = Link::new([node_at(FeatureLevel::UNSTATED), node_at(level)]);
+        assert_eq!(mixed.write_ledger(&command).await.ok(), Some(Ok(3)));
+        Ok(())
+    }
 }

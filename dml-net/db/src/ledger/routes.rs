@@ -18,7 +18,9 @@ use dml_core::{
 use dml_net_protocol::{
     backup::{EXPORT, ExportRequest, LedgerExport, MAX_ITEM_BYTES, REFERS},
     json::Json,
-    ledger::{PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, WRITE, level_too_low, slow_nodes},
+    ledger::{
+        PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, level_too_low, slow_nodes, write_route,
+    },
     problem::Problem,
     routes::MAX_BLOB_BYTES,
     serving::{self, RoutesRequest, StatusRequest, StatusResponse},
@@ -48,8 +50,12 @@ const MAX_HEARTBEAT_BYTES: usize = 32 << 20;
 pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> Router {
     let for_claims = leaving.clone();
     let claim = move |context, caller, request| claim(context, caller, request, for_claims);
-    Router::new()
-        .route(WRITE, post(write).layer(DefaultBodyLimit::max(2 * MAX_ITEM_BYTES)))
+    let mut router = Router::new();
+    for level in FeatureLevel::UNSTATED.number()..=FeatureLevel::CURRENT.number() {
+        let handler = post(write).layer(DefaultBodyLimit::max(2 * MAX_ITEM_BYTES));
+        router = router.route(&write_route(FeatureLevel::new(level)), handler);
+    }
+    router
         .route(EXPORT, post(export))
         .route(REFERS, post(refers))
         .route(READ, post(read))
