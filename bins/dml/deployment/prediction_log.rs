@@ -76,7 +76,7 @@ async fn download(
         bytes += chunk.len() as u64;
         match &mut file {
             Some(file) => file.write_all(&chunk)?,
-            // Whoever sends a query chooses its text, which must not control a terminal.
+            // The text of a query comes from a client, so it must not control a terminal.
             None if stdout().is_terminal() => {
                 console.bytes(sanitize(&String::from_utf8_lossy(&chunk)).as_bytes())?
             }

@@ -15,13 +15,13 @@ pub enum ImportError {
     Unsupported {
         /// The feature, under its library's name for it.
         what: String,
-        /// What to do instead.
+        /// The remedy.
         advice: &'static str,
     },
     /// The model exceeds a limit.
     #[error("the model has more than {limit} {what}, which is the limit; train a smaller model")]
     TooLarge {
-        /// What is counted, in the plural.
+        /// The counted noun, in the plural.
         what: &'static str,
         /// The largest supported number.
         limit: usize,
@@ -33,7 +33,7 @@ pub enum ImportError {
         input: String,
         /// The value.
         value: String,
-        /// What the model expects.
+        /// The model's expectation.
         why: &'static str,
     },
 }

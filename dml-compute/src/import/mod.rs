@@ -46,7 +46,7 @@ fn error(why: impl std::fmt::Display) -> ImportError {
 pub struct Imported {
     /// The model.
     pub content: Content,
-    /// What the file does not state, and what was assumed instead.
+    /// Assumptions about properties that the file does not state.
     pub notes: Vec<Note>,
 }
 

@@ -61,7 +61,7 @@ pub struct Distribution {
     is_time_column: bool,
 }
 
-/// What a training's validation adds to a [`Baseline`].
+/// The part of a [`Baseline`] that comes from a training's validation.
 #[derive(Default)]
 #[doc(hidden)]
 #[non_exhaustive]

@@ -72,7 +72,7 @@ impl Origin {
     }
 }
 
-/// What a route is, for the purpose of auditing it.
+/// The properties of a route that decide how it is audited.
 #[derive(Clone, Copy)]
 pub(super) enum Subject {
     /// A declared operation. Unless it is a change, only refusals and sign-ins are recorded.

@@ -19,7 +19,7 @@ const MAX_ALIGNMENT_CELLS: usize = 1 << 24;
 /// The score of giving a list to a categorical feature. It outweighs any number of exact ranges.
 const CATEGORICAL_SCORE: u32 = 1 << 13;
 
-/// What a file says about a feature's values in training.
+/// A file's description of a feature's values in training.
 struct FeatureInfo {
     is_categorical: bool,
     /// The number of codes up to the largest value: 0 if unknown, and `None` if the values cannot be codes.

@@ -70,7 +70,7 @@ pub struct MetricComparison {
     pub difference: f64,
     /// The 95% confidence interval of the difference. Null if there are too few outcomes.
     pub interval: Option<[f64; 2]>,
-    /// What the interval says about the challenger.
+    /// The verdict on the challenger, by the interval.
     pub verdict: ComparisonVerdict,
 }
 

@@ -51,7 +51,7 @@ pub struct Target {
     pub(super) routing_notes: Vec<Note>,
 }
 
-/// What a request wants beside the default predictions.
+/// The outputs that a request wants beside the default predictions.
 #[derive(Clone, Copy, Default)]
 pub struct PredictOptions {
     /// The threshold and explanations.

@@ -79,7 +79,7 @@ pub struct ModelSlot {
     transition: tokio::sync::Mutex<()>,
 }
 
-/// What the ledger knows about a version.
+/// The ledger's metadata of a version.
 struct Description {
     bytes: u64,
     details: Arc<VersionDetails>,

@@ -27,7 +27,7 @@ const MAX_NATIVE_ROWS: usize = 2048;
 /// A decoded native model.
 pub type LoadedModel = Predictor<Box<Model>>;
 
-/// What a model takes and returns. Protocols decode requests by it.
+/// A model's inputs and outputs, by which protocols decode requests.
 #[derive(Clone, Copy, Default)]
 #[doc(hidden)]
 pub struct ModelSignature<'a> {

@@ -1,4 +1,4 @@
-//! What a model takes and returns: its graph's inputs and outputs, combined with its declaration.
+//! A model's signature: its graph's inputs and outputs, combined with its declaration.
 
 use std::sync::Arc;
 
