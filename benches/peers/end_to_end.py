@@ -1,156 +1,105 @@
-"""Times DML and LightGBM from a CSV file to a model of 100 boosting iterations and its holdout score.
+"""Times DML, and polars with LightGBM and with XGBoost, from a CSV file to a boosted model and its score.
 
-Needs numpy, pandas and lightgbm. docs/internals/benchmarks.md has the method.
+Needs numpy, polars, lightgbm and xgboost. docs/internals/benchmarks.md has the method.
 """
 
 import argparse
-import json
+import multiprocessing
 import os
-import subprocess
 import sys
-import tempfile
-import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 from statistics import median
+from typing import TypeVar
 
-import lightgbm
-import numpy as np
-import pandas as pd
+from boosters import PEERS, THREADS, Run, run_dml, run_peer
+from shapes import SHAPES, prepare
 
-THREADS = 2
-ITERATIONS = 100
-
-
-@dataclass(frozen=True)
-class Shape:
-    rows: int
-    features: int
-    classes: int
-
-    def __str__(self) -> str:
-        return f"{self.rows:,} × {self.features:,}, {self.classes} classes"
+T = TypeVar("T")
+# The runs of each contender on one shape.
+Runs = dict[str, list[Run]]
 
 
-SHAPES = {
-    "tall": Shape(1_000_000, 28, 2),
-    "multiclass": Shape(100_000, 30, 20),
-    "wide": Shape(20_000, 1_000, 2),
-}
+def in_new_process(function: Callable[[], T]) -> T:
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+        return pool.submit(function).result()
 
 
-@dataclass(frozen=True)
-class Run:
-    wall_seconds: float
-    cpu_seconds: float
-    log_loss: float
+def measure(name: str, options: argparse.Namespace) -> Runs:
+    """Runs the contenders on one shape. They alternate, so that other load affects them alike."""
+    table, test = in_new_process(partial(prepare, name, options.scratch))
+    contenders = {"DML": partial(run_dml, options.dml)}
+    contenders |= {peer: partial(run_peer, peer) for peer in options.peers}
+    runs: Runs = {contender: [] for contender in contenders}
+    for number in range(1, options.repeat + 1):
+        for contender, function in contenders.items():
+            run = in_new_process(partial(function, SHAPES[name], table, test))
+            runs[contender].append(run)
+            times = f"{run.cost.wall_seconds:.1f} s, {run.cost.cpu_seconds:.1f} s of CPU"
+            print(f"{name}, run {number} of {options.repeat}: {contender} {times}", file=sys.stderr)
+    return runs
 
 
-def write_table(shape: Shape, path: Path) -> None:
-    """Writes standard normal features, and a class `y` drawn from a softmax of seven features per class."""
-    random = np.random.default_rng(0)
-    features = random.standard_normal((shape.rows, shape.features))
-    # The class with the highest score plus Gumbel noise is a sample from the softmax of the scores.
-    scores = random.gumbel(size=(shape.rows, shape.classes))
-    for label in range(1, shape.classes):
-        x = features[:, random.choice(shape.features, 7, replace=False)].T
-        slope = np.where(x[5] > 0.3, 0.8, -0.4)
-        scores[:, label] += 1.5 * x[0] - x[1] + x[2] * x[3] + np.sin(2 * x[4]) + slope * x[6]
-    temporary = path.with_suffix(".tmp")
-    np.savetxt(
-        temporary,
-        np.column_stack([features, scores.argmax(axis=1)]),
-        fmt=",".join(["%.6f"] * shape.features + ["%d"]),
-        header=",".join([f"x{feature}" for feature in range(shape.features)] + ["y"]),
-        comments="",
-    )
-    temporary.replace(path)
+def wall_seconds(runs: list[Run]) -> float:
+    return median(run.cost.wall_seconds for run in runs)
 
 
-def train_dml(program: str, table: Path) -> float:
-    """Runs `dml train` with an empty data directory, and returns the log loss on its holdout."""
-    with tempfile.TemporaryDirectory(dir=table.parent) as data:
-        command = [program, "--data", data, "--json", "train", str(table), "--target", "y"]
-        command += ["--task", "classification", "--model", f"gradient_boosting:n_estimators={ITERATIONS}"]
-        process = subprocess.run(command, capture_output=True, text=True)
-    if process.returncode != 0:
-        sys.exit(f"dml train exited with {process.returncode}: {process.stderr[-500:]}")
-    return float(json.loads(process.stdout)["models"][0]["metrics"]["log_loss"])
+def summarize(name: str, runs: Runs) -> dict[str, str]:
+    """Returns one row of the report by heading. Ratios are against the peer with the lowest median time."""
+    cells = {"Table": str(SHAPES[name])}
+    cells |= {contender: f"{wall_seconds(own):.1f} s" for contender, own in runs.items()}
+    dml, *peers = runs.values()
+    if peers:
+        pairs = list(zip(dml, min(peers, key=wall_seconds), strict=True))
+        wall = [own.cost.wall_seconds / peer.cost.wall_seconds for own, peer in pairs]
+        cpu = [own.cost.cpu_seconds / peer.cost.cpu_seconds for own, peer in pairs]
+        spread = f" ({min(wall):.2f}–{max(wall):.2f})" if len(wall) > 1 else ""
+        cells["Ratio"] = f"{median(wall):.2f}{spread}"
+        cells["CPU ratio"] = f"{median(cpu):.2f}"
+    cells["Log losses"] = " / ".join(f"{own[0].log_loss:.4f}" for own in runs.values())
+    cells["Peak MiB"] = " / ".join(f"{max(run.cost.peak_mib for run in own):,.0f}" for own in runs.values())
+    return cells
 
 
-def train_lightgbm(shape: Shape, table: Path) -> float:
-    """Fits LightGBM with DML's hyperparameters, and returns the log loss on the last 20% of the rows."""
-    rows = pd.read_csv(table)
-    labels = rows.pop("y").to_numpy()
-    features = rows.to_numpy()
-    cut = len(labels) * 4 // 5
-    params: dict[str, object] = {"objective": "binary", "lambda_l2": 1, "num_threads": THREADS, "verbose": -1}
-    if shape.classes > 2:
-        params.update(objective="multiclass", num_class=shape.classes)
-    model = lightgbm.train(params, lightgbm.Dataset(features[:cut], labels[:cut]), ITERATIONS)
-    probabilities = np.asarray(model.predict(features[cut:], num_threads=THREADS))
-    if shape.classes == 2:
-        probabilities = np.column_stack([1 - probabilities, probabilities])
-    return float(-np.log(probabilities[np.arange(len(probabilities)), labels[cut:]]).mean())
-
-
-def timed(train: Callable[[], float]) -> Run:
-    wall_start = time.perf_counter()
-    cpu_start = sum(os.times()[:4])
-    log_loss = train()
-    return Run(time.perf_counter() - wall_start, sum(os.times()[:4]) - cpu_start, log_loss)
-
-
-def table_row(shape: Shape, pairs: list[tuple[Run, Run]]) -> str:
-    """Summarizes the runs of one shape. Each pair has DML's run and then LightGBM's."""
-    wall_ratios = [dml.wall_seconds / peer.wall_seconds for dml, peer in pairs]
-    cells = [
-        str(shape),
-        f"{median(dml.wall_seconds for dml, _ in pairs):.1f} s",
-        f"{median(peer.wall_seconds for _, peer in pairs):.1f} s",
-        f"{median(wall_ratios):.2f} ({min(wall_ratios):.2f}–{max(wall_ratios):.2f})",
-        f"{median(dml.cpu_seconds / peer.cpu_seconds for dml, peer in pairs):.2f}",
-        ", ".join(f"{run.log_loss:.3f}" for run in pairs[0]),
-    ]
-    return f"| {' | '.join(cells)} |"
+def report(results: dict[str, Runs]) -> None:
+    rows = [summarize(name, runs) for name, runs in results.items()]
+    print(f"| {' | '.join(rows[0])} |")
+    print("|---|" + "---:|" * (len(rows[0]) - 1))
+    for row in rows:
+        print(f"| {' | '.join(row.values())} |")
+    if "huge" in results and "tall" in results:
+        huge, tall = (wall_seconds(results[name]["DML"]) / SHAPES[name].rows for name in ("huge", "tall"))
+        print(f"\nDML's time per row on {SHAPES['huge']} is {huge / tall:.2f} of that on {SHAPES['tall']}.")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--dml", default="target/release/dml", help="the program (default: %(default)s)")
-    parser.add_argument("--scratch", type=Path, default="target/peers/csv", help="default: %(default)s")
-    parser.add_argument("--shapes", nargs="+", choices=SHAPES, default=list(SHAPES), help="default: all")
+    parser.add_argument(
+        "--scratch",
+        type=Path,
+        default="target/peers/csv",
+        help="the directory that keeps the generated tables (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--shapes",
+        nargs="+",
+        choices=SHAPES,
+        default=[name for name in SHAPES if name != "huge"],
+        help="default: all except huge, a file of 2.7 GB whose time per row is compared with that of tall",
+    )
+    parser.add_argument("--peers", nargs="*", choices=PEERS, default=list(PEERS), help="default: both")
     parser.add_argument("--repeat", type=int, default=3, help="runs per library (default: %(default)s)")
     options = parser.parse_args()
     if options.repeat < 1:
         parser.error("--repeat must be at least 1")
 
-    # DML inherits the affinity, and starts one thread per available core.
+    # DML and polars inherit the affinity, and start one thread per available core.
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[:THREADS])
     options.scratch.mkdir(parents=True, exist_ok=True)
-    lines = [
-        "| Table | DML | LightGBM | Ratio | CPU time ratio | Log loss of DML, LightGBM |",
-        "|---|---:|---:|---:|---:|---:|",
-    ]
-    for name in options.shapes:
-        shape = SHAPES[name]
-        table = options.scratch / f"{shape.rows}x{shape.features}-{shape.classes}.csv"
-        if not table.exists():
-            print(f"writing {table}", file=sys.stderr)
-            write_table(shape, table)
-        # Both libraries then read the file from the page cache.
-        table.read_bytes()
-        pairs = []
-        for run in range(1, options.repeat + 1):
-            dml = timed(partial(train_dml, options.dml, table))
-            peer = timed(partial(train_lightgbm, shape, table))
-            pairs.append((dml, peer))
-            times = f"DML {dml.wall_seconds:.1f} s, LightGBM {peer.wall_seconds:.1f} s"
-            print(f"{name}, run {run} of {options.repeat}: {times}", file=sys.stderr)
-        lines.append(table_row(shape, pairs))
-    print("\n".join(lines))
+    report({name: measure(name, options) for name in options.shapes})
 
 
 if __name__ == "__main__":
