@@ -36,6 +36,8 @@ pub(super) struct CsvBlock<'a> {
 pub(super) struct RowPosition {
     /// The line on which the row starts, counted from 1.
     pub(super) line: u64,
+    /// The line on which it ends.
+    pub(super) last_line: u64,
     /// The byte offset of the end of the row.
     pub(super) end: u64,
 }
@@ -109,7 +111,7 @@ impl<'a> CsvBlock<'a> {
                 return None;
             }
             is_bare[width - 1] &= values.len() == line.len();
-            rows.push(RowPosition { line: row as u64 + 1, end: end as u64 });
+            rows.push(RowPosition { line: row as u64 + 1, last_line: row as u64 + 1, end: end as u64 });
         }
         let extent =
             BlockExtent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64, short_rows: 0 };
@@ -148,7 +150,11 @@ impl<'a> CsvBlock<'a> {
                 text.push('\n');
                 starts.push(u32::try_from(text.len()).expect("a record is far below 4 GiB"));
             }
-            rows.push(RowPosition { line: records.line() - first_line, end: records.consumed() });
+            rows.push(RowPosition {
+                line: records.line() - first_line,
+                last_line: records.lines() - first_line,
+                end: records.consumed(),
+            });
         }
         let lines = records.lines() - first_line;
         let extent = BlockExtent {

@@ -7,6 +7,7 @@ mod dates;
 mod findings;
 mod json;
 mod numbers;
+mod plain;
 mod positional;
 mod row_errors;
 

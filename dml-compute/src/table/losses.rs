@@ -11,7 +11,6 @@ use super::{
     format::ColumnFormat,
     infer::TextSource,
     notes::Note,
-    records::CsvRecord,
     value::{
         self,
         date::DateFormat,
@@ -80,11 +79,12 @@ impl TextLosses {
         Self { source, fields: fields.map(|(at, format)| (at, format, Losses::default())).collect() }
     }
 
-    pub(super) fn observe(&mut self, record: &CsvRecord<'_>) {
+    /// Observes a row of `width` fields, given each one's text and whether it was quoted.
+    pub(super) fn observe<'a>(&mut self, width: usize, field_at: impl Fn(usize) -> (&'a str, bool)) {
         // In CSV with one column, writers quote null too, to avoid an empty line.
-        let quotes_null = self.source != TextSource::Json && record.fields().nth(1).is_none();
+        let quotes_null = self.source != TextSource::Json && width == 1;
         for (at, format, losses) in &mut self.fields {
-            let (text, is_quoted) = record.field(*at);
+            let (text, is_quoted) = field_at(*at);
             losses.empty_strings |=
                 format.r#type == ColumnType::Text && is_quoted && text.is_empty() && !quotes_null;
             losses.observe(text, format);

@@ -52,6 +52,7 @@ mod ndjson;
 mod notes;
 mod number;
 mod options;
+mod other_formats;
 mod padding;
 mod parquet;
 mod reader;

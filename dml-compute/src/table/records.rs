@@ -13,6 +13,7 @@ use memchr::{memchr, memchr_iter};
 use super::{
     Limits,
     error::{Location, TableError},
+    other_formats::reject_other_formats,
     value,
 };
 
@@ -187,6 +188,23 @@ impl RecordReader {
             lines: self.lines + lines,
             ..Self::new(self.limits.clone())
         }
+    }
+
+    /// Returns the number of data records read.
+    pub(super) fn rows(&self) -> u64 {
+        self.rows
+    }
+
+    /// Returns true if no part of a record is buffered.
+    pub(super) fn is_between_records(&self) -> bool {
+        self.carry.is_empty() && self.open.is_none()
+    }
+
+    /// Moves past complete records that were read by other means.
+    pub(super) fn skip(&mut self, rows: u64, lines: u64, bytes: u64) {
+        self.rows += rows;
+        self.lines += lines;
+        self.consumed += bytes;
     }
 
     /// Returns the number of input bytes consumed.
@@ -563,41 +581,4 @@ fn sniff_delimiter(line: &[u8], mut open: bool) -> Option<u8> {
     }
     let max_count = counts.iter().copied().max().filter(|max_count| *max_count > 0);
     counts.iter().position(|count| Some(*count) == max_count).map(|first| DELIMITERS[first])
-}
-
-fn is_html(prefix: &[u8]) -> bool {
-    let starts_with_tag =
-        |tag: &&[u8]| prefix.get(..tag.len()).is_some_and(|start| start.eq_ignore_ascii_case(tag));
-    [b"<!doctype".as_slice(), b"<html", b"<table"].iter().any(starts_with_tag)
-}
-
-/// Rejects files whose first bytes identify another format.
-pub(super) fn reject_other_formats(prefix: &[u8]) -> Result<(), TableError> {
-    const DECOMPRESS: &str = "decompress it first, and send the CSV inside";
-    const CONVERT: &str = "convert it to CSV first, for example with pandas or DuckDB";
-    let binary = prefix.iter().take(16).any(|b| *b < 9);
-    let (format, remedy) = match prefix {
-        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(TableError::Utf16),
-        [0x1F, 0x8B, ..] => ("a gzip file", DECOMPRESS),
-        [b'P', b'K', 3, 4, ..] => (
-            "a zip archive",
-            "extract it and send the CSV inside (if it is an .xlsx workbook, save it as CSV)",
-        ),
-        [0x28, 0xB5, 0x2F, 0xFD, ..] => ("a Zstandard file", DECOMPRESS),
-        [0xFD, b'7', b'z', b'X', b'Z', 0, ..] => ("an xz file", DECOMPRESS),
-        [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', b'&', b'S', b'Y', ..] => {
-            ("a bzip2 file", DECOMPRESS)
-        }
-        [0xD0, 0xCF, 0x11, 0xE0, ..] => ("a legacy Excel workbook", "save it as CSV"),
-        [b'[', b'{', ..] => (
-            "a JSON array",
-            "write one object per line, without the enclosing brackets and commas, to an .ndjson file",
-        ),
-        _ if is_html(prefix) => ("an HTML page", "open it in a spreadsheet program and save it as CSV"),
-        [b'P', b'A', b'R', b'1', 0x15, ..] => ("a Parquet file", CONVERT),
-        [b'A', b'R', b'R', b'O', b'W', b'1', ..] if binary => ("an Arrow file", CONVERT),
-        [0xFF, 0xFF, 0xFF, 0xFF, ..] => ("an Arrow stream", CONVERT),
-        _ => return Ok(()),
-    };
-    Err(TableError::Compressed { format, mend: remedy })
 }

@@ -37,6 +37,10 @@ pub(super) struct Findings {
 }
 
 impl Findings {
+    pub(super) fn has_ambiguous(&self, mark: DecimalMark) -> bool {
+        self.ambiguous[mark as usize].any()
+    }
+
     pub(super) fn add_ambiguous(&mut self, text: &str, mark: DecimalMark, is_guess: bool) {
         self.ambiguous[mark as usize].add(text);
         self.has_guesses |= is_guess;

@@ -103,13 +103,20 @@ impl CellDecoder<'_> {
                 }
             }
             (None, None) if !is_plausible => (Point, false),
-            (None, None) => {
-                let is_unrecorded = self.decoder.signature.origin == Origin::Unrecorded;
-                let is_guess =
-                    self.dialect == Dialect::Delimited(Some(b';')) || is_unrecorded && had_integers;
-                (self.assumed.decimal.unwrap_or(Point), is_guess)
-            }
+            (None, None) => (self.assumed.decimal.unwrap_or(Point), self.guesses_unstated_mark()),
         }
+    }
+
+    fn guesses_unstated_mark(&self) -> bool {
+        let is_unrecorded = self.decoder.signature.origin == Origin::Unrecorded;
+        self.dialect == Dialect::Delimited(Some(b';'))
+            || is_unrecorded && self.column.r#type == ColumnType::Integer
+    }
+
+    /// Returns true if [`Self::mark_of_plain`] chooses the point for every number, without guessing.
+    pub(super) fn always_reads_points(&self) -> bool {
+        self.assumed.decimal != Some(Comma)
+            && self.stated_mark().map_or(!self.guesses_unstated_mark(), |mark| mark == Point)
     }
 
     fn push_formatted(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {

@@ -1,7 +1,7 @@
 //! Inference from single records, for the columns of a prediction's input that no signature describes.
 
 use super::{ColumnEvidence, InferenceRules, PlannedColumn, Presence, resolve::plan};
-use crate::table::{error::TableError, notes::Note, records::CsvRecord};
+use crate::table::{error::TableError, notes::Note};
 
 /// Collects evidence on the columns that its rules do not skip.
 pub(in crate::table) struct RecordInference {
@@ -25,10 +25,11 @@ impl RecordInference {
         })
     }
 
-    pub(in crate::table) fn observe(&mut self, record: &CsvRecord) {
+    /// Observes a row, given each field's text and whether it was quoted.
+    pub(in crate::table) fn observe<'a>(&mut self, field_at: impl Fn(usize) -> (&'a str, bool)) {
         self.rows += 1;
         for source in &self.sources {
-            let (field, quoted) = record.field(*source);
+            let (field, quoted) = field_at(*source);
             let keep_classifying = self.rules.columns[*source].requires_parsing();
             self.evidence[*source].observe(field, quoted, &self.rules, keep_classifying);
         }

@@ -3,10 +3,17 @@
 //! One pass usually suffices. The spooled rows are read again if a column of integers has a float, or if a model without
 //! formats meets ambiguous cells. Columns outside the signature get their types from an earlier pass.
 
-use std::io::{BufRead, BufReader, Seek};
+mod blocks;
+mod scan;
+
+#[cfg(test)]
+mod tests;
+
+use std::{io::Seek, ops::RangeInclusive};
 
 use dml_core::ColumnType;
 
+use self::scan::{RowFields, ScannedRows, Visitor};
 use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
 use crate::table::{
     BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError,
@@ -54,8 +61,8 @@ impl<'a> SpooledRows<'a> {
         let mut pass = loop {
             let mut pass = Pass::new(self.decoder, self.layout, &plan);
             let mut is_widened = false;
-            self.for_each_record(|reader, record| {
-                pass.push(reader, record, &plan, &mut output)?;
+            self.scan(&mut |reader, rows| {
+                pass.push(reader, rows, &plan, &mut output)?;
                 // Floats usually show in the first segment, and the rest of such a pass would be wasted.
                 is_widened = pass.ends.is_empty() && pass.widen(&mut plan);
                 Ok(!is_widened)
@@ -76,10 +83,8 @@ impl<'a> SpooledRows<'a> {
         if self.context.reader.reports_losses {
             let fields = plan.iter().map(|column| (column.source, column.format.clone()));
             let mut losses = TextLosses::new(self.layout.source, fields);
-            self.for_each_record(|_, record| {
-                if let Ok(record) = record {
-                    losses.observe(&record);
-                }
+            self.scan(&mut |reader, rows| {
+                rows.for_each_row(|row| losses.observe(reader.names().len(), |source| row.field(source)));
                 Ok(true)
             })?;
             notes.extend(losses.notes(&self.layout.names));
@@ -132,9 +137,9 @@ impl<'a> SpooledRows<'a> {
         let mut inferences: Vec<_> =
             inference(&with_markers, rules).into_iter().chain(inference(context.options, copied)).collect();
         if !inferences.is_empty() {
-            self.for_each_record(|_, record| {
-                if let Ok(record) = record {
-                    inferences.iter_mut().for_each(|inference| inference.observe(&record));
+            self.scan(&mut |_, rows| {
+                for inference in &mut inferences {
+                    rows.for_each_row(|row| inference.observe(|source| row.field(source)));
                 }
                 Ok(true)
             })?;
@@ -154,30 +159,10 @@ impl<'a> SpooledRows<'a> {
         if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
     }
 
-    /// Visits each record, or the error of a row with the wrong number of fields, until `visit` returns false.
-    fn for_each_record(
-        &mut self,
-        mut visit: impl FnMut(&RecordReader, Result<CsvRecord, TableError>) -> Result<bool, TableError>,
-    ) -> Result<(), TableError> {
+    /// Visits the rows from the first, until `visit` returns false.
+    fn scan(&mut self, visit: &mut Visitor) -> Result<(), TableError> {
         self.spool.rewind()?;
-        let mut input = BufReader::new(&mut self.spool);
-        let mut reader = self.layout.record_reader(self.context.limits);
-        loop {
-            let mut bytes = input.fill_buf()?;
-            let available = bytes.len();
-            let found = if available == 0 { reader.finish() } else { reader.advance(&mut bytes) };
-            let continues = match found {
-                Ok(Some(found)) => visit(&reader, Ok(reader.record(found)))?,
-                Ok(None) => available > 0,
-                Err(error @ TableError::RaggedRow { .. }) => visit(&reader, Err(error))?,
-                Err(error) => return Err(error),
-            };
-            if !continues {
-                return Ok(());
-            }
-            let consumed = available - bytes.len();
-            input.consume(consumed);
-        }
+        scan::scan(&mut self.spool, self.layout.record_reader(self.context.limits), visit)
     }
 }
 
@@ -186,6 +171,37 @@ struct ColumnState<'a> {
     builder: ColumnBuilder,
     /// True if an optional column has a value that does not fit its type.
     has_strays: bool,
+}
+
+impl ColumnState<'_> {
+    /// Appends a field, or a missing value if it is invalid. Returns an error if that fails the row.
+    fn push_field(
+        &mut self,
+        plan: &ColumnPlan,
+        field: &str,
+        quoted: bool,
+        row_mark: Option<DecimalMark>,
+    ) -> Result<(), CellError> {
+        let pushed = match &mut self.cells {
+            Some(cells) => {
+                cells.row_mark = row_mark;
+                cells.push_field(&mut self.builder, field, quoted)
+            }
+            None => plan.format.push(&mut self.builder, field, quoted).map_err(CellError::from),
+        };
+        let Err(error) = pushed else { return Ok(()) };
+        self.builder.push_missing();
+        if plan.entry.is_none_or(|entry| entry.required) {
+            return Err(error);
+        }
+        self.has_strays = true;
+        Ok(())
+    }
+
+    /// Returns the type that errors ask for.
+    fn accepted_type(&self, plan: &ColumnPlan) -> ColumnType {
+        self.cells.as_ref().map_or(plan.format.r#type, CellDecoder::accepted_type)
+    }
 }
 
 /// One pass over the rows.
@@ -253,12 +269,25 @@ impl<'a> Pass<'a> {
     fn push(
         &mut self,
         reader: &RecordReader,
-        record: Result<CsvRecord, TableError>,
+        rows: ScannedRows,
         plan: &[ColumnPlan],
         output: &mut Output,
     ) -> Result<(), TableError> {
-        self.blank_lines += reader.line().saturating_sub(self.lines + 1);
-        self.lines = reader.lines();
+        match rows {
+            ScannedRows::Blocks(blocks) => self.push_blocks(reader, blocks, plan),
+            ScannedRows::Record(record) => self.push_record(reader, record, plan),
+        }
+        let bytes = self.ends.first().zip(self.ends.last()).map_or(0, |(first, last)| last - first);
+        let is_full = self.ends.len() * plan.len() >= SEGMENT_CELLS || bytes >= SEGMENT_BYTES;
+        if is_full { self.flush(output) } else { Ok(()) }
+    }
+
+    fn push_record(
+        &mut self,
+        reader: &RecordReader,
+        record: Result<CsvRecord, TableError>,
+        plan: &[ColumnPlan],
+    ) {
         let error = match record {
             Ok(record) => self.push_cells(reader, &record, plan),
             Err(error) => {
@@ -266,6 +295,13 @@ impl<'a> Pass<'a> {
                 Some(error)
             }
         };
+        self.end_row(reader.line()..=reader.lines(), reader.consumed(), error);
+    }
+
+    /// Records the lines, the end offset and the error of a row whose cells are in the builders.
+    fn end_row(&mut self, lines: RangeInclusive<u64>, end: u64, error: Option<TableError>) {
+        self.blank_lines += lines.start().saturating_sub(self.lines + 1);
+        self.lines = *lines.end();
         match (&mut self.errors, error) {
             (Some(errors), Some(error)) => {
                 errors.push(Cell::Text(&error.row_message())).expect("any text is valid")
@@ -274,10 +310,13 @@ impl<'a> Pass<'a> {
             (None, error @ Some(_)) if self.first_error.is_none() => self.first_error = error,
             (None, _) => {}
         }
-        self.ends.push(reader.consumed());
-        let is_full = self.ends.len() * plan.len() >= SEGMENT_CELLS
-            || reader.consumed() - self.ends[0] >= SEGMENT_BYTES;
-        if is_full { self.flush(output) } else { Ok(()) }
+        self.ends.push(end);
+    }
+
+    /// Returns the decimal separator that a row evidently has.
+    fn row_mark(&self, row: RowFields) -> Option<DecimalMark> {
+        let marks = self.comma_fields.iter().filter_map(|source| evident_mark(row.field(*source).0));
+        marks.max_by_key(|mark| *mark == DecimalMark::Comma)
     }
 
     /// Appends one value to every column, and returns the row's first error.
@@ -287,25 +326,15 @@ impl<'a> Pass<'a> {
         record: &CsvRecord,
         plan: &[ColumnPlan],
     ) -> Option<TableError> {
-        let marks = self.comma_fields.iter().filter_map(|source| evident_mark(record.field(*source).0));
-        let row_mark = marks.max_by_key(|mark| *mark == DecimalMark::Comma);
+        let row_mark = self.row_mark(RowFields::Record(record));
         let mut first_error = None;
-        for (column, ColumnPlan { source, entry, format, .. }) in self.columns.iter_mut().zip(plan) {
-            let (field, quoted) = record.field(*source);
-            let pushed = match &mut column.cells {
-                Some(cells) => {
-                    cells.row_mark = row_mark;
-                    cells.push_field(&mut column.builder, field, quoted)
-                }
-                None => format.push(&mut column.builder, field, quoted).map_err(CellError::from),
-            };
-            let Err(error) = pushed else { continue };
-            column.builder.push_missing();
-            if entry.is_some_and(|entry| !entry.required) {
-                column.has_strays = true;
-            } else if first_error.is_none() {
-                let wanted = column.cells.as_ref().map_or(format.r#type, CellDecoder::accepted_type);
-                first_error = Some(error.at(reader.location(*source), field.into(), wanted));
+        for (column, plan) in self.columns.iter_mut().zip(plan) {
+            let (field, quoted) = record.field(plan.source);
+            if let Err(error) = column.push_field(plan, field, quoted, row_mark)
+                && first_error.is_none()
+            {
+                first_error =
+                    Some(error.at(reader.location(plan.source), field.into(), column.accepted_type(plan)));
             }
         }
         first_error

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 use super::{ReadContext, lookahead::Lookahead};
-use crate::table::{error::TableError, notes::Note, records::reject_other_formats};
+use crate::table::{error::TableError, notes::Note, other_formats::reject_other_formats};
 
 /// Number of bytes from which the encoding and the line endings are detected.
 const WINDOW_BYTES: usize = 64 << 10;

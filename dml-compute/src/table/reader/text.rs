@@ -131,7 +131,8 @@ fn find_losses(
             return Ok(losses.notes(reader.names()));
         }
         while let Some(found) = reader.advance(&mut bytes)? {
-            losses.observe(&reader.record(found));
+            let record = reader.record(found);
+            losses.observe(reader.names().len(), |source| record.field(source));
         }
         rows.consume(length);
     }
