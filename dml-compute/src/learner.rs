@@ -87,6 +87,16 @@ pub trait Rows: Sync {
         Ok(Box::new(self.block_once(chunk)?.into_parts().map(Ok)))
     }
 
+    /// Like [`Rows::parts`], for a learner that reads one column at a time. [`Block::x`] may be in column-major order.
+    #[doc(hidden)]
+    fn columnar_parts(
+        &self,
+        chunk: usize,
+        take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
+    ) -> Result<(), WorkError> {
+        self.parts(chunk, take)
+    }
+
     /// Returns an upper bound on the number of training rows in these chunks, or `None` if it is unknown.
     fn max_rows(&self, _chunks: Range<usize>) -> Option<u64> {
         None

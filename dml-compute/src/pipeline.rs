@@ -35,7 +35,7 @@ mod union;
 use arrow_array::RecordBatch;
 use dml_core::ColumnType;
 use multiversion::multiversion;
-use ndarray::Array2;
+use ndarray::{Array2, ShapeBuilder};
 use serde::{Deserialize, Serialize};
 
 pub use crate::compat::pipeline::*;
@@ -346,6 +346,29 @@ impl Pipeline {
             self.write_generated(&mut cells[first..], width, folds);
         }
         Array2::from_shape_vec((rows.len(), width), cells).expect("every row has one cell per column")
+    }
+
+    /// Like [`Self::encode_in_folds`], but in column-major order unless there are generated columns, which are computed
+    /// row by row.
+    pub(crate) fn encode_columns(
+        &self,
+        columns: &[Option<ColumnValues>],
+        rows: &[usize],
+        folds: &[u8],
+    ) -> Array2<f64> {
+        if !self.generated().is_empty() {
+            return self.encode_in_folds(columns, rows, folds);
+        }
+        let width = self.width();
+        let mut cells = Vec::with_capacity(rows.len() * width);
+        for (feature, values) in columns.iter().enumerate() {
+            let first = cells.len();
+            cells.resize(first + rows.len() * self.feature_width(feature), 0.0);
+            if let Some(values) = values {
+                self.write_feature(feature, values, rows, folds, &mut cells[first..]);
+            }
+        }
+        Array2::from_shape_vec((rows.len(), width).f(), cells).expect("every column has one cell per row")
     }
 
     /// Writes all encoded columns of one feature for `rows`, which must be ascending, in column-major order.

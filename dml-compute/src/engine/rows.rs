@@ -9,7 +9,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use dml_core::{Bag, Dataset, Digest, Params, Task, job::LearningProblem, rng};
-use ndarray::Array1;
+use ndarray::{Array1, Order};
 
 use super::{
     Inputs,
@@ -193,7 +193,7 @@ impl TrainingRows<'_> {
 
     fn read(&self, chunk: usize) -> Result<Block, WorkError> {
         let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
-        self.encode(chunk, &batch, &indices, y, together)
+        self.encode(chunk, &batch, &indices, y, together, Order::RowMajor)
     }
 
     fn encode(
@@ -203,6 +203,7 @@ impl TrainingRows<'_> {
         indices: &[usize],
         y: Vec<f64>,
         together: Vec<u64>,
+        order: Order,
     ) -> Result<Block, WorkError> {
         let first = self.dataset.first_row(chunk);
         let rows: Vec<u64> = indices.iter().map(|i| first + *i as u64).collect();
@@ -212,8 +213,26 @@ impl TrainingRows<'_> {
             None => Vec::new(),
         };
         let pipeline = self.prepared.training_pipeline();
-        let x = pipeline.encode_in_folds(&pipeline.input_columns(batch)?, indices, &folds);
+        let columns = pipeline.input_columns(batch)?;
+        let x = match order.is_row_major() {
+            true => pipeline.encode_in_folds(&columns, indices, &folds),
+            false => pipeline.encode_columns(&columns, indices, &folds),
+        };
         Ok(Block { x, y: Array1::from_vec(y), rows, together })
+    }
+
+    /// Returns the batches of a chunk. Rows that are already cached stay in row-major order.
+    fn encode_parts(&self, chunk: usize, order: Order) -> Result<PartIter<'_>, WorkError> {
+        if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
+            return Ok(Box::new(block.into_parts().map(|part| self.check_interrupt().map(|()| part))));
+        }
+        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
+        Ok(Box::new((0..y.len()).step_by(PART_ROWS).map(move |first| {
+            self.check_interrupt()?;
+            let part = first..y.len().min(first + PART_ROWS);
+            let keys = together.get(part.clone()).unwrap_or_default().to_vec();
+            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec(), keys, order)
+        })))
     }
 
     fn weight_column(&self) -> Option<NumberColumn<'_>> {
@@ -268,16 +287,15 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn part_iter(&self, chunk: usize) -> Result<PartIter<'_>, WorkError> {
-        if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
-            return Ok(Box::new(block.into_parts().map(|part| self.check_interrupt().map(|()| part))));
-        }
-        let TrainingChunk { batch, indices, y, together } = self.open(chunk)?;
-        Ok(Box::new((0..y.len()).step_by(PART_ROWS).map(move |first| {
-            self.check_interrupt()?;
-            let part = first..y.len().min(first + PART_ROWS);
-            let keys = together.get(part.clone()).unwrap_or_default().to_vec();
-            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec(), keys)
-        })))
+        self.encode_parts(chunk, Order::RowMajor)
+    }
+
+    fn columnar_parts(
+        &self,
+        chunk: usize,
+        take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
+    ) -> Result<(), WorkError> {
+        self.encode_parts(chunk, Order::ColumnMajor)?.try_for_each(|part| take(&part?))
     }
 
     fn max_rows(&self, chunks: Range<usize>) -> Option<u64> {

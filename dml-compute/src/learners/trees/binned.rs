@@ -70,7 +70,7 @@ pub(super) fn reserved_rows(rows: u64, chunks: usize, all_chunks: usize) -> u64 
 impl BinnedTable {
     /// Returns the binned training rows of a fit from the cache, or reads and caches them.
     pub(crate) fn load(fit: &Fit, bins: &Bins) -> Result<Arc<Self>, WorkError> {
-        let table = Self::load_chunks(fit, bins, Digest::of_value(bins), 0..fit.rows.chunks())?;
+        let table = Self::load_chunks(fit, bins, bins.digest(), 0..fit.rows.chunks())?;
         if table.rows() == 0 {
             return Err(WorkError::Input(
                 "there are no rows to train on; add rows, or hold out fewer".into(),
@@ -124,7 +124,7 @@ impl BinnedTable {
             let bin_chunk = |chunk| {
                 let mut binned =
                     BinnedChunk { columns: vec![Vec::new(); table.columns.len()], ..BinnedChunk::default() };
-                rows.parts(chunk, &mut |part| {
+                rows.columnar_parts(chunk, &mut |part| {
                     binned.push(&binners, part);
                     rows.check_interrupt()
                 })?;

@@ -4,11 +4,14 @@
 //! are distributed. A value `x` falls into the bin of the first cut with `x <= cut`. Missing values have
 //! their own bin, after all others.
 
-use dml_import::kernels::quickscorer::{RANK_LANES, ranks};
-use ndarray::{Array2, ArrayView1};
+mod binner;
+
+use dml_core::{Digest, id::Digester};
+use ndarray::Array2;
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::binner::FeatureBinner;
 use crate::{error::WorkError, learner::Rows};
 
 /// The maximum number of bins for non-missing values. With the bin for missing values, a bin index fits in a
@@ -55,9 +58,10 @@ impl Bins {
     /// Computes the bins from the sample of a fit's training rows. A feature that is constant in the sample
     /// but not in the full table, because other values are rare, is cut at that constant.
     pub(crate) fn from_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
-        let sample = rows.sample()?.x;
+        let block = rows.shared_sample()?;
+        let sample = &block.x;
         rows.check_interrupt()?;
-        let mut bins = Self::of(&sample, max_bins);
+        let mut bins = Self::of(sample, max_bins);
         rows.check_interrupt()?;
         for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
             let cuts = &mut bins.0[feature];
@@ -98,9 +102,16 @@ impl Bins {
 
     /// Returns a binner for many values of one feature.
     pub(crate) fn binner(&self, feature: usize) -> FeatureBinner {
-        let mut cuts = [f64::INFINITY; 256];
-        cuts[..self.0[feature].len()].copy_from_slice(&self.0[feature]);
-        FeatureBinner { cuts, missing: self.missing_bin(feature) as u8 }
+        FeatureBinner::new(&self.0[feature], self.missing_bin(feature) as u8)
+    }
+
+    /// Returns a digest that identifies the cut points in a cache.
+    pub(crate) fn digest(&self) -> Digest {
+        let mut digester = Digester::default();
+        for cuts in &self.0 {
+            digester.update(&postcard::to_allocvec(cuts).expect("cut points are plain data"));
+        }
+        digester.finish()
     }
 }
 
@@ -157,28 +168,6 @@ fn cuts(values: &[f64], max_bins: usize) -> Vec<f64> {
 fn between(a: f64, b: f64) -> f64 {
     let middle = a / 2.0 + b / 2.0;
     if a <= middle && middle < b { middle } else { a }
-}
-
-/// The cut points of one feature, laid out for binning many values.
-pub(crate) struct FeatureBinner {
-    /// The cut points, padded with infinity.
-    cuts: [f64; 256],
-    missing: u8,
-}
-
-impl FeatureBinner {
-    /// Returns the bin of each value.
-    pub(crate) fn bins(&self, values: ArrayView1<f64>) -> Vec<u8> {
-        let mut bins = Vec::with_capacity(values.len().next_multiple_of(RANK_LANES));
-        for first in (0..values.len()).step_by(RANK_LANES) {
-            let batch: [f64; RANK_LANES] =
-                std::array::from_fn(|i| values.get(first + i).copied().unwrap_or(0.0));
-            let ranked = ranks(&self.cuts, batch).into_iter().zip(batch);
-            bins.extend(ranked.map(|(bin, value)| if value.is_nan() { self.missing } else { bin as u8 }));
-        }
-        bins.truncate(values.len());
-        bins
-    }
 }
 
 #[cfg(test)]
