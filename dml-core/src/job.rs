@@ -2,7 +2,7 @@
 //!
 //! Each work unit of a round is a deterministic function `unit(job, round, index, state) -> partial`. A reduce step,
 //! `fold(state, partials in index order) -> state`, ends the round. The partitioning of a job depends only on the data
-//! and the spec, never on the cluster.
+//! and the spec. The exception is the number of row shards, which never changes a result.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::cmp::{Ordering, Reverse};
@@ -192,6 +192,15 @@ impl Work {
         }
     }
 
+    /// Returns `true` if the job's plan may depend on the memory of the workers.
+    pub(crate) fn can_be_resharded(&self) -> bool {
+        match self {
+            Self::Fit { params, .. } => params.is_v3(),
+            Self::Search { study, .. } => study.spaces.first().is_some_and(|space| space.fixed.is_v3()),
+            Self::Prepare { .. } | Self::Evaluate { .. } | Self::Predict { .. } => false,
+        }
+    }
+
     /// Returns `true` if the job's result is a model.
     pub fn produces_model(&self) -> bool {
         matches!(self, Self::Fit { .. }) && Stage::of(self).is_none_or(|stage| stage.produces_model())
@@ -227,6 +236,18 @@ impl JobSpec {
             Some(parent) => parent.child(&self.role),
             None => Digest::of_value(self),
         }
+    }
+
+    /// Returns `true` for the search job of a study if its work units are row shards instead of trials.
+    #[doc(hidden)]
+    pub fn is_sharded_search(&self) -> bool {
+        matches!(&self.work, Work::Search { study, .. } if study.search != self.plan)
+            && self.work.can_be_resharded()
+    }
+
+    /// Returns `true` if the specs differ at most in their sharding.
+    fn has_same_result(&self, other: &Self) -> bool {
+        self.work.can_be_resharded() && self.work == other.work
     }
 }
 
@@ -336,7 +357,7 @@ impl Job {
         if self.spec == other.spec {
             self.progress.diverges(&other.progress)
         } else {
-            self.spec.variant().is_none()
+            self.spec.revised_stage().is_none() && !self.spec.has_same_result(&other.spec)
         }
     }
 
@@ -361,10 +382,15 @@ impl Merge for Job {
     /// Merges progress and failure. Two specs can share an ID only if an input of one was corrupt, or if a selection
     /// left out a model that failed on only one side of a partition. Unless the generations of their records decide,
     /// the spec with the lexicographically smaller JSON wins on every node, together with its progress.
+    ///
+    /// Of two shardings of the same work, a finished one wins, and otherwise the finer one, which needs less memory.
     fn merge(&mut self, other: Self) -> bool {
         if self.spec != other.spec {
             let json = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");
-            let changed = json(&other.spec) < json(&self.spec);
+            let changed = match self.spec.has_same_result(&other.spec) {
+                true => (other.is_finished(), other.spec.plan) > (self.is_finished(), self.spec.plan),
+                false => json(&other.spec) < json(&self.spec),
+            };
             if changed {
                 *self = other;
             }

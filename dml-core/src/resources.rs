@@ -9,6 +9,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    job::Plan,
     level::FeatureLevel,
     record::{Body, Record},
 };
@@ -114,12 +115,15 @@ pub struct JobRequirements {
     /// The memory estimates by job role. A key also covers the roles one level below it: `fit/2` covers
     /// `fit/2/0`.
     estimates: BTreeMap<String, u64>,
+    /// The plans of the jobs that fit a worker only in shards, with keys like those of `estimates`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    sharded: BTreeMap<String, Plan>,
 }
 
 impl JobRequirements {
     /// Creates requirements without estimates.
     pub fn new(declared: Requirements) -> Self {
-        Self { declared, estimates: BTreeMap::new() }
+        Self { declared, ..Self::default() }
     }
 
     /// Returns the stored requirements of a root record, with at least the feature level of its recipe and its owner.
@@ -139,6 +143,25 @@ impl JobRequirements {
         };
     }
 
+    /// Makes the jobs with `role` run under `plan` instead of their parent's plan. It applies from recipe 3 on, and must
+    /// not change their results.
+    #[doc(hidden)]
+    pub fn set_sharded_plan(&mut self, role: &str, plan: Plan) {
+        self.sharded.insert(role.into(), plan);
+    }
+
+    /// Returns the plan that replaces that of the job with `role`, if there is one.
+    #[doc(hidden)]
+    pub fn sharded_plan(&self, role: &str) -> Option<Plan> {
+        by_role(&self.sharded, role).filter(|plan| plan.has_shards() && plan.fold && plan.is_within_limits())
+    }
+
+    /// Returns `true` if any job has a sharded plan.
+    #[doc(hidden)]
+    pub fn has_sharded_plans(&self) -> bool {
+        !self.sharded.is_empty()
+    }
+
     /// Returns the most memory that any job needs.
     pub fn peak_memory(&self) -> u64 {
         match self.declared.memory {
@@ -149,14 +172,17 @@ impl JobRequirements {
 
     /// Returns the requirements of the job with `role`.
     pub fn of_job(&self, role: &str) -> Requirements {
-        let parent_role = role.rsplit_once('/').map_or(role, |(parent_role, _)| parent_role);
-        let estimate = self.estimates.get(role).or_else(|| self.estimates.get(parent_role));
         let memory = match self.declared.memory {
-            0 => estimate.copied().unwrap_or(0),
+            0 => by_role(&self.estimates, role).unwrap_or(0),
             declared => declared,
         };
         Requirements { slots: self.declared.slots.max(1), memory, ..self.declared.clone() }
     }
+}
+
+/// Returns the value for `role`, or else for the role one level above it.
+fn by_role<T: Copy>(values: &BTreeMap<String, T>, role: &str) -> Option<T> {
+    values.get(role).or_else(|| values.get(role.rsplit_once('/')?.0)).copied()
 }
 
 /// A worker's resources and their current use, as reported by the worker.

@@ -18,8 +18,17 @@ use crate::{
 };
 
 impl JobSpec {
-    /// Returns a digest that tells the revisions of this job apart, or `None` if it can have only one.
+    /// Returns a digest that tells the revisions and the shardings of this job apart, or `None` if it can have only one.
     pub fn variant(&self) -> Option<Digest> {
+        let stage = self.revised_stage();
+        match self.work.can_be_resharded() {
+            true => Some(Digest::of_value(&(stage, self.plan))),
+            false => stage.map(|stage| Digest::of_value(&stage)),
+        }
+    }
+
+    /// Returns the job's stage if it can have several revisions.
+    pub(crate) fn revised_stage(&self) -> Option<Stage> {
         match Stage::of(&self.work)? {
             Stage::Survey | Stage::Profile { .. } | Stage::Trial | Stage::Finish { selection: None, .. } => {
                 None
@@ -29,7 +38,7 @@ impl JobSpec {
             | Stage::Assemble { .. }
             | Stage::Shortlist { .. }
             | Stage::Advance { .. }
-            | Stage::Evaluate { .. }) => Some(Digest::of_value(&stage)),
+            | Stage::Evaluate { .. }) => Some(stage),
         }
     }
 }

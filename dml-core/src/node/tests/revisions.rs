@@ -1,9 +1,10 @@
-//! Trainings in which a model fails on only one side of a partition.
+//! Jobs that are replaced, because a model fails on only one side of a partition or needs more shards.
 
 use super::{net::*, *};
 use crate::{
-    Effort, Recipe,
+    Effort, JobRequirements, Recipe,
     recipe::{ENSEMBLE, Race},
+    record::Metadata,
 };
 
 fn start(seed: u64) -> (TestCluster, Digest) {
@@ -117,4 +118,66 @@ fn a_result_of_a_replaced_selection_is_refused() {
     net.advance(15);
     assert!(matches!(finish(&mut net, 1, &partial, ""), Response::Refused(Refusal::StaleLease { .. })));
     assert_eq!(finish(&mut net, 1, &complete, ""), Response::Done);
+}
+
+/// Asks for `units` shards in the fits of the first model.
+fn shard(net: &mut TestCluster, node: u8, id: Digest, units: u32) {
+    let mut requirements = JobRequirements::default();
+    requirements.set_sharded_plan("fit/0", Plan { rounds: 9, units, fold: true });
+    let body = net.nodes[&node].catalog.get(&id).unwrap().body.clone().unwrap();
+    net.request(node, Request::Create { body, name: Some(Metadata::requirements_name(&requirements)) });
+}
+
+/// Finishes other work until it gets a unit of the first model's first fit.
+fn first_fit(net: &mut TestCluster, node: u8) -> Assignment {
+    loop {
+        let unit = next_unit(net, node).unwrap();
+        if unit.spec.role == "fit/0/0" {
+            return unit;
+        }
+        finish(net, node, &unit, "");
+    }
+}
+
+#[test]
+fn an_open_fit_restarts_with_more_shards_and_refuses_results_of_its_earlier_plan() {
+    let (mut net, id) = start_recipe(0, &Recipe::current(Effort::Best));
+    let mut earlier = first_fit(&mut net, 1);
+    for units in [2, 3] {
+        shard(&mut net, 1, id, units);
+        assert!(matches!(finish(&mut net, 1, &earlier, ""), Response::Refused(Refusal::StaleLease { .. })));
+        earlier = first_fit(&mut net, 1);
+        assert_eq!(earlier.spec.plan.units, units);
+    }
+    shard(&mut net, 1, id, 2);
+    assert_eq!(finish(&mut net, 1, &earlier, ""), Response::Done);
+    net.advance(5);
+    net.assert_converged(2);
+}
+
+#[test]
+fn a_fit_of_a_released_recipe_keeps_its_plan() {
+    let (mut net, id) = start(0);
+    shard(&mut net, 1, id, 2);
+    assert_eq!(first_fit(&mut net, 1).spec.plan, SINGLE_UNIT);
+}
+
+#[test]
+fn the_sides_converge_on_the_finished_or_else_the_finer_sharding() {
+    for (seed, is_finished) in (0..4).zip([false, true].into_iter().cycle()) {
+        let (mut net, id) = start_recipe(seed, &Recipe::current(Effort::Best));
+        net.partition(&[2]);
+        shard(&mut net, 2, id, 3);
+        first_fit(&mut net, 2);
+        let whole = first_fit(&mut net, 1);
+        if is_finished {
+            finish(&mut net, 1, &whole, "");
+        }
+        net.partition(&[]);
+        net.advance(30);
+        net.assert_converged(2);
+        assert!(net.nodes.values().all(|node| node.divergences() == 0));
+        let job = net.nodes[&1].catalog.job(&whole.spec.id()).unwrap();
+        assert_eq!((job.is_finished(), job.spec.plan.units), (is_finished, if is_finished { 1 } else { 3 }));
+    }
 }
