@@ -14,6 +14,7 @@ use dml_core::{
 
 mod derived;
 mod recipe;
+mod sharding;
 mod smallest;
 mod table;
 
@@ -295,6 +296,11 @@ impl MemoryEstimator<'_> {
 
     /// Returns the estimate for the trials of a study, at the most demanding point of its search spaces.
     pub fn search(&self, study: &StudySpec) -> u64 {
+        self.search_with(study, None)
+    }
+
+    /// Like [`Self::search`], for a search job whose units may be row shards.
+    fn search_with(&self, study: &StudySpec, shards: Option<u32>) -> u64 {
         let training = &study.training;
         let table = TableBounds::new(self.dataset, &training.problem, study.recipe().is_some());
         let classes = table.shape.classes;
@@ -315,15 +321,22 @@ impl MemoryEstimator<'_> {
                 false => self.engine.plan_fit(kind, params, &table.shape),
             };
             let Ok(plan) = plan else { return 0.0 };
-            let fit = self.fit_estimate(&table, kind, params, plan);
+            let sharded = shards
+                .and_then(|shards| self.engine.plan_sharded_trial(study, kind, params, &table.shape, shards));
+            let fit = self.fit_estimate(&table, kind, params, sharded.unwrap_or(plan));
             let fitting = fit.peak + (folds - 1.0) * fit.model;
             let scoring =
                 BASE_BYTES + folds * fit.model + fit.loaded + self.scoring(fit.width, classes) + tally;
             // Successive halving keeps the state of every fit, fetched and decoded. The promoted share also
             // arrives from the previous round and is serialized for the next.
             let copies = 2.0 + (2.0 + GROWTH) / f64::from(study.reduction.max(2));
-            let states =
-                if is_halving && study.search.rounds > 1 { copies * trials * folds * fit.model } else { 0.0 };
+            // A sharded trial leaves no state behind, unlike those of other algorithms in the same study.
+            let keeps_states =
+                is_halving && study.search.rounds > 1 && (sharded.is_none() || study.spaces.len() > 1);
+            let kept = if keeps_states { trials * folds * fit.model } else { 0.0 };
+            // The state of a sharded search also holds the current trial's models. It is fetched, decoded and serialized.
+            let carried = if shards.is_some() { kept + folds * fit.model } else { 0.0 };
+            let states = copies * kept + (2.0 + GROWTH) * carried;
             fitting.max(scoring + self.decision_scores(params, classes).unwrap_or(0.0)) + states
         };
         let worst = |space: &Space| {
@@ -402,24 +415,6 @@ impl MemoryEstimator<'_> {
         let estimated =
             self.learner_memory(self.engine.registry.get(&model.kind).ok(), &model.params, &size).model;
         (estimated as f64).clamp(parameters, MAX_LOADED_RATIO * parameters)
-    }
-
-    /// Returns a plan with enough row shards that the fit needs at most `budget` bytes, or `None` if the
-    /// algorithm cannot be sharded that far. The fitted model is bit-identical under either plan.
-    ///
-    /// The plan has the fewest shards that fit, but no fewer than the `shards` hyperparameter requests.
-    pub fn sharded_plan(&self, training: &TrainingSpec, model: &ModelSpec, budget: u64) -> Option<Plan> {
-        let Some(&Value::Int(requested)) = model.params.0.get("shards") else { return None };
-        let learner = self.engine.registry.get(&model.kind).ok()?;
-        let table = self.table(training);
-        let mut params = model.params.clone();
-        // Each shard adds a partial result to the reduce step, so the estimate is not monotonic.
-        let mut plans = (requested..=requested.max(table.shape.chunks as i64)).map_while(|shards| {
-            params.0.insert("shards".into(), Value::Int(shards));
-            let checked = self.engine.registry.check(&model.kind, training.problem.task, &params);
-            checked.ok().map(|params| learner.plan(&params, &table.shape))
-        });
-        plans.find(|plan| self.fit_estimate(&table, &model.kind, &model.params, *plan).peak as u64 <= budget)
     }
 
     fn table(&self, training: &TrainingSpec) -> TableBounds {

@@ -86,6 +86,7 @@ use rows::{Preprocessing, read_chunk};
 pub use select::Selection;
 use stage::{StageRunner, unknown_stage};
 use study::StudyRunner;
+pub use study::{ShardedSearch, TrialFit};
 pub use unit_rows::UnitRows;
 
 /// The result of a reduce step.
@@ -225,6 +226,9 @@ impl Engine {
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(&unit)
             }
+            JobKind::Search { .. } if job.is_sharded_search() => {
+                ShardedSearch::from_state(state)?.unit(self, index, inputs)
+            }
             JobKind::Search { study, prepared, .. } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
                 Ok(search.unit(&job.plan, round, index, &decode_history(state)?)?.to_bytes())
@@ -296,6 +300,9 @@ impl Engine {
                 why: "its work units cannot be abandoned".into(),
             });
         };
+        if job.is_sharded_search() {
+            return Ok(ShardedSearch::abandon_unit());
+        }
         Ok(study::abandon_unit(study, &job.plan, round, index, &decode_history(state)?).to_bytes())
     }
 
@@ -329,6 +336,11 @@ impl Engine {
             JobKind::Evaluate { problem, models, .. } => {
                 let dataset = inputs.dataset(problem.dataset)?;
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
+            }
+            JobKind::Search { study, prepared, .. } if job.is_sharded_search() => {
+                let dataset = inputs.dataset(job.work.dataset())?;
+                let runner = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
+                ShardedSearch::from_state(state)?.reduce(&runner, partials)
             }
             JobKind::Search { study, .. } => {
                 study::reduce(study, &job.plan, round, decode_history(state)?, partials)

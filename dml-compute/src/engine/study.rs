@@ -3,6 +3,8 @@
 //!
 //! Trial error messages are stored in the study's [`History`], so changing one changes the job's result.
 
+mod sharded;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use dml_core::{
@@ -15,8 +17,16 @@ use crate::{
     error::WorkError,
     learner::{Reduced, Shape},
     model::Model,
+    registry::AlgorithmError,
     search::{self, History, Suggestion, Trial},
 };
+pub use sharded::{ShardedSearch, TrialFit};
+
+/// The error of a trial that crashes every worker.
+const ABANDONED: &str = "no worker lived to finish it: it may need more memory than a worker has";
+
+/// The serialized model of a sharded fit, or its error.
+type FitOutcome = Result<Vec<u8>, String>;
 
 /// Runs the work units of a study.
 pub(super) struct StudyRunner<'a> {
@@ -47,44 +57,64 @@ impl StudyRunner<'_> {
         let shape = shape(self.dataset, &self.study.training.problem);
         let mut done = History::default();
         for (suggestion, previous) in assigned_trials(self.study, plan, round, index, history) {
-            let states = history.states.get(&suggestion.number);
-            let (trial, states) = self.trial(round, &shape, suggestion, previous, states)?;
-            if !states.is_empty() {
-                done.states.insert(trial.number, states);
-            }
-            done.trials.push(trial);
+            done.add(self.trial(round, &shape, suggestion, previous, history, &[])?);
         }
         Ok(done)
     }
 
-    /// Runs one trial, and returns it with the states to resume it from. A failure or panic is recorded in
-    /// the trial and does not affect other trials. Only `Unavailable` and `Cancelled` are returned as errors,
-    /// because they do not depend on the trial.
+    /// Runs one trial, and returns it with the states to resume it from. A failure is recorded in the trial. `sharded`
+    /// has its fits by split, if they have run already.
     fn trial(
         &self,
         round: u32,
         shape: &Shape,
         suggestion: Suggestion,
         previous: Option<&Trial>,
-        states: Option<&Vec<Vec<u8>>>,
-    ) -> Result<(Trial, Vec<Vec<u8>>), WorkError> {
+        history: &History,
+        sharded: &[FitOutcome],
+    ) -> Result<History, WorkError> {
         let mut trial = new_trial(self.study, suggestion);
+        let states = history.states.get(&trial.number);
+        let mut done = History::default();
         if let Some(previous) = previous.filter(|_| states.is_none()) {
             // The trial's fits finished early, so its earlier result is final.
-            return Ok((Trial { rounds: previous.of_rounds, ..previous.clone() }, Vec::new()));
+            done.trials.push(Trial { rounds: previous.of_rounds, ..previous.clone() });
+            return Ok(done);
         }
         let from = previous.map_or(0, |previous| previous.rounds);
-        let outcome =
-            catch_unwind(AssertUnwindSafe(|| self.fit_and_evaluate(round, shape, &mut trial, from, states)));
-        match outcome {
-            Ok(Ok(states)) => return Ok((trial, states)),
-            Ok(Err(error @ (WorkError::Unavailable(_) | WorkError::Cancelled))) => return Err(error),
-            Ok(Err(error)) => trial.error = Some(error.to_string()),
-            Err(_) => trial.error = Some("the learner panicked".into()),
+        match isolate_failure(|| self.fit_and_evaluate(round, shape, &mut trial, from, states, sharded))? {
+            Ok(states) => done.states.extend((!states.is_empty()).then_some((trial.number, states))),
+            Err(why) => {
+                trial.error = Some(why);
+                trial.score = None;
+                trial.metrics = Default::default();
+            }
         }
-        trial.score = None;
-        trial.metrics = Default::default();
-        Ok((trial, Vec::new()))
+        done.trials.push(trial);
+        Ok(done)
+    }
+
+    /// Returns a trial's complete hyperparameters, the plan of its fits, and the number of their rounds that have run by
+    /// the end of the search's `round`.
+    fn schedule(
+        &self,
+        round: u32,
+        shape: &Shape,
+        kind: &str,
+        given: &Params,
+    ) -> Result<(Params, Plan, u32), AlgorithmError> {
+        let engine = self.engine;
+        let params = engine.registry.complete(kind, self.study.training.problem.task, given, shape)?;
+        match self.study.strategy {
+            Strategy::Halving => {
+                let plan = engine.plan_incremental(kind, &params, shape)?;
+                Ok((params, plan, search::fit_budget(self.study, round, plan.rounds)))
+            }
+            Strategy::Grid | Strategy::Random | Strategy::LatinHypercube | Strategy::Tpe => {
+                let plan = engine.plan_fit(kind, &params, shape)?;
+                Ok((params, plan, plan.rounds))
+            }
+        }
     }
 
     fn fit_and_evaluate(
@@ -94,32 +124,29 @@ impl StudyRunner<'_> {
         trial: &mut Trial,
         from: u32,
         states: Option<&Vec<Vec<u8>>>,
+        sharded: &[FitOutcome],
     ) -> Result<Vec<Vec<u8>>, WorkError> {
         let engine = self.engine;
         let training = &self.study.training;
-        let invalid = |error: crate::registry::AlgorithmError| WorkError::Input(error.to_string());
-        let params = engine
-            .registry
-            .complete(&trial.kind, training.problem.task, &trial.params, shape)
-            .map_err(invalid)?;
-        let (plan, until) = match self.study.strategy {
-            Strategy::Halving => {
-                let plan = engine.plan_incremental(&trial.kind, &params, shape).map_err(invalid)?;
-                (plan, search::fit_budget(self.study, round, plan.rounds))
-            }
-            Strategy::Grid | Strategy::Random | Strategy::LatinHypercube | Strategy::Tpe => {
-                let plan = engine.plan_fit(&trial.kind, &params, shape).map_err(invalid)?;
-                (plan, plan.rounds)
-            }
-        };
+        let schedule = self.schedule(round, shape, &trial.kind, &trial.params);
+        let (params, plan, until) = schedule.map_err(|error| WorkError::Input(error.to_string()))?;
         trial.rounds = until;
         trial.of_rounds = plan.rounds;
         let mut models = Vec::new();
         let mut resume_states = Vec::new();
         for (split_index, split) in training.validation_splits().into_iter().enumerate() {
             let state = states.and_then(|states| states.get(split_index));
-            let fitted =
-                self.fit((split_index, split), &trial.kind, &params, plan, from..until, state.cloned())?;
+            let fitted = match sharded.get(split_index) {
+                // A sharded fit starts again in the next rung, so its state is empty.
+                Some(Ok(model)) => FitProgress {
+                    model: Model::from_bytes(model)?,
+                    state: (until < plan.rounds).then(Vec::new),
+                },
+                Some(Err(why)) => return Err(WorkError::Input(why.clone())),
+                None => {
+                    self.fit((split_index, split), &trial.kind, &params, plan, from..until, state.cloned())?
+                }
+            };
             models.push((fitted.model, split));
             resume_states.extend(fitted.state);
         }
@@ -182,6 +209,16 @@ impl StudyRunner<'_> {
     }
 }
 
+/// Runs a step of a trial, and turns a failure or a panic into the trial's error message. Only `Unavailable` and
+/// `Cancelled` remain errors, because they do not depend on the trial.
+fn isolate_failure<T>(step: impl FnOnce() -> Result<T, WorkError>) -> Result<Result<T, String>, WorkError> {
+    match catch_unwind(AssertUnwindSafe(step)) {
+        Ok(Err(error @ (WorkError::Unavailable(_) | WorkError::Cancelled))) => Err(error),
+        Ok(result) => Ok(result.map_err(|error| error.to_string())),
+        Err(_) => Ok(Err("the learner panicked".into())),
+    }
+}
+
 /// Returns the trials assigned to a unit, each with its earlier result if it is being resumed.
 fn assigned_trials<'h>(
     study: &StudySpec,
@@ -234,9 +271,8 @@ pub(super) fn abandon_unit(
     index: u32,
     history: &History,
 ) -> History {
-    let why = "no worker lived to finish it: it may need more memory than a worker has";
     let trials = assigned_trials(study, plan, round, index, history).into_iter();
-    let failed = |(suggestion, _)| Trial { error: Some(why.into()), ..new_trial(study, suggestion) };
+    let failed = |(suggestion, _)| Trial { error: Some(ABANDONED.into()), ..new_trial(study, suggestion) };
     History { trials: trials.map(failed).collect(), ..History::default() }
 }
 

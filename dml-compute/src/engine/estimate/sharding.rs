@@ -1,0 +1,66 @@
+//! Chooses the number of row shards with which a fit or a search stays within a worker's memory.
+
+use dml_core::{ModelSpec, Plan, StudySpec, TrainingSpec, Value, resources::round_memory};
+
+use super::MemoryEstimator;
+
+/// The maximum number of shards of a search, which is that of the `shards` hyperparameter.
+const MAX_SHARDS: usize = 1024;
+
+impl MemoryEstimator<'_> {
+    /// Returns a plan with enough row shards that the fit needs at most `budget` bytes, or `None` if the
+    /// algorithm cannot be sharded that far. The fitted model is bit-identical under either plan.
+    ///
+    /// The plan has the fewest shards that fit, but no fewer than the `shards` hyperparameter requests.
+    pub fn sharded_plan(&self, training: &TrainingSpec, model: &ModelSpec, budget: u64) -> Option<Plan> {
+        let Some(&Value::Int(requested)) = model.params.0.get("shards") else { return None };
+        let learner = self.engine.registry.get(&model.kind).ok()?;
+        let table = self.table(training);
+        let mut params = model.params.clone();
+        // Each shard adds a partial result to the reduce step, so the estimate is not monotonic.
+        let mut plans = (requested..=requested.max(table.shape.chunks as i64)).map_while(|shards| {
+            params.0.insert("shards".into(), Value::Int(shards));
+            let checked = self.engine.registry.check(&model.kind, training.problem.task, &params);
+            checked.ok().map(|params| learner.plan(&params, &table.shape))
+        });
+        plans.find(|plan| self.fit_estimate(&table, &model.kind, &model.params, *plan).peak as u64 <= budget)
+    }
+
+    /// Returns a training with sharded plans for the models that need more than `memory`, as far as that helps.
+    #[doc(hidden)]
+    pub fn shard_training(&self, training: &TrainingSpec, memory: u64) -> TrainingSpec {
+        let mut sharded = training.clone();
+        for model in &mut sharded.models[..training.candidate_count()] {
+            if round_memory(self.fit(training, model)) > memory {
+                let plan = budgets(memory).find_map(|budget| self.sharded_plan(training, model, budget));
+                model.plan = plan.unwrap_or(model.plan);
+            }
+        }
+        sharded
+    }
+
+    /// Returns the plan and the estimate of a sharded search job, if only sharding keeps the trials within `memory`.
+    #[doc(hidden)]
+    pub fn shard_search(&self, study: &StudySpec, memory: u64) -> Option<(Plan, u64)> {
+        if round_memory(self.search(study)) <= memory {
+            return None;
+        }
+        let most = self.dataset.chunks.len().min(MAX_SHARDS) as u32;
+        // Each estimate explores the search spaces, so the steps grow with the count.
+        let next = |&shards: &u32| (shards < most).then(|| most.min(shards + 1 + shards / 8));
+        let counts = std::iter::successors(next(&1), next);
+        let estimates = Vec::from_iter(counts.map(|shards| (shards, self.search_with(study, Some(shards)))));
+        let &(units, bytes) =
+            budgets(memory).find_map(|budget| estimates.iter().find(|(_, bytes)| *bytes <= budget))?;
+        // The number of rounds depends on trials that are not chosen yet.
+        Some((Plan { rounds: u32::MAX, units, fold: true }, bytes))
+    }
+}
+
+/// Returns the limits to try for a shard's estimate, in order of preference.
+///
+/// Between rounds a shard stays in the cache, which gets only the memory that is not reserved. A shard of at most half
+/// the memory therefore need not be rebuilt in every round. Rounding adds up to an eighth.
+fn budgets(memory: u64) -> impl Iterator<Item = u64> {
+    [memory / 2, memory].into_iter().map(|budget| budget / 9 * 8)
+}
