@@ -3,7 +3,7 @@
 use dml_core::{Dataset, Effort, Params, Recipe, Summary, Task, Value, job::LearningProblem, recipe::Race};
 
 use super::{
-    BOOSTING, cells_per_iteration, params, trees_per_iteration,
+    BOOSTING, EXTRA_TREES, FOREST, cells_per_iteration, params, trees_per_iteration,
     tuning::{self, Condition, Entry, Level},
 };
 use crate::{
@@ -53,6 +53,9 @@ impl Engine {
             return (models, None);
         }
         models.retain(|(kind, _)| kind != BOOSTING);
+        if lineup.is_large() {
+            models.retain(|(kind, _)| !["decision_tree", FOREST, EXTRA_TREES].contains(&kind.as_str()));
+        }
         models.extend(entrants.into_iter().take(lineup.entrants()).map(|entry| lineup.model(entry)));
         (models, Some(Race::new(lineup.finalists(), lineup.trial_permille())))
     }
@@ -69,6 +72,11 @@ struct Lineup<'a> {
 }
 
 impl Lineup<'_> {
+    fn is_large(&self) -> bool {
+        let (rows, values) = tuning::LARGE_TABLE;
+        self.shape.rows >= rows || self.shape.rows.saturating_mul(self.shape.columns as u64) >= values
+    }
+
     fn scale_count(&self, count: f64) -> f64 {
         (count * self.budget.sqrt()).round().max(1.0)
     }
