@@ -46,7 +46,7 @@ pub struct Plan {
     pub fold: bool,
 }
 
-/// Maximum number of units per round. Finding the unfinished units takes a linear scan.
+/// Maximum number of units per round. A job's record lists the result of each.
 const MAX_UNITS: u32 = 1 << 20;
 
 impl Plan {

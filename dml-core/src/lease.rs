@@ -4,20 +4,27 @@
 //! without the lease. A lease expires unless it is renewed, so a dead worker's units become available again
 //! without coordination.
 
-use alloc::{
-    collections::{BTreeMap, btree_map::Entry},
-    string::String,
-    vec::Vec,
+mod active;
+mod affinity;
+mod selection;
+
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::{
+    ops::{Bound, RangeBounds, RangeInclusive},
+    time::Duration,
 };
-use core::{ops::RangeBounds, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 pub use crate::compat::lease::*;
 use crate::{
+    deadline_map::DeadlineMap,
     id::Digest,
     injected_bugs::{self, Bug},
 };
+use active::{ActiveLease, ActiveLeases};
+use affinity::Affinity;
+use selection::SearchCursor;
 
 /// The smallest amount of work that a worker leases: one unit of a round, or the round's reduce step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,6 +47,17 @@ pub struct Slot {
     pub piece: WorkUnit,
 }
 
+impl Slot {
+    /// Returns the range of a job's slots from round `first` to round `last`.
+    fn in_rounds(job: Digest, first: u32, last: u32) -> RangeInclusive<Self> {
+        Self { job, round: first, piece: WorkUnit::Unit(0) }..=Self {
+            job,
+            round: last,
+            piece: WorkUnit::Fold,
+        }
+    }
+}
+
 /// A worker's handle to a lease. The epoch distinguishes it from other leases on the same work unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lease {
@@ -51,36 +69,22 @@ pub struct Lease {
     pub epoch: u64,
 }
 
-struct ActiveLease {
-    worker: String,
-    epoch: u64,
-    until: Duration,
-    /// The time of the grant, or `None` if the lease was adopted.
-    granted_at: Option<Duration>,
-}
-
 /// The leases that a node has granted. They are kept only in memory, so a restart frees all work units.
 pub struct Leases {
     duration: Duration,
     first_epoch: u64,
     epoch: u64,
-    held: BTreeMap<Slot, ActiveLease>,
-    /// The lost-lease count and earliest retry time of each slot that is still needed. See
-    /// [`Leases::forget`].
-    lost: BTreeMap<Slot, LostLeases>,
+    held: ActiveLeases,
+    /// The number of lost leases on each slot that is still needed. See [`Leases::forget`].
+    lost: BTreeMap<Slot, u32>,
+    /// The released slots that may not be leased again before a deadline.
+    paused: DeadlineMap<Slot, ()>,
     /// The number of leases granted.
     pub(crate) total_granted: u64,
     /// The number of leases that expired or whose worker was found dead.
     pub(crate) total_lost: u64,
-    /// The last worker assigned to each unit of a sharded job. It may have cached data that the next round
-    /// needs.
-    affinity: BTreeMap<(Digest, u32), String>,
-}
-
-#[derive(Default)]
-struct LostLeases {
-    count: u32,
-    not_before: Option<Duration>,
+    affinity: BTreeMap<Digest, Affinity>,
+    cursors: BTreeMap<Digest, SearchCursor>,
 }
 
 /// The number of lost leases after which a work unit is assumed to crash its workers.
@@ -94,68 +98,71 @@ impl Leases {
             duration: lease,
             first_epoch,
             epoch: first_epoch,
-            held: BTreeMap::new(),
+            held: ActiveLeases::default(),
             lost: BTreeMap::new(),
+            paused: DeadlineMap::default(),
             total_granted: 0,
             total_lost: 0,
             affinity: BTreeMap::new(),
+            cursors: BTreeMap::new(),
         }
     }
 
     /// Returns `true` if the slot is neither leased nor paused.
     pub fn is_free(&self, now: Duration, slot: &Slot) -> bool {
-        !self.held.contains_key(slot)
-            && self.lost.get(slot).and_then(|lost| lost.not_before).is_none_or(|at| at <= now)
+        self.held.get(slot).is_none() && self.paused.deadline(slot).is_none_or(|at| at <= now)
     }
 
     /// Leases a free slot.
     pub fn grant(&mut self, now: Duration, slot: Slot, root: Digest, worker: &str) -> Lease {
         self.epoch += 1;
         self.total_granted += 1;
-        self.held.insert(
-            slot,
-            ActiveLease {
-                worker: worker.into(),
-                epoch: self.epoch,
-                until: now + self.duration,
-                granted_at: Some(now),
-            },
-        );
+        let held = ActiveLease { worker: worker.into(), epoch: self.epoch, granted_at: Some(now) };
+        self.held.insert(slot, held, now + self.duration);
         Lease { slot, root, epoch: self.epoch }
     }
 
     /// Records that `worker` was assigned this unit, so that later rounds can prefer the same worker.
     pub fn record_affinity(&mut self, slot: Slot, worker: &str) {
         if let WorkUnit::Unit(unit) = slot.piece {
-            self.affinity.insert((slot.job, unit), worker.into());
+            self.affinity.entry(slot.job).or_default().record(unit, worker);
         }
     }
 
     /// Returns the worker that was last assigned `unit` in any round of `job`, unless that worker has left.
     pub fn last_worker(&self, job: Digest, unit: u32) -> Option<&str> {
-        self.affinity.get(&(job, unit)).map(String::as_str)
+        self.affinity.get(&job)?.worker_of(unit)
     }
 
     /// Renews a lease. Returns `false` if it is no longer held.
     pub fn renew(&mut self, now: Duration, lease: &Lease) -> bool {
         // `advance_round` may have moved the lease to a later round.
         let slot = self.held_unit(lease).map_or(lease.slot, |(slot, _)| slot);
-        match self.held.get_mut(&slot) {
+        match self.held.get(&slot) {
             Some(held) if held.epoch == lease.epoch || injected_bugs::is_injected(Bug::EpochIgnored) => {
-                held.until = now + self.duration;
+                self.held.set_expiry(&slot, now + self.duration);
                 true
             }
             _ => false,
         }
     }
 
+    /// Extends all leases by `delay`, but to no more than a full duration from `now`.
+    pub(crate) fn extend_all(&mut self, now: Duration, delay: Duration) {
+        let expiries: Vec<_> = self.held.by_slot().range(..).map(|(slot, _, until)| (slot, until)).collect();
+        for (slot, until) in expiries {
+            self.held.set_expiry(&slot, (until + delay).min(now + self.duration));
+        }
+    }
+
     /// Adopts a lease that another node granted or that has expired, unless the slot is already leased here.
     pub fn adopt(&mut self, until: Duration, lease: &Lease, worker: &str) {
-        if let Entry::Vacant(free) = self.held.entry(lease.slot) {
-            free.insert(ActiveLease { worker: worker.into(), epoch: lease.epoch, until, granted_at: None });
+        if self.held.get(&lease.slot).is_none() {
+            let held = ActiveLease { worker: worker.into(), epoch: lease.epoch, granted_at: None };
+            self.held.insert(lease.slot, held, until);
             // The worker is alive and only renewed late, so the expiry does not count as a loss.
             if let Some(lost) = self.lost.get_mut(&lease.slot) {
-                lost.count = lost.count.saturating_sub(1);
+                *lost = lost.saturating_sub(1);
             }
         }
     }
@@ -176,18 +183,17 @@ impl Leases {
 
     /// Returns the slot, epoch, worker and expiry time of each lease on `job`.
     pub fn for_job(&self, job: Digest) -> impl Iterator<Item = (Slot, u64, &str, Duration)> {
-        let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
-        let of_job = self.held.range(from..).take_while(move |(slot, _)| slot.job == job);
-        of_job.map(|(slot, held)| (*slot, held.epoch, held.worker.as_str(), held.until))
+        let of_job = self.held.by_slot().range(Slot::in_rounds(job, 0, u32::MAX));
+        of_job.map(|(slot, held, until)| (slot, held.epoch, held.worker.as_str(), until))
     }
 
     /// Returns the number of leases and the latest expiry time for each worker that holds any.
     pub fn workers(&self) -> BTreeMap<&str, (u32, Duration)> {
         let mut workers: BTreeMap<&str, (u32, Duration)> = BTreeMap::new();
-        for held in self.held.values() {
+        for (_, held, expiry) in self.held.by_slot().range(..) {
             let (count, until) = workers.entry(held.worker.as_str()).or_default();
             *count += 1;
-            *until = held.until.max(*until);
+            *until = expiry.max(*until);
         }
         workers
     }
@@ -201,123 +207,148 @@ impl Leases {
     /// Returns the slot and worker of a lease, even if it has moved to a later round. Returns `None` if the
     /// lease is no longer held or is on a reduce step.
     pub fn held_unit(&self, lease: &Lease) -> Option<(Slot, &str)> {
-        let has_epoch = |held: &ActiveLease| held.epoch == lease.epoch;
-        let from = Slot { round: 0, piece: WorkUnit::Unit(0), ..lease.slot };
-        let found = match self.held.get_key_value(&lease.slot).filter(|(_, held)| has_epoch(held)) {
-            Some(found) => Some(found),
-            None => {
-                let mut of_job = self.held.range(from..).take_while(|(slot, _)| slot.job == from.job);
-                of_job.find(|(_, held)| has_epoch(held))
-            }
+        let slot = match self.holder(lease) {
+            Some(_) => lease.slot,
+            None => self.held.find_epoch(lease.slot.job, lease.epoch)?,
         };
-        found
-            .filter(|(slot, _)| slot.piece != WorkUnit::Fold)
-            .map(|(slot, held)| (*slot, held.worker.as_str()))
+        let held = self.held.get(&slot).filter(|_| slot.piece != WorkUnit::Fold)?;
+        Some((slot, held.worker.as_str()))
     }
 
     /// Moves the job's unit leases to `round`, after its workers have reached that round together. Each
     /// worker keeps its unit.
     pub fn advance_round(&mut self, job: Digest, round: u32) {
-        let earlier =
-            Slot { job, round: 0, piece: WorkUnit::Unit(0) }..Slot { job, round, piece: WorkUnit::Unit(0) };
-        let units: Vec<(Slot, ActiveLease)> =
-            self.held.extract_if(earlier, |slot, _| slot.piece != WorkUnit::Fold).collect();
-        self.held.extend(units.into_iter().map(|(slot, held)| (Slot { round, ..slot }, held)));
+        let earlier = self.for_job(job).take_while(|(slot, ..)| slot.round < round);
+        let earlier: Vec<_> = earlier.map(|(slot, .., until)| (slot, until)).collect();
+        for (slot, until) in earlier {
+            if slot.piece != WorkUnit::Fold
+                && let Some(held) = self.held.remove(&slot)
+            {
+                self.held.insert(Slot { round, ..slot }, held, until);
+            }
+        }
     }
 
     /// Releases a lease. The work unit becomes available again after `pause`.
     pub fn release(&mut self, now: Duration, lease: &Lease, pause: Duration) {
         if self.held.get(&lease.slot).is_some_and(|held| held.epoch == lease.epoch) {
-            self.held.remove(&lease.slot);
+            self.vacate(&lease.slot);
             if !pause.is_zero() {
-                self.lost.entry(lease.slot).or_default().not_before = Some(now + pause);
+                self.paused.insert(lease.slot, (), now + pause);
             }
         }
     }
 
+    /// Ends any lease on an unfinished slot, so that the next search finds the slot.
+    pub(crate) fn vacate(&mut self, slot: &Slot) {
+        self.held.remove(slot);
+        if let WorkUnit::Unit(unit) = slot.piece
+            && let Some(cursor) = self.cursors.get_mut(&slot.job)
+        {
+            cursor.rewind(unit);
+        }
+    }
+
+    fn count_loss(&mut self, slot: Slot) {
+        *self.lost.entry(slot).or_default() += 1;
+        self.total_lost += 1;
+    }
+
     /// Removes all state for the job's slots in `rounds`, which are finished or no longer needed.
     pub fn forget(&mut self, job: Digest, rounds: impl RangeBounds<u32>) {
-        let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
-        let to = Slot { job, round: u32::MAX, piece: WorkUnit::Fold };
-        self.held.extract_if(from..=to, |slot, _| rounds.contains(&slot.round)).for_each(drop);
-        self.lost.extract_if(from..=to, |slot, _| rounds.contains(&slot.round)).for_each(drop);
+        let last = match rounds.end_bound() {
+            Bound::Excluded(0) => return,
+            Bound::Excluded(end) => end - 1,
+            Bound::Included(last) => *last,
+            Bound::Unbounded => u32::MAX,
+        };
+        let range = || Slot::in_rounds(job, 0, last);
+        let mut slots: Vec<Slot> = self.held.by_slot().range(range()).map(|(slot, ..)| slot).collect();
+        slots.extend(self.paused.range(range()).map(|(slot, ..)| slot));
+        slots.extend(self.lost.range(range()).map(|(slot, _)| *slot));
+        slots.iter().filter(|slot| rounds.contains(&slot.round)).for_each(|slot| self.complete(slot));
     }
 
     /// Removes all state for a job.
     pub fn close(&mut self, job: Digest) {
         self.forget(job, ..);
-        self.affinity.extract_if((job, 0)..=(job, u32::MAX), |_, _| true).for_each(drop);
+        self.affinity.remove(&job);
+        self.cursors.remove(&job);
     }
 
     /// Removes all state for a finished work unit.
     pub fn complete(&mut self, slot: &Slot) {
         self.held.remove(slot);
         self.lost.remove(slot);
+        self.paused.remove(slot);
     }
 
     /// Ends the leases and pauses that have expired by `now`. Returns the slots that became free.
     pub fn expire(&mut self, now: Duration) -> Vec<Slot> {
-        let ended = self.held.extract_if(.., |_, held| held.until <= now);
-        let mut freed: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
+        let mut freed = self.held.by_slot().due(now);
         for slot in &freed {
-            self.lost.entry(*slot).or_default().count += 1;
-            self.total_lost += 1;
+            self.vacate(slot);
+            self.count_loss(*slot);
         }
-        for (slot, lost) in &mut self.lost {
-            if lost.not_before.take_if(|at| *at <= now).is_some() && !self.held.contains_key(slot) {
-                freed.push(*slot);
+        for slot in self.paused.due(now) {
+            self.paused.remove(&slot);
+            if self.held.get(&slot).is_none() {
+                self.vacate(&slot);
+                freed.push(slot);
             }
         }
-        self.lost.retain(|_, lost| lost.count > 0 || lost.not_before.is_some());
         freed
     }
 
     /// Returns the number of leases on `slot` that expired or whose worker was found dead.
     pub fn lost_count(&self, slot: &Slot) -> u32 {
-        self.lost.get(slot).map_or(0, |lost| lost.count)
+        self.lost.get(slot).copied().unwrap_or(0)
     }
 
     /// Releases all leases of a worker that has left, and counts them as lost if it is `dead`. Returns the
     /// slots that became free.
     pub fn release_all(&mut self, worker: &str, dead: bool) -> Vec<Slot> {
-        self.affinity.retain(|_, last| last != worker);
-        let ended = self.held.extract_if(.., |_, held| held.worker == worker);
-        let freed: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
-        for slot in freed.iter().filter(|_| dead) {
-            self.lost.entry(*slot).or_default().count += 1;
-            self.total_lost += 1;
+        for (job, affinity) in &mut self.affinity {
+            affinity.remove_worker(worker);
+            self.cursors.remove(job);
+        }
+        let freed = self.held.by_slot().keys_where(|held| held.worker == worker);
+        for slot in &freed {
+            self.vacate(slot);
+            if dead {
+                self.count_loss(*slot);
+            }
         }
         freed
     }
 
     /// Returns the time at which the next lease or pause expires.
     pub fn deadline(&self) -> Option<Duration> {
-        let held = self.held.values().map(|held| held.until);
-        let pauses = self.lost.values().filter_map(|lost| lost.not_before);
-        held.chain(pauses).min()
+        self.held.by_slot().next_deadline().into_iter().chain(self.paused.next_deadline()).min()
     }
 
     /// Returns the number of active leases.
     pub(crate) fn len(&self) -> usize {
-        self.held.len()
+        self.held.by_slot().len()
     }
 
     /// Returns the number of active leases on `job`.
     pub fn count(&self, job: Digest) -> u32 {
-        let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
-        self.held.range(from..).take_while(|(slot, _)| slot.job == job).count() as u32
+        self.for_job(job).count() as u32
     }
 
     /// Returns the jobs for which any state is kept.
     #[cfg(test)]
     pub(crate) fn jobs(&self) -> impl Iterator<Item = Digest> {
-        let slots = self.held.keys().chain(self.lost.keys()).map(|slot| slot.job);
-        slots.chain(self.affinity.keys().map(|(job, _)| *job))
+        let held = self.held.by_slot().range(..).map(|(slot, ..)| slot.job);
+        let paused = self.paused.range(..).map(|(slot, ..)| slot.job);
+        let lost = self.lost.keys().map(|slot| slot.job);
+        held.chain(paused).chain(lost).chain(self.affinity.keys().chain(self.cursors.keys()).copied())
     }
 
     /// Returns the number of leases that `worker` holds.
     pub fn held_by(&self, worker: &str) -> u32 {
-        self.held.values().filter(|held| held.worker == worker).count() as u32
+        self.held.by_slot().keys_where(|held| held.worker == worker).len() as u32
     }
 }
 

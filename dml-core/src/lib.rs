@@ -47,6 +47,7 @@ extern crate alloc;
 mod compat;
 mod coverage;
 pub mod dataset;
+mod deadline_map;
 pub mod digest_summary;
 pub mod ensemble;
 #[doc(hidden)]

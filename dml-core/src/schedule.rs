@@ -61,6 +61,8 @@ pub struct Scheduler {
     grant_counts: BTreeMap<(String, u64), usize>,
     /// The queues that have a ready job.
     ready: BTreeMap<QueueId, ClassQueue>,
+    /// Set if a job has been opened or woken since [`Self::take_new_work`].
+    has_new_work: bool,
 }
 
 /// An owner's ready jobs of one scheduling class.
@@ -126,6 +128,7 @@ impl Scheduler {
         let least = counts.next().map_or(0, |((_, grants), _)| *grants);
         let grants = self.remove(&job).map_or(least, |open| open.grants);
         self.insert(job, OpenJob { params, root, queue, grants, ready: true });
+        self.has_new_work = true;
     }
 
     /// Removes a job.
@@ -140,7 +143,15 @@ impl Scheduler {
 
     /// Marks a job as possibly having work available.
     pub fn wake(&mut self, job: &Digest) {
-        self.update(job, |open| open.ready = true);
+        if self.is_open(job) && !self.is_ready(job) {
+            self.update(job, |open| open.ready = true);
+            self.has_new_work = true;
+        }
+    }
+
+    /// Returns `true` if a job has been opened or woken since the previous call.
+    pub(crate) fn take_new_work(&mut self) -> bool {
+        core::mem::take(&mut self.has_new_work)
     }
 
     /// Marks a job as having no work available until [`Self::wake`] is called.

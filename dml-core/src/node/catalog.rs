@@ -162,8 +162,8 @@ impl Catalog {
     pub(super) fn add_units(&mut self, id: Digest, record: &Record) -> Option<MergeOutcome> {
         let local = self.records.get_mut(&id)?;
         let remote = record.job()?;
-        let is_plain =
-            local.life == record.life && record.names == local.names.owner_only() && remote.failure.is_none();
+        let has_known_names = record.names == local.names || record.names == local.names.owner_only();
+        let is_plain = local.life == record.life && has_known_names && remote.failure.is_none();
         let job = local.job_mut().filter(|_| is_plain)?;
         if job.spec != remote.spec {
             return None;

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     id::Digest,
-    job::{Job, Progress},
+    job::Progress,
     lease::{Lease, MAX_LOST_LEASES, Slot, WorkUnit},
     member::NodeId,
     record::Record,
@@ -72,16 +72,26 @@ const STRIDE: u64 = 1 << 20;
 impl Node {
     /// Serves the waiting claims in arrival order, and responds to those that have timed out.
     pub(super) fn dispatch_work(&mut self) {
-        let tickets: Vec<Ticket> = self.claims.keys().copied().collect();
-        tickets.into_iter().for_each(|ticket| self.serve_claim(ticket));
+        if self.scheduler.take_new_work() {
+            self.claims.start_pass();
+        }
+        while self.may_have_work()
+            && let Some(ticket) = self.claims.next_in_pass()
+        {
+            self.serve_claim(ticket);
+        }
+        self.claims.unparked_or_due(self.now).into_iter().for_each(|ticket| self.serve_claim(ticket));
+    }
+
+    fn may_have_work(&self) -> bool {
+        self.scheduler.ready().0 > 0 || self.peers.values().any(|peer| !peer.offers.is_empty())
     }
 
     fn serve_claim(&mut self, ticket: Ticket) {
         while let Some(waiting) = self.claims.get(&ticket).filter(|waiting| !waiting.forwarded) {
             let is_due = waiting.deadline <= self.now;
-            let has_work =
-                self.scheduler.ready().0 > 0 || self.peers.values().any(|peer| !peer.offers.is_empty());
-            if !has_work || waiting.claim.slots == 0 {
+            if !self.may_have_work() || waiting.claim.slots == 0 {
+                self.claims.set_parked(ticket, true);
                 return self.end_claim_if(is_due, ticket);
             }
             let claim = waiting.claim.clone();
@@ -90,13 +100,14 @@ impl Node {
                 extension.next_owner = self.next_owner(ticket, &claim, &extension);
             }
             let Some(source) = self.next_source(ticket, &claim, &extension) else {
+                // A reservation can end without any new work, so a reserved worker's claim is not parked.
+                self.claims.set_parked(ticket, extension.reserved_for.is_none());
                 return self.end_claim_if(is_due, ticket);
             };
             if source.node != self.me.id {
-                self.claims.entry(ticket).and_modify(|waiting| {
-                    waiting.forwarded = true;
+                if let Some(waiting) = self.claims.start_forwarding(ticket) {
                     waiting.forwarded_for.clone_from(&extension.next_owner);
-                });
+                }
                 self.forward_claim(source.node, Extended::new(claim, extension), ticket, source.jobs);
                 continue;
             }
@@ -247,8 +258,7 @@ impl Node {
                 peer.offers.retain(|offer| owner.as_ref().is_some_and(|owner| *owner != offer.class.owner));
             }
         }
-        let Some(waiting) = self.claims.get_mut(&ticket) else { return work.value };
-        waiting.forwarded = false;
+        let Some(waiting) = self.claims.end_forwarding(ticket) else { return work.value };
         if work.value.is_empty() && is_preempting {
             waiting.declined_by.push((from, owner));
         }
@@ -270,9 +280,10 @@ impl Node {
             })
         {
             let job = self.catalog.job(&id);
-            let Some((job, (slot, has_other_worker))) =
-                job.and_then(|job| Some((job, self.free_slot(id, job, &claim.worker)?)))
-            else {
+            let free = job.and_then(|job| {
+                self.leases.free_slot(self.now, id, &job.spec.plan, &job.progress, &claim.worker)
+            });
+            let Some((job, (slot, has_other_worker))) = job.zip(free) else {
                 self.scheduler.park(&id);
                 continue;
             };
@@ -323,41 +334,25 @@ impl Node {
         Some(Assignment { lease, lease_ms, lost: self.leases.lost_count(&lease.slot), spec, progress })
     }
 
-    /// Returns a free work unit of a job, and whether another worker ran it last.
-    ///
-    /// In a sharded job, a worker gets its own previous units first, then unassigned ones, then those of
-    /// other workers.
-    fn free_slot(&self, id: Digest, job: &Job, worker: &str) -> Option<(Slot, bool)> {
-        let plan = &job.spec.plan;
-        let progress = &job.progress;
-        let slot = |piece| Slot { job: id, round: progress.round, piece };
-        let free = |slot: &Slot| self.leases.is_free(self.now, slot);
-        if plan.fold && (plan.units == 1 || progress.is_ready_to_reduce(plan)) {
-            return Some((slot(WorkUnit::Fold), false)).filter(|(slot, _)| free(slot));
-        }
-        let open = (0..plan.units).filter(|unit| !progress.units.contains_key(unit));
-        let mut open = open.filter(|unit| free(&slot(WorkUnit::Unit(*unit))));
-        if !plan.has_shards() {
-            return open.next().map(|unit| (slot(WorkUnit::Unit(unit)), false));
-        }
-        let affinity_rank = |unit: &u32| match self.leases.last_worker(id, *unit) {
-            Some(last) if last == worker => 0,
-            None => 1,
-            Some(_) => 2,
-        };
-        let unit = open.min_by_key(affinity_rank)?;
-        Some((slot(WorkUnit::Unit(unit)), affinity_rank(&unit) == 2))
+    /// Returns `true` if this node has granted or adopted a lease that is still active.
+    #[doc(hidden)]
+    pub fn has_leases(&self) -> bool {
+        self.leases.len() > 0
     }
 
-    /// Expires leases, fails jobs whose work units crash their workers, and forgets workers that have been
-    /// silent for too long.
+    /// Tells the node that it could process no events for `delay` before `now`. Call it before the next event.
+    ///
+    /// Renewals may have been waiting during that time, so it does not count against any lease.
+    #[doc(hidden)]
+    pub fn on_stall(&mut self, now: Duration, delay: Duration) {
+        self.leases.extend_all(now, delay);
+    }
+
+    /// Expires leases, and fails jobs whose work units crash their workers.
     pub(super) fn expire_leases(&mut self) {
-        let now = self.now;
-        for slot in self.leases.expire(now) {
+        for slot in self.leases.expire(self.now) {
             self.on_slot_freed(slot);
         }
-        let forget = self.settings.forget_worker;
-        self.workers.retain(|_, seen| now.saturating_sub(seen.last_seen) < forget);
     }
 
     /// Makes a freed work unit available again, or fails its job if the unit appears to crash its workers.

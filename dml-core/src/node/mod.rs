@@ -11,6 +11,7 @@ mod anti_entropy;
 mod blob_gc;
 mod bucket;
 mod catalog;
+mod claim_queue;
 mod disk_state;
 mod dispatch;
 mod extension;
@@ -68,6 +69,7 @@ pub use replica_report::ReplicaReport;
 pub use stats::{NodeCounters, NodeStats};
 
 use crate::{
+    deadline_map::DeadlineMap,
     id::{Digest, DigestMap, DigestSet},
     injected_bugs::{self, Bug},
     lease::Leases,
@@ -79,8 +81,8 @@ use crate::{
     schedule::Scheduler,
 };
 use anti_entropy::AntiEntropy;
-use blob_gc::BlobGcQueue;
 use catalog::Catalog;
+use claim_queue::ClaimQueue;
 use disk_state::DiskState;
 use dispatch::PendingClaim;
 use handoff::Handoffs;
@@ -114,6 +116,8 @@ pub struct Node {
     scheduler: Scheduler,
     reservations: Reservations,
     workers: BTreeMap<String, KnownWorker>,
+    /// A lower bound on the time at which each of `workers` was last seen.
+    workers_seen_since: Duration,
     /// The `change_seq` of the last change to each resource or its children. Covers only live resources that
     /// have changed since startup.
     versions: DigestMap<u64>,
@@ -122,7 +126,7 @@ pub struct Node {
     first_version: u64,
     /// The sequence number of the last change, incremented with each write.
     change_seq: u64,
-    claims: BTreeMap<Ticket, PendingClaim>,
+    claims: ClaimQueue,
     watches: BTreeMap<Ticket, PendingWatch>,
     recovery: Recovery,
     /// The number of the last [`Effect::Persist`].
@@ -132,7 +136,7 @@ pub struct Node {
     /// The changes to include in the next write.
     journal: Journal,
     /// Unreferenced blobs that wait for their grace period to end.
-    blob_gc: BlobGcQueue,
+    blob_gc: DeadlineMap<Digest, ()>,
     disk: DiskState,
     /// The other db nodes.
     peers: BTreeMap<NodeId, PeerState>,
@@ -209,16 +213,17 @@ impl Node {
             scheduler: Scheduler::default(),
             reservations: Reservations::default(),
             workers: BTreeMap::new(),
+            workers_seen_since: Duration::ZERO,
             versions: DigestMap::default(),
             first_version: first + 1,
             change_seq: first + 1,
-            claims: BTreeMap::new(),
+            claims: ClaimQueue::default(),
             watches: BTreeMap::new(),
             recovery: Recovery::default(),
             write_seq: 0,
             in_flight_writes: BTreeMap::new(),
             journal: Journal::default(),
-            blob_gc: BlobGcQueue::default(),
+            blob_gc: DeadlineMap::default(),
             disk: DiskState::default(),
             peers: BTreeMap::new(),
             changed_peers: None,
@@ -314,6 +319,7 @@ impl Node {
         // Timeouts can change records (a job fails, a relayed write runs locally, a new owner creates jobs),
         // free work units and queue placement checks. They run before the steps that use those.
         self.expire_leases();
+        self.forget_silent_workers();
         self.expire_rpcs();
         self.expire_batches();
         self.expire_handovers();
@@ -356,8 +362,7 @@ impl Node {
 
     /// Returns the time of the next [`Event::Tick`], or `None` if no timer is pending.
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
-        let claims =
-            self.claims.values().filter(|waiting| !waiting.forwarded).map(|waiting| waiting.deadline);
+        let claims = self.claims.next_deadline().into_iter();
         let watches = self.watches.values().map(PendingWatch::deadline);
         let waits = claims.chain(watches).chain(self.blob_gc.next_deadline()).chain(self.leases.deadline());
         let waits = waits.chain(self.rpc_deadline()).chain(self.replication_deadline());
@@ -478,7 +483,7 @@ impl Node {
                 self.send(node, Message::Copied { batch, refused });
             }
             for blob in written.unreferenced {
-                self.blob_gc.insert(blob, self.now + self.settings.blob_grace);
+                self.blob_gc.insert(blob, (), self.now + self.settings.blob_grace);
             }
         }
     }

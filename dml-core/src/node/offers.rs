@@ -85,6 +85,7 @@ impl Node {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.offers = offers;
             peer.offers_received += 1;
+            self.claims.start_pass();
         }
     }
 }

@@ -7,7 +7,7 @@ use alloc::{
 use core::time::Duration;
 
 use super::replication::Deltas;
-use crate::id::Digest;
+use crate::{id::Digest, job::Progress};
 
 /// The changes that are queued for one peer, and the batches in flight to it.
 #[derive(Default)]
@@ -22,6 +22,8 @@ pub(super) struct Outbox {
     pub(super) last_batch: u64,
     /// The time until which placement prefers other nodes, after a batch to this peer timed out.
     pub(super) avoided_until: Duration,
+    /// The time until which the finished units of large jobs accumulate, after a batch of them was sent.
+    pub(super) paced_until: Option<Duration>,
 }
 
 /// The maximum number of small batches in flight to one peer. It doubles for resources that a pending write
@@ -37,8 +39,8 @@ const MAX_BATCH_RESOURCES: usize = 64;
 pub(super) struct ReplicationBatch {
     /// The IDs of the records sent for each resource, or `None` for a full replica.
     pub(super) roots: BTreeMap<Digest, Option<BTreeSet<Digest>>>,
-    /// The child records among them that were sent as deltas.
-    pub(super) partial: BTreeSet<Digest>,
+    /// The jobs among them that were sent as deltas, with the progress in each.
+    pub(super) partial: BTreeMap<Digest, Progress>,
     /// The sender's `change_seq` when the batch was built.
     pub(super) change_seq: u64,
     /// The time of the next retry.
@@ -52,7 +54,7 @@ pub(super) struct ReplicationBatch {
 impl ReplicationBatch {
     /// Returns `true` if the batch has the whole record `id` of the resource `root`.
     pub(super) fn contains(&self, root: &Digest, id: &Digest) -> bool {
-        let lists = |ids: &BTreeSet<Digest>| ids.contains(id) && !self.partial.contains(id);
+        let lists = |ids: &BTreeSet<Digest>| ids.contains(id) && !self.partial.contains_key(id);
         self.roots.get(root).is_some_and(|ids| ids.as_ref().is_none_or(lists))
     }
 }
@@ -70,7 +72,12 @@ impl Outbox {
 
     /// Selects the resources for the next batch, as `(full replicas, deltas)`. Both are empty if the
     /// in-flight limit has been reached. Resources in `awaited`, which pending writes wait for, come first.
-    pub(super) fn next_roots(&self, awaited: &BTreeSet<Digest>) -> (Vec<Digest>, Vec<Digest>) {
+    /// Other deltas wait for `paced_until` if `is_paced` selects them.
+    pub(super) fn next_roots(
+        &self,
+        awaited: &BTreeSet<Digest>,
+        is_paced: impl Fn(&Digest, &Deltas) -> bool,
+    ) -> (Vec<Digest>, Vec<Digest>) {
         if self.full_replicas.is_empty() && self.large_replicas.is_empty() && self.deltas.is_empty() {
             return Default::default();
         }
@@ -106,7 +113,8 @@ impl Outbox {
         let full_roots: Vec<Digest> = first(&mut self.full_replicas.iter().filter(is_free));
         let is_delta_only =
             |root: &&Digest| !self.large_replicas.contains(root) && full_roots.binary_search(root).is_err();
-        let delta_roots = first(&mut self.deltas.keys().filter(is_free).filter(is_delta_only));
+        let is_due = |root: &&Digest| self.paced_until.is_none() || !is_paced(root, &self.deltas[*root]);
+        let delta_roots = first(&mut self.deltas.keys().filter(is_free).filter(is_delta_only).filter(is_due));
         (full_roots, delta_roots)
     }
 
@@ -133,7 +141,7 @@ impl Outbox {
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.in_flight.values().map(|batch| batch.deadline.min(batch.retry_at)).min()
+        self.in_flight.values().map(|batch| batch.deadline.min(batch.retry_at)).chain(self.paced_until).min()
     }
 
     /// Returns `true` if a full replica or a delta of the resource is queued.

@@ -8,7 +8,12 @@ use alloc::{string::ToString, vec::Vec};
 use core::time::Duration;
 
 use super::{Holder, LeaseInfo, Message, Node, Refusal, Response, Route};
-use crate::{id::Digest, lease::Lease, member::NodeId};
+use crate::{
+    id::Digest,
+    lease::{Lease, Slot, WorkUnit},
+    member::NodeId,
+    record::Record,
+};
 
 /// The state of a new owner that waits for the previous owner's leases.
 pub(super) struct PendingHandover {
@@ -124,8 +129,12 @@ impl Node {
         let slot = lease.slot;
         let is_needed = self.owned.contains(&lease.root)
             && self.catalog.job(&slot.job).is_some_and(|job| {
-                let done = matches!(slot.piece, crate::lease::WorkUnit::Unit(unit) if job.progress.units.contains_key(&unit));
-                job.is_open() && job.progress.round == slot.round && job.spec.plan.contains(slot.piece) && !done
+                let done =
+                    matches!(slot.piece, WorkUnit::Unit(unit) if job.progress.units.contains_key(&unit));
+                job.is_open()
+                    && job.progress.round == slot.round
+                    && job.spec.plan.contains(slot.piece)
+                    && !done
             })
             && self.scheduler.is_open(&slot.job);
         if is_needed {
@@ -163,20 +172,14 @@ impl Node {
         self.handovers.values().map(|handover| handover.until).min()
     }
 
-    /// Drops the leases on a job's finished units and earlier rounds.
-    pub(super) fn drop_finished_leases(&mut self, id: Digest) {
-        let Some(job) = self.catalog.job(&id) else { return };
+    /// Drops the leases on a job's earlier rounds, and on the units that a merged delta has finished.
+    pub(super) fn drop_finished_leases(&mut self, id: Digest, delta: &Record) {
+        let Some((job, delta)) = self.catalog.job(&id).zip(delta.job()) else { return };
         let round = job.progress.round;
-        let done: Vec<_> = self
-            .leases
-            .for_job(id)
-            .map(|(slot, ..)| slot)
-            .filter(|slot| {
-                matches!(slot.piece, crate::lease::WorkUnit::Unit(unit) if job.progress.units.contains_key(&unit))
-            })
-            .collect();
         self.leases.forget(id, ..round);
-        done.iter().for_each(|slot| self.leases.complete(slot));
+        for unit in delta.progress.units.keys().filter(|unit| job.progress.units.contains_key(unit)) {
+            self.leases.complete(&Slot { job: id, round, piece: WorkUnit::Unit(*unit) });
+        }
     }
 
     /// Returns this node's view of where a resource is stored.

@@ -3,7 +3,7 @@
 //! A change is sent to all holders of its resource as a delta, which is a small record that produces the
 //! change when merged (Almeida, Shoker, Baquero 2018, "Delta state replicated data types"). Merging is
 //! commutative, associative and idempotent, so deltas may be combined, reordered or duplicated. An
-//! unacknowledged delta is resent as the full current record, which subsumes it.
+//! unacknowledged delta is resent as the current record, which subsumes it, less the units that other deltas carry.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -11,10 +11,11 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Message, Node, ResourceRecords, outbox::ReplicationBatch};
+use super::{Message, Node, ResourceRecords, catalog::Catalog, outbox::ReplicationBatch};
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
+    job::{Job, Progress},
     member::NodeId,
     merge::Merge,
     record::{self, Body, Record},
@@ -45,6 +46,13 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The maximum delay before a large batch is first resent.
 const MAX_LARGE_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// The minimum interval between batches that only add finished units to large jobs. Each batch costs its receiver a
+/// durable write, whereas a crash of the owner costs only the recomputation of these units.
+const PACING_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of units per round from which a job's deltas are paced.
+const MIN_UNITS_FOR_PACING: u32 = 64;
 
 impl Node {
     /// Queues a local change for persistence and replication. If `delta` is `None`, the full record is sent.
@@ -133,11 +141,13 @@ impl Node {
         let outbox = &mut self.peers.get_mut(&to)?.outbox;
         let mut families = Vec::new();
         let mut roots = BTreeMap::new();
-        let mut partial = BTreeSet::new();
+        let mut partial = BTreeMap::new();
         let mut bytes = 0;
         let mut blobs = 0;
+        let is_paced =
+            |root: &Digest, deltas: &Deltas| self.owned.contains(root) && can_pace(&self.catalog, deltas);
         while families.is_empty() {
-            let (full_roots, delta_roots) = outbox.next_roots(awaited);
+            let (full_roots, delta_roots) = outbox.next_roots(awaited, is_paced);
             if full_roots.is_empty() && delta_roots.is_empty() {
                 return None;
             }
@@ -161,8 +171,13 @@ impl Node {
             for root in delta_roots {
                 let changes = outbox.deltas.remove(&root).unwrap_or_default();
                 let ids = changes.keys().copied().collect();
+                if is_paced(&root, &changes) {
+                    outbox.paced_until.get_or_insert(self.now + PACING_INTERVAL);
+                }
                 partial.extend(
-                    changes.iter().filter(|(id, delta)| delta.is_some() && **id != root).map(|(id, _)| *id),
+                    changes
+                        .iter()
+                        .filter_map(|(id, delta)| Some((*id, delta.as_ref()?.job()?.progress.clone()))),
                 );
                 if let Some(resource) = records_to_send(&self.catalog, root, changes) {
                     families.push(resource);
@@ -275,6 +290,9 @@ impl Node {
             if id == root || !self.is_draining() {
                 self.handoffs.restart(&root);
             }
+            if self.owned.contains(&root) {
+                self.drop_finished_leases(id, &delta);
+            }
             // Only the owner forwards what it merges. Other holders just persist it, because the sender or
             // the owner sends it to everyone else.
             match (self.owned.contains(&root), outcome) {
@@ -282,9 +300,6 @@ impl Node {
                 (true, _) => self.record_change(id, Some(delta)),
                 (false, MergeOutcome::UnitsAdded) => self.journal.mark_units_dirty(id, &delta),
                 (false, _) => self.journal.mark_dirty(id),
-            }
-            if self.owned.contains(&root) {
-                self.drop_finished_leases(id);
             }
         }
         if !self.pending_deltas.is_empty() {
@@ -363,6 +378,7 @@ impl Node {
         let now = self.now;
         let timeout = self.settings.copy_patience;
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.active) {
+            peer.outbox.paced_until.take_if(|until| *until <= now);
             let late: Vec<u64> = peer
                 .outbox
                 .in_flight
@@ -405,7 +421,8 @@ impl Node {
                     let ids = ids
                         .clone()
                         .unwrap_or_else(|| self.catalog.resource_records(*root).into_iter().collect());
-                    records_to_send(&self.catalog, *root, ids.into_iter().map(|id| (id, None)))
+                    let delta = |id| with_units_of(self.catalog.get(&id)?, batch.partial.get(&id)?);
+                    records_to_send(&self.catalog, *root, ids.into_iter().map(|id| (id, delta(id))))
                 });
                 messages.push((*id, Message::Copy { batch: *number, families: families.collect() }));
             }
@@ -434,6 +451,29 @@ fn add_delta(changes: &mut Deltas, id: Digest, delta: Option<Record>) {
     }
 }
 
+/// Returns `true` if all deltas carry finished units of large jobs whose rounds are still incomplete.
+fn can_pace(catalog: &Catalog, deltas: &Deltas) -> bool {
+    deltas.iter().all(|(id, delta)| {
+        let Some((job, delta)) = catalog.job(id).zip(delta.as_ref().and_then(Record::job)) else {
+            return false;
+        };
+        let plan = &job.spec.plan;
+        plan.units >= MIN_UNITS_FOR_PACING
+            && !delta.progress.units.is_empty()
+            && job.is_open()
+            && !job.progress.is_ready_to_reduce(plan)
+    })
+}
+
+/// Copies a job's record with only those finished units that `delta` lists. Returns `None` if that round has ended.
+fn with_units_of(record: &Record, delta: &Progress) -> Option<Record> {
+    let job = record.job().filter(|job| job.is_open() && job.progress.round == delta.round)?;
+    let units = delta.units.keys().filter_map(|unit| Some((*unit, *job.progress.units.get(unit)?)));
+    let progress = Progress { units: units.collect(), ..job.progress };
+    let body = Body::Job(Job { progress, ..Job::new(job.spec.clone()) });
+    Some(Record { names: record.names.clone(), body: Some(body), ..*record })
+}
+
 /// Returns the resources that a batch contains in full.
 fn full_replica_roots(roots: &BTreeMap<Digest, Option<BTreeSet<Digest>>>) -> impl Iterator<Item = Digest> {
     roots.iter().filter(|(_, ids)| ids.is_none()).map(|(root, _)| *root)
@@ -441,21 +481,20 @@ fn full_replica_roots(roots: &BTreeMap<Digest, Option<BTreeSet<Digest>>>) -> imp
 
 /// Collects records of a resource for sending. Returns `None` if the resource has been removed.
 fn records_to_send(
-    catalog: &super::catalog::Catalog,
+    catalog: &Catalog,
     root: Digest,
     ids: impl IntoIterator<Item = (Digest, Option<Record>)>,
 ) -> Option<ResourceRecords> {
     let life = catalog.get(&root)?.life;
     let records = ids.into_iter().filter_map(|(id, delta)| {
-        Some((
-            id,
-            match delta {
-                // The root is always sent in full. A child's delta is dropped if the child has since been
-                // removed with its generation.
-                Some(delta) if id != root && catalog.get(&id).is_some() => delta,
-                Some(_) | None => catalog.get(&id)?.clone(),
-            },
-        ))
+        // A child's delta is dropped if the child has since been removed with its generation.
+        let current = catalog.get(&id)?;
+        let delta = match delta {
+            // The root may start a generation on the receiver, so it lacks nothing but earlier units.
+            Some(delta) if id == root => delta.job().and_then(|job| with_units_of(current, &job.progress)),
+            delta => delta,
+        };
+        Some((id, delta.unwrap_or_else(|| current.clone())))
     });
     Some(ResourceRecords { root, life, records: records.collect() })
 }

@@ -45,6 +45,7 @@ impl Node {
         // Look up the lease again, because it may have moved to a later round.
         if let Some((unit, _)) = self.leases.held_unit(&lease) {
             self.leases.complete(&unit);
+            self.leases.vacate(&unit);
             self.scheduler.wake(&slot.job);
         }
         response
@@ -144,9 +145,8 @@ impl Node {
         match outcome {
             MergeOutcome::Unchanged => {}
             MergeOutcome::UnitsAdded => {
-                // Only this job's own work units are affected, so the resource needs no reconciliation.
+                // No work becomes available, so the resource needs no reconciliation.
                 self.record_units(id, delta);
-                self.scheduler.wake(&id);
             }
             MergeOutcome::Changed => {
                 self.counters.jobs_finished += u64::from(self.catalog.job(&id).is_some_and(Job::is_finished));

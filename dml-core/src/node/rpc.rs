@@ -22,6 +22,7 @@ use super::{
     extension::{Extended, Extension},
 };
 use crate::{
+    deadline_map::DeadlineMap,
     id::Digest,
     ledger::Actor,
     member::NodeId,
@@ -42,8 +43,8 @@ pub(super) struct RpcState {
     inbound_by_sender: BTreeMap<(NodeId, Ticket), Ticket>,
     /// The extensions of the unanswered requests from workers and peers, by local ticket.
     extensions: BTreeMap<Ticket, Extension>,
-    /// The outbound requests that await a response.
-    sent: BTreeMap<Ticket, PendingRpc>,
+    /// The outbound requests that await a response, with the time of their next retry or their timeout.
+    sent: DeadlineMap<Ticket, PendingRpc>,
     gathers: BTreeMap<Ticket, ScatterGather>,
     /// A bounded cache of the root IDs of records, as reported by peers.
     roots: BTreeMap<Digest, Digest>,
@@ -60,7 +61,7 @@ impl Default for RpcState {
             writes: BTreeSet::new(),
             inbound_by_sender: BTreeMap::new(),
             extensions: BTreeMap::new(),
-            sent: BTreeMap::new(),
+            sent: DeadlineMap::default(),
             gathers: BTreeMap::new(),
             roots: BTreeMap::new(),
         }
@@ -70,7 +71,7 @@ impl Default for RpcState {
 impl RpcState {
     /// Returns the ticket below which all outbound requests were answered or abandoned.
     pub(super) fn low_water_mark(&self) -> Ticket {
-        self.sent.keys().next().copied().unwrap_or(self.last_ticket + 1)
+        self.sent.range(..).next().map_or(self.last_ticket + 1, |(ticket, ..)| ticket)
     }
 
     /// Returns `true` if a deletion of this resource is waiting for the other nodes' dependents.
@@ -80,7 +81,7 @@ impl RpcState {
 
     /// Returns `true` if an outbound request references this blob.
     pub(super) fn references_blob(&self, blob: &Digest) -> bool {
-        self.sent.values().any(|rpc| {
+        self.sent.range(..).any(|(_, rpc, _)| {
             rpc.request.blobs().contains(blob) || rpc.extension.blobs().any(|other| other == *blob)
         })
     }
@@ -92,8 +93,6 @@ struct PendingRpc {
     request: Request,
     extension: Extension,
     time_ms: u64,
-    /// The time of the next retry.
-    retry_at: Duration,
     /// The current retry interval, which doubles with each retry.
     backoff: Duration,
     deadline: Duration,
@@ -334,12 +333,11 @@ impl Node {
             request,
             extension: extension.clone(),
             time_ms,
-            retry_at,
             backoff: RETRY_DELAY,
             deadline,
             purpose,
         };
-        self.rpc.sent.insert(ticket, rpc);
+        self.rpc.sent.insert(ticket, rpc, deadline.min(retry_at));
         self.send_extended(to, message, extension);
         ticket
     }
@@ -462,12 +460,10 @@ impl Node {
         self.rpc.gathers.retain(|_, gather| {
             !matches!(gather.then, Continuation::Resume(t, ..) | Continuation::Create(t, ..) if t == ticket)
         });
-        let relay = self
-            .rpc
-            .sent
-            .iter()
-            .find(|(_, rpc)| matches!(rpc.purpose, RpcPurpose::Relay { ticket: t, .. } if t == ticket));
-        if let Some((outbound, to)) = relay.map(|(outbound, rpc)| (*outbound, rpc.to)) {
+        let is_relay =
+            |rpc: &PendingRpc| matches!(rpc.purpose, RpcPurpose::Relay { ticket: t, .. } if t == ticket);
+        let relay = self.rpc.sent.range(..).find(|(_, rpc, _)| is_relay(rpc));
+        if let Some((outbound, to)) = relay.map(|(outbound, rpc, _)| (outbound, rpc.to)) {
             self.rpc.sent.remove(&outbound);
             self.send(to, Message::Withdraw { ticket: outbound });
         }
@@ -505,11 +501,11 @@ impl Node {
 
     /// Handles a response from a peer.
     pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Extended<Response>) {
+        if self.rpc.sent.get(&ticket).is_some_and(|rpc| rpc.to != from) {
+            return;
+        }
         match self.rpc.sent.remove(&ticket) {
-            Some(rpc) if rpc.to == from => self.complete_rpc(rpc, Some(response)),
-            Some(rpc) => {
-                self.rpc.sent.insert(ticket, rpc);
-            }
+            Some(rpc) => self.complete_rpc(rpc, Some(response)),
             // The response is too late. Release any work in it for other workers.
             None => {
                 if let Response::Work(work) = response.value {
@@ -556,8 +552,8 @@ impl Node {
 
     /// Fails the outbound requests to a lost peer, and cancels its inbound ones.
     pub(super) fn abort_rpcs(&mut self, node: NodeId) {
-        let lost = self.rpc.sent.extract_if(.., |_, rpc| rpc.to == node);
-        let lost: Vec<PendingRpc> = lost.map(|(_, rpc)| rpc).collect();
+        let lost = self.rpc.sent.keys_where(|rpc| rpc.to == node);
+        let lost: Vec<PendingRpc> = lost.iter().filter_map(|ticket| self.rpc.sent.remove(ticket)).collect();
         lost.into_iter().for_each(|rpc| self.complete_rpc(rpc, None));
         let inbound = self.rpc.inbound.iter().filter(|(_, (sender, _))| *sender == node);
         for ticket in inbound.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
@@ -568,20 +564,20 @@ impl Node {
 
     /// Resends the requests that are due for a retry, and fails those that have timed out.
     pub(super) fn expire_rpcs(&mut self) {
-        let now = self.now;
-        let mut retries = Vec::new();
-        for (ticket, rpc) in
-            self.rpc.sent.iter_mut().filter(|(_, rpc)| rpc.retry_at <= now && rpc.deadline > now)
-        {
+        let mut late = Vec::new();
+        for ticket in self.rpc.sent.due(self.now) {
+            let Some(rpc) = self.rpc.sent.get_mut(&ticket).filter(|rpc| rpc.deadline > self.now) else {
+                late.extend(self.rpc.sent.remove(&ticket).map(|rpc| (ticket, rpc)));
+                continue;
+            };
             rpc.backoff *= 2;
-            rpc.retry_at = now + rpc.backoff;
-            let request = rpc.request.clone().into();
-            let time_ms = rpc.time_ms;
-            retries.push((rpc.to, Message::Ask { ticket: *ticket, request, time_ms }, rpc.extension.clone()));
+            let next = rpc.deadline.min(self.now + rpc.backoff);
+            let to = rpc.to;
+            let message = Message::Ask { ticket, request: rpc.request.clone().into(), time_ms: rpc.time_ms };
+            let extension = rpc.extension.clone();
+            self.rpc.sent.set_deadline(&ticket, next);
+            self.send_extended(to, message, extension);
         }
-        retries.into_iter().for_each(|(to, message, extension)| self.send_extended(to, message, extension));
-        let late: Vec<(Ticket, PendingRpc)> =
-            self.rpc.sent.extract_if(.., |_, rpc| rpc.deadline <= now).collect();
         for (ticket, rpc) in late {
             self.send(rpc.to, Message::Withdraw { ticket });
             self.complete_rpc(rpc, None);
@@ -589,6 +585,6 @@ impl Node {
     }
 
     pub(super) fn rpc_deadline(&self) -> Option<Duration> {
-        self.rpc.sent.values().map(|rpc| rpc.deadline.min(rpc.retry_at)).min()
+        self.rpc.sent.next_deadline()
     }
 }

@@ -8,6 +8,7 @@ mod dispatch;
 mod growth;
 mod guarantees;
 mod isolation;
+mod load;
 mod net;
 mod records;
 mod replication;
@@ -146,7 +147,6 @@ fn check_invariants(node: &Node) {
         node.versions.keys().all(|id| node.catalog.body(id).is_some()),
         "only live resources have versions"
     );
-    assert_eq!(node.blob_gc.deadlines.len(), node.blob_gc.queue.len());
     let mut unfinished = node.catalog.ids().filter(|id| node.is_unfinished(*id));
     assert!(unfinished.all(|id| node.catalog.has_indexed_dependencies(&id)), "all dependencies are indexed");
     let missing = |training: &Training| {

@@ -60,13 +60,20 @@ impl Node {
         for slot in self.leases.release_all(worker, dead) {
             self.on_slot_freed(slot);
         }
-        for waiting in self.claims.values_mut().filter(|waiting| waiting.claim.worker == worker) {
-            waiting.claim.slots = 0;
-            waiting.deadline = self.now;
-        }
+        self.claims.cancel_worker(worker, self.now);
         if let Some(seen) = self.workers.get_mut(worker) {
             seen.last_seen = self.now;
             seen.health = if dead { Health::Failed } else { Health::Left };
+        }
+    }
+
+    /// Forgets the workers that have been silent for too long.
+    pub(super) fn forget_silent_workers(&mut self) {
+        let is_recent = |at| self.now.saturating_sub(at) < self.settings.forget_worker;
+        if !is_recent(self.workers_seen_since) {
+            self.workers.retain(|_, seen| is_recent(seen.last_seen));
+            self.workers_seen_since =
+                self.workers.values().map(|seen| seen.last_seen).min().unwrap_or(self.now);
         }
     }
 

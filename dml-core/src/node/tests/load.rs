@@ -1,0 +1,131 @@
+//! Tests of large jobs, many workers and stalled nodes.
+
+use super::{net::TestCluster, *};
+use crate::node::claim_queue::FORWARDING_WINDOW;
+
+const LARGE: Plan = Plan { rounds: 1, units: 100, fold: true };
+
+fn lease_of(response: Response) -> Lease {
+    let Response::Work(work) = response else { panic!("no work: {response:?}") };
+    work[0].lease
+}
+
+/// Finishes one work unit through node 1, without delivering the resulting messages.
+fn finish_unit(net: &mut TestCluster) -> Lease {
+    let lease = lease_of(net.request(1, claim("w", 1, 0)));
+    net.tickets += 1;
+    net.handle(1, Event::Request { ticket: net.tickets, request: success_report(lease), time_ms: 0 });
+    lease
+}
+
+/// Returns the finished units of a job in each replication batch that is in flight.
+fn units_in_flight(net: &TestCluster, job: Digest) -> Vec<Vec<u32>> {
+    let mut batches = Vec::new();
+    for (_, envelope, _) in &net.in_flight {
+        let Message::Copy { families, .. } = &envelope.message else { continue };
+        let records = families.iter().flat_map(|resource| &resource.records).filter(|(id, _)| *id == job);
+        batches.extend(
+            records.map(|(_, record)| record.job().unwrap().progress.units.keys().copied().collect()),
+        );
+    }
+    batches
+}
+
+#[test]
+fn finished_units_are_replicated_in_groups_and_resent_without_the_earlier_ones() {
+    for body in [prediction(Digest::MIN, LARGE.units), Body::Training(training(&[LARGE], 0))] {
+        let mut net = TestCluster::new(2);
+        net.create(1, Body::Dataset(sample_dataset(0)));
+        let has_prepare_job = body.as_job().is_none();
+        net.create(1, body);
+        net.advance(3);
+        if has_prepare_job {
+            finish_unit(&mut net);
+        }
+        let job = finish_unit(&mut net).slot.job;
+        assert_eq!(units_in_flight(&net, job), [[0]]);
+        finish_unit(&mut net);
+        finish_unit(&mut net);
+        assert!(units_in_flight(&net, job).is_empty());
+        // The first batch is lost.
+        for _ in 0..2 {
+            net.in_flight.clear();
+            net.now = net.nodes[&1].replication_deadline().unwrap();
+            net.handle(1, Event::Tick);
+            assert_eq!(units_in_flight(&net, job), [[1, 2]]);
+            net.now += SECOND / 5;
+            net.handle(1, Event::Tick);
+        }
+        net.deliver_all();
+        net.assert_converged(2);
+        // The end of a round is replicated without delay.
+        net.run_workers(&[1]);
+        net.assert_converged(2);
+    }
+}
+
+#[test]
+fn a_named_prediction_takes_replicated_units_as_a_patch() {
+    let mut net = TestCluster::new(2);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    let (job, _) = net.create(1, prediction(Digest::MIN, LARGE.units));
+    net.advance(3);
+    finish_unit(&mut net);
+    let (_, batch, _) = net.in_flight.pop_back().unwrap();
+    let effects = net.nodes.get_mut(&2).unwrap().handle(net.now, Event::Letter(batch));
+    let [Effect::Persist { records, .. }] = &effects[..] else { panic!("not one write: {effects:?}") };
+    assert!(matches!(records[..], [(key, Some(_))] if key != job), "{records:?}");
+}
+
+#[test]
+fn new_work_attracts_few_more_claims_than_it_has_units() {
+    for units in [1, 150] {
+        let mut net = TestCluster::new(2);
+        net.create(1, Body::Dataset(sample_dataset(0)));
+        let tickets: Vec<Ticket> =
+            (0..300).map(|n| net.send(2, claim(&format!("w{n}"), 1, 20_000))).collect();
+        assert!(net.nodes[&2].claims.unparked_or_due(net.now).is_empty(), "all claims are parked");
+        net.create(1, prediction(Digest::MIN, units as u32));
+        assert!(net.replies.keys().eq(&tickets[..units]), "the oldest claims get the work");
+        // The owner learns of a worker from its forwarded claim.
+        assert!(net.nodes[&1].workers().len() <= units + FORWARDING_WINDOW);
+        net.advance(20);
+        assert_eq!(net.replies.len(), tickets.len(), "the other claims time out");
+    }
+}
+
+#[test]
+fn a_stalling_node_keeps_a_live_lease_and_reassigns_a_dead_one() {
+    let (mut fixture, ..) = node_with_training(&[Plan { units: 2, ..LARGE }]);
+    fixture.step();
+    let [live, dead] = ["live", "dead"].map(|worker| lease_of(fixture.request(claim(worker, 1, 0)).unwrap()));
+    let mut reassigned = Vec::new();
+    // The node runs for 6 s per minute, and a competing claim always precedes the renewal.
+    for _ in 0..4 {
+        fixture.now += 60 * SECOND;
+        fixture.node.on_stall(fixture.now, 54 * SECOND);
+        reassigned.push(fixture.claim(2).iter().map(|work| work.lease.slot).collect::<Vec<_>>());
+        let renewal = Request::Renew { worker: "live".into(), leases: vec![live] };
+        assert_eq!(fixture.request(renewal), Some(Response::Lost(Vec::new())));
+    }
+    assert_eq!(reassigned, [vec![], vec![], vec![], vec![dead.slot]]);
+    assert_eq!(fixture.request(success_report(live)), Some(Response::Done));
+    assert_eq!(fixture.node.stats().done.leases_lost, 1);
+}
+
+#[test]
+fn a_result_survives_an_owner_that_drops_all_requests() {
+    let mut net = TestCluster::new(2);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    let (job, _) = net.create(1, prediction(Digest::MIN, LARGE.units));
+    net.advance(3);
+    let lease = lease_of(net.request(2, claim("w", 1, 0)));
+    net.loses = |envelope| matches!(envelope.message, Message::Ask { .. });
+    let renewal = net.send(2, Request::Renew { worker: "w".into(), leases: vec![lease] });
+    let report = net.send(2, success_report(lease));
+    net.advance(25);
+    assert_eq!(net.replies[&renewal], Response::Lost(Vec::new()));
+    assert_eq!(net.replies[&report], Response::Done);
+    assert_eq!(net.nodes[&1].catalog.job(&job).unwrap().progress.units.len(), 1);
+    assert_eq!(net.nodes[&1].stats().done.leases_lost, 0);
+}
