@@ -54,7 +54,7 @@ impl<'a> ClaimFilter<'a> {
     }
 
     /// Returns `true` if the worker would accept the class once enough of its work units have finished.
-    fn is_eligible(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
+    pub(super) fn is_eligible(&self, owner: &str, class: &Requirements, priority: i32) -> bool {
         let can_hold = match &self.extension.resources {
             Some(resources) => resources.can_hold(class),
             None if self.extension.is_current => {
@@ -65,7 +65,7 @@ impl<'a> ClaimFilter<'a> {
         can_hold && self.extension.preemption.as_ref().is_none_or(|terms| terms.admits(owner, priority))
     }
 
-    fn has_space_for(&self, class: &Requirements) -> bool {
+    pub(super) fn has_space_for(&self, class: &Requirements) -> bool {
         class.slots <= self.free_slots && class.memory <= self.free_memory
     }
 

@@ -10,6 +10,7 @@ mod aggregate;
 mod anti_entropy;
 mod blob_gc;
 mod bucket;
+mod bulletin;
 mod catalog;
 mod claim_queue;
 mod disk_state;
@@ -53,6 +54,8 @@ use alloc::{
 use core::time::Duration;
 
 pub use bucket::PrefixRef;
+#[doc(hidden)]
+pub use bulletin::Bulletin;
 pub use extension::{Extended, Extension, JobClass, Preemption};
 pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,

@@ -32,6 +32,7 @@ mod routes;
 mod runtime;
 mod scrub;
 mod space;
+mod standby;
 mod startup;
 mod storage;
 
@@ -204,6 +205,7 @@ struct DbState {
     changes: ChangeTracker,
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
+    standby: standby::Standby,
     startup: StartupGate,
     /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
@@ -317,6 +319,7 @@ impl Db {
             changes: ChangeTracker::default(),
             gather_sessions,
             metrics,
+            standby: standby::Standby::default(),
             startup,
             leaving,
             membership,
@@ -341,6 +344,7 @@ impl Db {
         }
         tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
         tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));
+        tokio::spawn(standby::run(Arc::downgrade(&db.state)));
         tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
         tokio::spawn(disk_health::watch_speed(Arc::downgrade(&db.state), disk_health.delays()));
         tokio::spawn(disk_health::watch(Arc::downgrade(&db.state), disk_health));

@@ -112,6 +112,7 @@ fn base_router(db: Db) -> Router {
         .merge(log_search::router())
         .merge(crate::retention::router())
         .merge(crate::space::router())
+        .merge(crate::standby::router())
         .merge(crate::storage::router())
         .route(LEVEL, get(async || Json(dml_core::FeatureLevel::CURRENT)))
         .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))

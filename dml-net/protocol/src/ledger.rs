@@ -30,6 +30,11 @@ pub const STATUS: &str = "/v1/ledger/status";
 /// Takes a [`NewRecovery`](crate::view::NewRecovery) and returns a [`LedgerView`](crate::view::LedgerView).
 pub const RECOVER: &str = "/v1/ledger/recover";
 
+/// Takes a [`LedgerStage`], and returns a later one once the ledger reaches it, or the same after [`STAGE_WAIT`].
+pub const STAGE: &str = "/v1/ledger/stage";
+
+pub const STAGE_WAIT: Duration = Duration::from_secs(20);
+
 /// Takes the messages between the ledger's replicas.
 pub const PEER: &str = "/v1/ledger/peer";
 
@@ -38,6 +43,17 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// The time that a db node may take for a recovery.
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The extent to which a cluster uses its ledger. Workers do not poll for features that are not in use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LedgerStage {
+    #[default]
+    Absent,
+    Created,
+    /// It has workflows, or expired runs to clean up.
+    HasWorkflows,
+}
 
 /// The freshness that a read needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

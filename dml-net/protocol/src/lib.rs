@@ -53,6 +53,8 @@ pub mod serving;
 #[doc(hidden)]
 pub mod space;
 #[doc(hidden)]
+pub mod standby;
+#[doc(hidden)]
 pub mod storage;
 pub mod tensor;
 pub mod view;

@@ -125,7 +125,8 @@ pub const REBALANCE: &str = "/v1/cluster/rebalance";
 pub const CHANGE_PEER: &str = "/v1/cluster/peer";
 
 /// Routes that only db nodes may call.
-pub const DB_ONLY: [&str; 5] = [MESSAGES, SWIM, NODE_LOG_SEARCH, CHANGE_PEER, crate::ledger::PEER];
+pub const DB_ONLY: [&str; 6] =
+    [MESSAGES, SWIM, NODE_LOG_SEARCH, CHANGE_PEER, crate::ledger::PEER, crate::standby::BULLETIN];
 
 /// The response to each request of a batch.
 pub type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;

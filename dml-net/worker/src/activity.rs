@@ -1,15 +1,18 @@
 //! Reports a worker's resource usage and the spans of its work units to a db node.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use dml_net_client::link::Link;
-use dml_net_protocol::view::NodeUsage;
+use dml_net_protocol::view::{NodeUsage, UnitOutcome};
 use dml_net_transport::telemetry::activity::{ActivityReport, Sampler, temp_disk_space};
 
 use crate::metrics::WorkerMetrics;
 
-/// Interval between reports while there are work units. An idle worker reports only its samples.
+/// Interval between reports while jobs start or end on this worker. Other spans wait for the next sample.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Number of spans that are reported without waiting for a sample.
+const MAX_DEFERRED_SPANS: usize = 100;
 
 /// Pause after a failed report. Db nodes of an earlier version reject every one.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -27,12 +30,23 @@ impl ActivityReporter<'_> {
     /// Reports at regular intervals. Never returns.
     pub(super) async fn run(&self) {
         let mut sampler = Sampler::new(self.worker.into(), self.metrics.identity.clone(), temp_disk_space);
+        let mut reported_jobs = BTreeSet::new();
         loop {
             tokio::time::sleep(REPORT_INTERVAL).await;
             let usage = if sampler.is_due() { sampler.sample().await } else { None };
             if let Some(sample) = usage.as_ref().and_then(|usage| usage.samples.last()) {
                 *self.metrics.disk.lock().expect("lock poisoned") = sample.disk;
             }
+            let spans = self.metrics.spans.unreported(self.worker);
+            let may_defer = usage.is_none()
+                && spans.len() < MAX_DEFERRED_SPANS
+                && spans.iter().all(|(root, span)| reported_jobs.contains(&(*root, span.role.clone())));
+            let running = spans.into_iter().filter(|(_, span)| span.outcome == UnitOutcome::Running);
+            let jobs: BTreeSet<_> = running.map(|(root, span)| (root, span.role)).collect();
+            if may_defer && jobs == reported_jobs {
+                continue;
+            }
+            reported_jobs = jobs;
             if !self.report(usage).await {
                 tokio::time::sleep(RETRY_DELAY).await;
             }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use dml_core::{
     lease::Slot,
-    node::{Assignment, Claim, Extended, JobClass, Request, Response},
+    node::{Assignment, Claim, Extended, Extension, JobClass, Request, Response},
 };
 
 use crate::{
@@ -36,6 +36,21 @@ pub(super) fn claim_request(
         wait_ms: wait.as_millis() as u64,
     };
     Some(Extended::new(Request::Claim(claim), extension))
+}
+
+/// Returns the claim that describes the worker in a long poll. It has no slots if the worker can take no work.
+pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Claim> {
+    let terms = shared.slots.claim_terms(None).filter(|_| !*shared.draining.borrow());
+    let (slots, mut extension): (u32, Extension) = terms.unwrap_or_default();
+    let claim = Claim {
+        worker: shared.options.name.clone(),
+        slots,
+        capacity: extension.resources.get_or_insert_with(|| shared.slots.resources()).slots,
+        have: Vec::new(),
+        address: shared.options.address,
+        wait_ms: wait.as_millis() as u64,
+    };
+    Extended::new(claim, extension)
 }
 
 /// An assignment with the class of its job.

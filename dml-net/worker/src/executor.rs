@@ -1,22 +1,23 @@
-//! The worker's main loop: claims work units, runs them and renews their leases.
+//! The worker's main loop: claims work units and runs them.
 
 use std::{sync::Arc, time::Duration};
 
 use dml_core::{
     Digest,
     lease::Slot,
-    node::{Extended, Extension, Request, Response, WorkOutcome},
+    node::{Extended, Request, Response, WorkOutcome},
     routing,
 };
-use dml_net_protocol::view::UnitOutcome;
+use dml_net_protocol::{random::jitter, view::UnitOutcome};
 use dml_net_transport::telemetry::trace::Trace;
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{sync::Notify, task::JoinSet, time::Instant};
 
 use crate::{
     WorkerState,
     activity::ActivityReporter,
     claim::{Grant, claim_request},
     compute::{UnitError, compute},
+    heartbeat::{self, CHECK_INTERVAL},
     report::{INITIAL_BACKOFF, MAX_BACKOFF, RELEASED, UnitReport, release, submit},
     slots::{NotAdmitted, UnitPermit},
 };
@@ -24,12 +25,8 @@ use crate::{
 /// Long-poll timeout of a claim while the worker is idle.
 const CLAIM_WAIT: Duration = Duration::from_secs(20);
 
-/// Interval between claims while work is running. It is short, so that freed resources are offered soon and a new
-/// job need not wait for a long work unit.
-const BUSY_CLAIM_INTERVAL: Duration = Duration::from_millis(200);
-
-/// Maximum interval between lease renewals. A renewal is also how the worker learns of a cancellation.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// Long-poll timeout of a claim while work is running. It is short, so that freed resources are offered soon.
+const BUSY_CLAIM_WAIT: Duration = Duration::from_millis(200);
 
 /// Delay before a work unit is reassigned after its inputs were unavailable.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -38,11 +35,12 @@ pub(super) async fn run(shared: Arc<WorkerState>) {
     // `Worker::stop` waits for this receiver, and thus for the last report.
     let _stop = shared.stop.subscribe();
     let reporter =
-        ActivityReporter { worker: &shared.options.name, link: &shared.link, metrics: &shared.metrics };
+        ActivityReporter { worker: &shared.options.name, link: &shared.work_link, metrics: &shared.metrics };
+    let should_claim = Notify::new();
     // The timers end with this future. Otherwise the leases of abandoned work would be renewed forever.
     tokio::select! {
-        () = claim_work(&shared) => {}
-        () = renew_leases(&shared) => {}
+        () = claim_work(&shared, &should_claim) => {}
+        () = heartbeat::run(&shared, &should_claim) => {}
         () = shared.slots.rotate() => {}
         () = reporter.run() => {}
     }
@@ -50,19 +48,20 @@ pub(super) async fn run(shared: Arc<WorkerState>) {
 }
 
 /// Claims and runs work until the worker stops and its last work unit has ended.
-async fn claim_work(shared: &Arc<WorkerState>) {
+async fn claim_work(shared: &Arc<WorkerState>, should_claim: &Notify) {
     let mut stop = shared.stop.subscribe();
     let mut work: JoinSet<()> = JoinSet::new();
     let mut backoff = INITIAL_BACKOFF;
     loop {
         while work.try_join_next().is_some() {}
-        let wait = if work.is_empty() { CLAIM_WAIT } else { BUSY_CLAIM_INTERVAL };
+        let wait = if work.is_empty() { CLAIM_WAIT } else { BUSY_CLAIM_WAIT };
         let request = claim_request(shared, None, wait);
+        let sent_at = Instant::now();
         // A pending claim is canceled only on shutdown, because any work just granted to it would be stuck
         // until its lease expires. Slots that become free in the meantime are offered by the next claim.
         let response = match &request {
             Some(request) => tokio::select! {
-                response = shared.link.ask_extended(request) => Some(response),
+                response = shared.work_link.ask_extended(request) => Some(response),
                 _ = stop.wait_for(|stop| *stop) => break,
             },
             None => None,
@@ -72,7 +71,7 @@ async fn claim_work(shared: &Arc<WorkerState>) {
             Some(Ok(response @ Extended { value: Response::Work(_), .. })) => Grant::all(response),
             Some(response) => {
                 tracing::debug!(error = response.err().map(tracing::field::display), "failed to claim work");
-                tokio::time::sleep(backoff).await;
+                tokio::time::sleep(jitter(backoff)).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);
                 continue;
             }
@@ -81,11 +80,21 @@ async fn claim_work(shared: &Arc<WorkerState>) {
         if grants.is_empty() && work.is_empty() {
             shared.engine.trim_cache();
         }
-        let has_waited = request.is_some_and(|request| request.value.wait_ms() > 0);
-        if grants.is_empty() && !has_waited {
+        let waited = Duration::from_millis(request.map_or(0, |request| request.value.wait_ms()));
+        let is_idle = work.is_empty();
+        if grants.is_empty() && (waited.is_zero() || !is_idle) {
+            // A slow response indicates overload, which further polls for urgent work would add to.
+            let pause = (2 * sent_at.elapsed().saturating_sub(waited + CHECK_INTERVAL)).min(MAX_BACKOFF);
+            let news = async {
+                if !pause.is_zero() {
+                    tokio::time::sleep(jitter(pause)).await;
+                }
+                should_claim.notified().await;
+            };
             tokio::select! {
                 Some(_) = work.join_next() => {}
-                () = tokio::time::sleep(BUSY_CLAIM_INTERVAL) => {}
+                () = news => {}
+                () = tokio::time::sleep(CHECK_INTERVAL), if is_idle => {}
                 _ = stop.wait_for(|stop| *stop) => break,
             }
         }
@@ -114,29 +123,6 @@ async fn run_grants(shared: Arc<WorkerState>, mut grant: Grant, mut permit: Resu
         let Some(next) = trace.scope(span, run_unit(&shared, grant, admitted)).await else { return };
         permit = next.admit(&shared.slots);
         grant = next;
-    }
-}
-
-/// Renews all leases in one request at regular intervals, and cancels the work units whose leases are lost.
-async fn renew_leases(shared: &WorkerState) {
-    loop {
-        shared.slots.wait_for_units().await;
-        // A third of the TTL leaves time for a second attempt.
-        let interval = shared.slots.min_ttl().map_or(Duration::ZERO, |ttl| (ttl / 3).min(HEARTBEAT_INTERVAL));
-        tokio::time::sleep(interval).await;
-        let resources = shared.slots.resources();
-        if resources.busy == 0 {
-            continue;
-        }
-        let renew = Request::Renew { worker: shared.options.name.clone(), leases: shared.slots.leases() };
-        let mut extension = Extension::default();
-        extension.resources = Some(resources);
-        match shared.link.ask_extended(&Extended::new(renew, extension)).await {
-            Ok(Extended { value: Response::Lost(lost), .. }) => shared.slots.cancel(&lost),
-            Ok(_) => {}
-            // The work goes on. Its results are accepted without a lease if nobody else has finished it.
-            Err(error) => tracing::warn!(%error, "failed to renew leases"),
-        }
     }
 }
 

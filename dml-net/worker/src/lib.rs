@@ -9,6 +9,7 @@ mod compute;
 mod create;
 mod drain;
 mod executor;
+mod heartbeat;
 mod inputs;
 mod interrupt;
 #[doc(hidden)]
@@ -82,6 +83,8 @@ impl Default for Options {
 pub struct WorkerState {
     pub options: Options,
     pub link: Link,
+    /// The balanced link, for claims, renewals and results.
+    work_link: Link,
     pub engine: Arc<Engine>,
     pub cache: Arc<InputCache>,
     pub memory: MemoryBudget,
@@ -153,6 +156,7 @@ impl WorkerState {
         let stop = watch::Sender::new(false);
         Arc::new(Self {
             options,
+            work_link: link.balanced(),
             link,
             engine,
             cache,

@@ -9,6 +9,7 @@ use dml_core::{
     node::{Extended, Extension, PrefixRef, Request, Response, WorkOutcome},
 };
 use dml_net_client::link::{LinkError, StoredResult};
+use dml_net_protocol::random::jitter;
 
 use crate::{
     WorkerState,
@@ -56,7 +57,7 @@ pub(super) struct UnitResult {
 
 /// Gives a work unit back. If the request fails, the lease expires instead.
 pub(super) async fn release(shared: &WorkerState, lease: Lease) {
-    if let Err(error) = shared.link.ask(&Request::Report { lease, outcome: RELEASED }).await {
+    if let Err(error) = shared.work_link.ask(&Request::Report { lease, outcome: RELEASED }).await {
         tracing::warn!(%error, "failed to release a work unit; its lease will expire");
     }
 }
@@ -101,7 +102,7 @@ async fn report(
     while !shared.is_stopping() || backoff < MAX_BACKOFF {
         let should_claim = may_claim && next.is_none() && !shared.is_stopping();
         let claim = should_claim.then(|| claim_request(shared, Some(lease.slot), Duration::ZERO)).flatten();
-        let (response, work) = shared.link.report(&request, claim).await;
+        let (response, work) = shared.work_link.report(&request, claim).await;
         *next = next.take().or_else(|| Grant::all(work?).pop());
         match response {
             Ok(Extended { value: Response::Refused(refusal), .. }) => {
@@ -132,7 +133,7 @@ async fn report(
                 if let Some(grant) = next.take() {
                     release(shared, grant.assignment.lease).await;
                 }
-                tokio::time::sleep(backoff).await;
+                tokio::time::sleep(jitter(backoff)).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);
             }
         }
@@ -162,15 +163,17 @@ pub(super) async fn upload_result(
     loop {
         let bytes = result.bytes.clone();
         let stored = match result.is_model {
-            true => shared.link.put_model(bytes).await,
-            false => {
-                shared.link.put_blob(bytes).await.map(|digest| StoredResult { digest, parts: Vec::new() })
-            }
+            true => shared.work_link.put_model(bytes).await,
+            false => shared
+                .work_link
+                .put_blob(bytes)
+                .await
+                .map(|digest| StoredResult { digest, parts: Vec::new() }),
         };
         match stored {
             Err(error) if is_transient(&error) && !shared.is_stopping() => {
                 tracing::warn!(%error, "failed to upload a result; retrying");
-                tokio::time::sleep(backoff).await;
+                tokio::time::sleep(jitter(backoff)).await;
                 backoff = (backoff * 2).min(MAX_BACKOFF);
             }
             done => return done,

@@ -10,6 +10,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     compile_once,
+    ledger::LedgerStage,
     problem::Problem,
     random::random,
     retention::PlanRequest,
@@ -84,6 +85,7 @@ pub(super) async fn run(worker: &WorkerState) {
 }
 
 async fn follow_expiries(worker: &WorkerState) {
+    worker.link.wait_for_ledger(LedgerStage::HasWorkflows).await;
     loop {
         match worker.link.is_cleanup_due().await {
             Ok(true) => clean_up(worker).await,

@@ -12,7 +12,7 @@ use dml_core::{
     workflow::{Assignment, AttemptId, Claim, DriftWatch, QualityTrigger, StopReason},
 };
 use dml_net_client::{Client, link::Link};
-use dml_net_protocol::compile_once;
+use dml_net_protocol::{compile_once, ledger::LedgerStage};
 use dml_net_transport::memory::{MemoryBudget, MemoryUse};
 use tokio::{
     sync::{Notify, watch},
@@ -160,6 +160,7 @@ impl Agent<'_> {
             let claim = self.claim(is_stopping);
             let runner = self.runner;
             let response = async {
+                runner.link.wait_for_ledger(LedgerStage::HasWorkflows).await;
                 let response = runner.link.claim_steps(&claim).await;
                 if let Err(error) = &response {
                     tracing::debug!(%error, "failed to reach the scheduler of workflows");

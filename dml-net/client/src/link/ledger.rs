@@ -14,6 +14,7 @@ use dml_net_protocol::{
     compile_once,
     ledger::{self, Consistency, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, upgrade_incomplete},
     problem::Problem,
+    random::jitter,
     serving::{self, RoutesRequest, StatusRequest, StatusResponse},
     view::{LedgerView, NewRecovery},
     workflows::{self, IDLE_WAIT, WorkflowRequest, WorkflowResponse},
@@ -88,12 +89,14 @@ impl Link {
 
     #[doc(hidden)]
     pub async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Directive, Problem> {
-        self.ask_ledger(&post(serving::HEARTBEAT, heartbeat)).await
+        self.balanced().ask_ledger(&post(serving::HEARTBEAT, heartbeat)).await
     }
 
     #[doc(hidden)]
     pub async fn routes(&self, request: &RoutesRequest) -> Result<Option<RouteTable>, Problem> {
-        self.ask_ledger(&RpcRequest { wait: request.wait, ..post(serving::ROUTES, request) }).await
+        // Only a request that does not wait is made for a user, who may just have changed a deployment.
+        let link = if request.wait.is_zero() { self.clone() } else { self.balanced() };
+        link.ask_ledger(&RpcRequest { wait: request.wait, ..post(serving::ROUTES, request) }).await
     }
 
     #[doc(hidden)]
@@ -105,7 +108,7 @@ impl Link {
     pub async fn claim_steps(&self, claim: &Claim) -> Result<Assignment, Problem> {
         // A worker with leases must notice a hung db node before they expire.
         let wait = if claim.attempts.is_empty() { IDLE_WAIT } else { Duration::from_secs(1) };
-        self.ask_ledger(&RpcRequest { wait, ..post(workflows::CLAIM, claim) }).await
+        self.balanced().ask_ledger(&RpcRequest { wait, ..post(workflows::CLAIM, claim) }).await
     }
 
     #[doc(hidden)]
@@ -122,16 +125,16 @@ impl Link {
         let mut has_missed_quorum = false;
         let mut silence = "none has been discovered yet".to_string();
         loop {
-            let nodes = self.lock().by_preference();
+            let nodes = self.candidates();
             let mut outdated = 0;
-            for node in &nodes {
+            for (position, node) in nodes.iter().enumerate() {
                 let is_minority = reported.as_ref().is_some_and(|problem| problem.is(ErrorCode::NoQuorum));
                 if start.elapsed() > RETRY_TIMEOUT || is_minority && quorum_start.elapsed() > QUORUM_TIMEOUT {
                     return Err(reported.unwrap_or_else(|| LinkError::NoneAnswers(silence).into()));
                 }
                 match self.attempt(node, rpc, IDLE_TIMEOUT).await {
                     Ok((StatusCode::OK, bytes)) => {
-                        self.lock().mark_preferred(node.key);
+                        self.served(node.key, nodes[..position].iter().map(|tried| tried.key));
                         return serde_json::from_slice(&bytes)
                             .map_err(|_| LinkError::Garbled("a malformed message").into());
                     }
@@ -160,7 +163,7 @@ impl Link {
             if nodes.is_empty() && start.elapsed() > RETRY_TIMEOUT {
                 return Err(LinkError::NoneAnswers(silence).into());
             }
-            sleep(2 * INITIAL_BACKOFF).await;
+            sleep(jitter(2 * INITIAL_BACKOFF)).await;
         }
     }
 }

@@ -4,6 +4,9 @@
 //! next if that node does not respond, and then to all of them again with backoff until it times out. Any db
 //! node may therefore fail at any time, even during a request.
 //!
+//! Staying with one node lets users read their own writes. Requests that do not need that use a
+//! [balanced](Link::balanced) link, which spreads the workers over the nodes.
+//!
 //! Requests are idempotent, so they are safe to retry.
 
 mod activity;
@@ -25,6 +28,7 @@ mod restore;
 mod retention;
 mod space;
 mod spool;
+mod standby;
 mod storage;
 mod table;
 mod upload;
@@ -48,6 +52,7 @@ use tokio::{sync::Notify, time::Instant};
 
 use self::{
     batch::BatchQueue,
+    standby::KnownStage,
     storage::StorageState,
     table::{DbEndpoint, NodeTable},
 };
@@ -56,12 +61,14 @@ pub use self::{
     cache::InputCache,
     content::CONTENT_CHUNK_BYTES,
     multipart::{MAX_MODEL_BYTES, StoredResult, manifest},
+    standby::PollError,
     storage::pointer_target,
     upload::Upload,
 };
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
+    random::jitter,
     routes::{EXTENDED, MAX_BLOB_BYTES},
     view::{NodeDetails, NodeView, Page},
 };
@@ -93,6 +100,8 @@ pub enum LinkError {
 #[derive(Clone)]
 pub struct Link {
     shared: Arc<LinkState>,
+    /// Set if requests go to the home node first.
+    is_balanced: bool,
 }
 
 struct LinkState {
@@ -106,6 +115,7 @@ struct LinkState {
     /// Notified when a node fails, to trigger a search for a replacement.
     departure: Arc<Notify>,
     storage: StorageState,
+    ledger: KnownStage,
     /// Set once the cluster is known to be isolated, which is permanent.
     is_isolated: AtomicBool,
 }
@@ -157,9 +167,18 @@ impl Link {
                 arrival,
                 departure,
                 storage: StorageState::default(),
+                ledger: KnownStage::default(),
                 is_isolated: AtomicBool::new(false),
             }),
+            is_balanced: false,
         }
+    }
+
+    /// Returns a link that prefers this worker's home node, which is chosen at random. That node can change without a
+    /// failure, so a read may miss an earlier write. A fixed set of nodes keeps its order.
+    #[doc(hidden)]
+    pub fn balanced(&self) -> Self {
+        Self { shared: self.shared.clone(), is_balanced: self.shared.discovery.is_some() }
     }
 
     /// Returns all known db nodes as
@@ -310,18 +329,19 @@ impl Link {
                 pass.tried.insert(node.key);
                 let outcome = self.attempt(&node, rpc, idle_timeout).await;
                 if let Some(response) = pass.record(&node, rpc, outcome) {
-                    self.lock().mark_preferred(node.key);
+                    self.served(node.key, pass.tried);
                     return response;
                 }
             }
             if let Some(error) = pass.final_error() {
                 return Err(error);
             }
-            if start.elapsed() + backoff > timeout {
+            let delay = jitter(backoff);
+            if start.elapsed() + delay > timeout {
                 return Err(pass.into_timeout_error());
             }
             // Cut the backoff short if a node becomes available.
-            let _ = tokio::time::timeout(backoff, self.shared.arrival.notified()).await;
+            let _ = tokio::time::timeout(delay, self.shared.arrival.notified()).await;
             idle_timeout = (idle_timeout * 2).min(MAX_IDLE_TIMEOUT);
             backoff = (backoff * 2).min(MAX_BACKOFF);
         }
@@ -329,7 +349,24 @@ impl Link {
 
     /// Returns the most preferred of the currently known nodes that has not been tried.
     fn next(&self, tried: &BTreeSet<u64>) -> Option<DbEndpoint> {
-        self.lock().by_preference().into_iter().find(|node| !tried.contains(&node.key))
+        self.candidates().into_iter().find(|node| !tried.contains(&node.key))
+    }
+
+    /// Returns the nodes in the order in which to try them.
+    fn candidates(&self) -> Vec<DbEndpoint> {
+        let table = self.lock();
+        if self.is_balanced { table.home_first(Instant::now()) } else { table.by_preference() }
+    }
+
+    /// Records that a node has served a request, which the others in `tried` could not.
+    fn served(&self, key: u64, tried: impl IntoIterator<Item = u64>) {
+        let mut table = self.lock();
+        if !self.is_balanced || !table.has_preferred() {
+            table.mark_preferred(key);
+        }
+        for other in tried.into_iter().filter(|other| self.is_balanced && *other != key) {
+            table.avoid(other, Instant::now());
+        }
     }
 
     /// Sends a request to one node, and records whether it responded.

@@ -27,6 +27,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const FAST_INTERVAL: Duration = Duration::from_secs(1);
 const FAST_ROUNDS: u32 = 10;
 
+/// Interval between peer lists while the responses to a busy worker's long polls confirm the table.
+const CONFIRMED_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Minimum interval between refreshes, however many nodes fail.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -45,10 +48,11 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
     // Each worker orders the nodes differently, so that workers do not all start with the same node.
     let rank = |address: SocketAddr| std::hash::BuildHasher::hash_one(&seed, address);
     let mut next_discovery = Instant::now();
+    let mut listed_at = Instant::now();
     let mut was_disconnected = None;
     let mut fast_rounds_left = 0;
     loop {
-        let Some(link) = shared.upgrade().map(|shared| Link { shared }) else { return };
+        let Some(link) = shared.upgrade().map(|shared| Link { shared, is_balanced: false }) else { return };
         let add = |addresses: Vec<SocketAddr>| {
             addresses.into_iter().filter(|address| link.add(*address, &dial, rank(*address))).count()
         };
@@ -64,7 +68,15 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
             }
             found
         };
-        let (found, learned) = tokio::join!(find, async { add(link.neighbors().await) });
+        let learn = async {
+            if listed_at.elapsed() < CONFIRMED_INTERVAL && link.lock().is_confirmed(Instant::now()) {
+                return 0;
+            }
+            listed_at = Instant::now();
+            let (addresses, ()) = tokio::join!(link.neighbors(), link.check_home());
+            add(addresses)
+        };
+        let (found, learned) = tokio::join!(find, learn);
         // Query newly discovered nodes immediately.
         let learned = if found > 0 { learned + add(link.neighbors().await) } else { learned };
         fast_rounds_left = if found + learned > 0 { FAST_ROUNDS } else { fast_rounds_left.saturating_sub(1) };
@@ -123,6 +135,7 @@ impl Link {
                 let views = page.items;
                 let now = Instant::now();
                 let mut table = self.lock();
+                table.mark_connected(&views);
                 if has_removals {
                     table.retire_unlisted(&views);
                 }
@@ -138,6 +151,15 @@ impl Link {
             }
         }
         Vec::new()
+    }
+
+    /// Detects a home node that hangs during a long poll, unless [`Self::neighbors`] does.
+    async fn check_home(&self) {
+        let preferred = self.candidates().first().map(|node| node.key);
+        let home = self.balanced().candidates().into_iter().next();
+        if let Some(home) = home.filter(|home| Some(home.key) != preferred) {
+            self.list_nodes(&home).await;
+        }
     }
 
     /// Fetches the names of revoked certificates. It queries multiple nodes, because a node would not report

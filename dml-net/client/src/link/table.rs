@@ -1,7 +1,7 @@
 //! A worker's table of known db nodes, including unresponsive ones. It tracks their health and decides the
 //! order in which to try them. It performs no I/O.
 
-use std::{cmp::Reverse, net::SocketAddr, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use dml_core::Digest;
 use dml_net_protocol::view::NodeView;
@@ -23,6 +23,12 @@ const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Probe delay after a failure. It doubles with each failure, up to the maximum.
 const MIN_PROBE_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_PROBE_BACKOFF: Duration = Duration::from_secs(60);
+
+/// Time for which a node is not the home node after it has failed a request that another could serve.
+const AVOIDANCE: Duration = Duration::from_secs(30);
+
+/// Time for which a db node's count of the active nodes is trusted. A busy worker gets the next one sooner.
+const CONFIRMATION_TTL: Duration = Duration::from_secs(6);
 
 /// A snapshot of a db node's entry, used to send it a request.
 #[derive(Clone)]
@@ -53,8 +59,11 @@ struct NodeEntry {
     added_at: Instant,
     /// Sequence number of the last request that the node served, or 0 if none.
     last_served: u64,
-    /// Tie-breaker for nodes that have not served a request.
+    /// Tie-breaker for nodes that have not served a request. The eligible node with the lowest is the home node.
     rank: u64,
+    /// True if the preferred node lists this one as active. Otherwise it may not see the jobs submitted through that node.
+    connected: bool,
+    avoided_until: Instant,
     /// Number of failures since the last response.
     failures: u32,
     probe_at: Instant,
@@ -66,6 +75,8 @@ pub(super) struct NodeTable {
     rows: Vec<NodeEntry>,
     last_key: u64,
     served_count: u64,
+    /// The number of active nodes according to the home node, and the time of that report.
+    confirmed: Option<(usize, Instant)>,
 }
 
 impl NodeTable {
@@ -85,6 +96,8 @@ impl NodeTable {
             added_at: now,
             last_served: 0,
             rank,
+            connected: false,
+            avoided_until: now,
             failures: 0,
             probe_at: now,
         });
@@ -117,6 +130,46 @@ impl NodeTable {
         let first_failed = rows.iter().position(|row| has_failed(row)).unwrap_or(rows.len());
         rows.truncate(first_failed + MAX_FAILED_CANDIDATES);
         rows.into_iter().map(|row| row.node.clone()).collect()
+    }
+
+    /// Like [`Self::by_preference`], but starts with the home node. Ranks are random and fixed, so a failure moves only
+    /// that node's workers, and they return with it.
+    pub(super) fn home_first(&self, now: Instant) -> Vec<DbEndpoint> {
+        let is_eligible = |row: &&NodeEntry| row.node.active && row.connected && row.avoided_until <= now;
+        let home = self.rows.iter().filter(is_eligible).min_by_key(|row| row.rank).map(|row| row.node.key);
+        let mut nodes = self.by_preference();
+        nodes.sort_by_key(|node| Some(node.key) != home);
+        nodes
+    }
+
+    /// Keeps a node from being the home node for a while.
+    pub(super) fn avoid(&mut self, key: u64, now: Instant) {
+        if let Some(row) = self.row(key) {
+            row.avoided_until = now + AVOIDANCE;
+        }
+    }
+
+    /// Records the nodes that the preferred node lists.
+    pub(super) fn mark_connected(&mut self, listed: &[NodeView]) {
+        for row in &mut self.rows {
+            row.connected = listed.iter().any(|view| view.active && row.id.as_ref() == Some(&view.id));
+        }
+    }
+
+    /// Records the home node's count of the active nodes.
+    pub(super) fn confirm(&mut self, active_nodes: usize, now: Instant) {
+        self.confirmed = Some((active_nodes, now));
+    }
+
+    /// Returns true if the home node has just counted as many active nodes as this table has.
+    pub(super) fn is_confirmed(&self, now: Instant) -> bool {
+        let usable = self.rows.iter().filter(|row| row.node.active && row.connected);
+        let ids: BTreeSet<_> = usable.map(|row| &row.id).collect();
+        self.confirmed.is_some_and(|(count, at)| count == ids.len() && now < at + CONFIRMATION_TTL)
+    }
+
+    pub(super) fn has_preferred(&self) -> bool {
+        self.served_count > 0
     }
 
     /// Returns the nodes of this cluster that are not known to have failed.
@@ -322,6 +375,26 @@ mod tests {
         assert!(table.answered(keys[2], now), "the node has recovered");
         assert!(!table.answered(keys[2], now));
         assert_eq!(order(&table), [2, 3, 1, 0]);
+    }
+
+    #[test]
+    fn the_home_node_is_left_while_it_is_unusable_and_never_moves_other_requests() {
+        let now = Instant::now();
+        let (mut table, keys) = table(3, now);
+        for key in &keys {
+            table.answered(*key, now);
+        }
+        table.mark_preferred(keys[2]);
+        let home = |table: &NodeTable, at| table.home_first(at)[0].key;
+        assert_eq!(home(&table, now), keys[2], "the others may be cut off from the preferred node");
+        table.rows.iter_mut().for_each(|row| row.connected = true);
+        assert_eq!(home(&table, now), keys[0]);
+        table.failed(keys[0], now);
+        assert_eq!(home(&table, now), keys[1]);
+        table.answered(keys[0], now);
+        table.avoid(keys[0], now);
+        assert_eq!((home(&table, now), home(&table, now + AVOIDANCE)), (keys[1], keys[0]));
+        assert_eq!(order(&table), [2, 0, 1]);
     }
 
     #[test]

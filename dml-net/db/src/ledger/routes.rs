@@ -19,7 +19,8 @@ use dml_net_protocol::{
     backup::{EXPORT, ExportRequest, LedgerExport, MAX_ITEM_BYTES, REFERS},
     json::Json,
     ledger::{
-        PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, level_too_low, slow_nodes, write_route,
+        LedgerStage, PEER, READ, RECOVER, ReadRequest, ReadResponse, STAGE, STATUS, level_too_low,
+        slow_nodes, write_route,
     },
     problem::Problem,
     routes::MAX_BLOB_BYTES,
@@ -50,6 +51,8 @@ const MAX_HEARTBEAT_BYTES: usize = 32 << 20;
 pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> Router {
     let for_claims = leaving.clone();
     let claim = move |context, caller, request| claim(context, caller, request, for_claims);
+    let for_stages = leaving.clone();
+    let stage = move |context, known| stage(context, known, for_stages);
     let mut router = Router::new();
     for level in FeatureLevel::UNSTATED.number()..=FeatureLevel::CURRENT.number() {
         let handler = post(write).layer(DefaultBodyLimit::max(2 * MAX_ITEM_BYTES));
@@ -60,6 +63,7 @@ pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> R
         .route(REFERS, post(refers))
         .route(READ, post(read))
         .route(STATUS, get(async |State(context): State<Arc<Context>>| Json(context.view().await)))
+        .route(STAGE, post(stage))
         .route(RECOVER, post(recover))
         .route(serving::HEARTBEAT, post(heartbeat).layer(DefaultBodyLimit::max(MAX_HEARTBEAT_BYTES)))
         .route(serving::ROUTES, post(move |context, request| routes(context, request, leaving)))
@@ -107,6 +111,14 @@ async fn heartbeat(
         caller.check_worker_name(&heartbeat.worker)?;
     }
     context.heartbeat(heartbeat).await.map(Json)
+}
+
+async fn stage(
+    State(context): State<Arc<Context>>,
+    Json(known): Json<LedgerStage>,
+    leaving: watch::Receiver<bool>,
+) -> Result<Json<LedgerStage>, Problem> {
+    long_poll(context.next_stage(known), leaving).await.map(Json)
 }
 
 async fn routes(

@@ -10,7 +10,7 @@ use dml_core::{
 use dml_net_protocol::{
     calendar::CronCalendar,
     clock::now,
-    ledger::REQUEST_TIMEOUT,
+    ledger::{LedgerStage, REQUEST_TIMEOUT, STAGE_WAIT},
     problem::Problem,
     random::random,
     workflows::{IDLE_WAIT, WorkflowRequest, WorkflowResponse},
@@ -38,6 +38,23 @@ const MAX_TICK_GAP: Duration = Duration::from_secs(4);
 const MAX_COMMANDS: usize = 500;
 
 impl Context {
+    /// Returns the stage after `known` once the ledger reaches it, or `known` after a while.
+    pub(super) async fn next_stage(&self, known: LedgerStage) -> LedgerStage {
+        let next = async {
+            let replica = self.local.running().await;
+            if known == LedgerStage::Absent {
+                return LedgerStage::Created;
+            }
+            let is_used =
+                |ledger: &Ledger| ledger.workflows().next().is_some() || !ledger.expiries().is_empty();
+            let mut applied = replica.raft.data_metrics();
+            // If the replica stops first, the worker merely starts to poll for steps too early.
+            let _ = applied.wait_for(|_| is_used(&replica.machine.read().ledger)).await;
+            LedgerStage::HasWorkflows
+        };
+        timeout(STAGE_WAIT, next).await.unwrap_or(known)
+    }
+
     /// Answers a worker's claim as soon as there is something for it to do, or after a while.
     pub(super) async fn claim(&self, claim: Claim) -> Result<Assignment, Problem> {
         let has_workflows = async {

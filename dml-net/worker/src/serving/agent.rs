@@ -10,6 +10,7 @@ use dml_core::{
     ledger::Key,
     serving::{Directive, HEARTBEAT_INTERVAL, Heartbeat, Step, StepGrant},
 };
+use dml_net_protocol::ledger::LedgerStage;
 use tokio::{
     sync::watch,
     task::{AbortHandle, JoinError, JoinSet},
@@ -97,6 +98,7 @@ struct Agent {
 impl Agent {
     async fn follow(&mut self) {
         let serving = self.serving.clone();
+        serving.link.wait_for_ledger(LedgerStage::Created).await;
         loop {
             if serving.routes.is_empty() {
                 self.tasks.abort_all();

@@ -1,0 +1,118 @@
+//! Renews a busy worker's leases, and tells its main loop when a claim is worthwhile.
+//!
+//! The worker keeps one long poll at a db node, which ends early if there is work for it or one of its jobs has stopped.
+//! While no poll describes its current state, it polls for work instead. That is also how it works with earlier db nodes.
+
+use std::time::Duration;
+
+use dml_core::{
+    lease::Lease,
+    node::{Extended, Extension, Request, Response},
+};
+use dml_net_client::link::PollError;
+use dml_net_protocol::standby::{MAX_WAIT, StandbyRequest};
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+
+use crate::{WorkerState, claim::standby_claim};
+
+/// The interval at which the worker's state is compared with its long poll, and at which it claims without one.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The shortest interval between renewals. It bounds the delay with which the worker learns of a cancellation.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The delay before a db node that has no long polls is asked again.
+const OUTDATED_DELAY: Duration = Duration::from_secs(30);
+
+/// The most renewals in flight: a long poll and its replacement. A slow db node gets no more.
+const MAX_IN_FLIGHT: usize = 2;
+
+/// Never completes. Notifies `should_claim` whenever there may be work for the worker.
+pub(super) async fn run(shared: &WorkerState, should_claim: &Notify) {
+    let mut outdated_until = Instant::now();
+    loop {
+        shared.slots.wait_for_units().await;
+        renew_while_busy(shared, should_claim, &mut outdated_until).await;
+    }
+}
+
+async fn renew_while_busy(shared: &WorkerState, should_claim: &Notify, outdated_until: &mut Instant) {
+    let mut in_flight = FuturesUnordered::new();
+    // The latest long poll, while it is pending.
+    let mut pending: Option<StandbyRequest> = None;
+    let mut sent_at = Instant::now();
+    while let Some(ttl) = shared.slots.min_ttl() {
+        // A quarter of the TTL leaves time for further attempts.
+        let wait = (ttl / 4).min(MAX_WAIT);
+        let state = || StandbyRequest { claim: standby_claim(shared, wait), leases: shared.slots.leases() };
+        // A long poll registers the worker, which would undo the announcement that it has left.
+        let may_wait = !shared.is_stopping() && Instant::now() >= *outdated_until;
+        let is_covered = pending.as_ref().is_some_and(|sent| covers(sent, &state()));
+        let is_due = sent_at.elapsed() >= wait.min(RENEWAL_INTERVAL);
+        let has_capacity = in_flight.is_empty() || pending.is_some() && in_flight.len() < MAX_IN_FLIGHT;
+        if !is_covered && is_due && has_capacity {
+            sent_at = Instant::now();
+            pending = may_wait.then(state);
+            let renewal = renew(shared, pending.clone());
+            in_flight.push(async move { (sent_at, renewal.await) });
+        }
+        tokio::select! {
+            Some((started, outcome)) = in_flight.next() => {
+                if outcome == Err(PollError::Unsupported) {
+                    *outdated_until = Instant::now() + OUTDATED_DELAY;
+                }
+                if started == sent_at && pending.take().is_some() && outcome != Ok(true) {
+                    should_claim.notify_one();
+                }
+            }
+            () = sleep(CHECK_INTERVAL.min(wait)) => {
+                if !pending.as_ref().is_some_and(|sent| covers(sent, &state())) {
+                    should_claim.notify_one();
+                }
+            }
+        }
+    }
+}
+
+/// Returns `true` if the db node would end the long poll `sent` for all news that concern the worker's `current` state.
+fn covers(sent: &StandbyRequest, current: &StandbyRequest) -> bool {
+    let is_watched = |lease: &Lease| sent.leases.iter().any(|known| known.slot.job == lease.slot.job);
+    let has_same_terms = sent.claim.value.slots == current.claim.value.slots
+        && sent.claim.extension.preemption == current.claim.extension.preemption;
+    // A worker takes no work just after a unit has started. That must not cost a request per unit.
+    (has_same_terms || current.claim.value.slots == 0)
+        && sent.claim.extension.resources == current.claim.extension.resources
+        && current.leases.iter().all(is_watched)
+}
+
+/// Renews all leases, through a long poll if one is given, and cancels the work units whose leases are lost. Returns
+/// `true` if the long poll was quiet.
+async fn renew(shared: &WorkerState, long_poll: Option<StandbyRequest>) -> Result<bool, PollError> {
+    let Some(request) = long_poll else {
+        renew_now(shared).await;
+        return Ok(false);
+    };
+    let response = shared.work_link.stand_by(&request).await;
+    match &response {
+        Ok(response) => shared.slots.cancel(&response.lost),
+        Err(_) => renew_now(shared).await,
+    }
+    response.map(|response| response.is_quiet)
+}
+
+/// Renews all leases at any db node, without waiting for news.
+async fn renew_now(shared: &WorkerState) {
+    let renew = Request::Renew { worker: shared.options.name.clone(), leases: shared.slots.leases() };
+    let mut extension = Extension::default();
+    extension.resources = Some(shared.slots.resources());
+    match shared.work_link.ask_extended(&Extended::new(renew, extension)).await {
+        Ok(Extended { value: Response::Lost(lost), .. }) => shared.slots.cancel(&lost),
+        Ok(_) => {}
+        // The work goes on. Its results are accepted without a lease if nobody else has finished it.
+        Err(error) => tracing::warn!(%error, "failed to renew leases"),
+    }
+}
