@@ -18,6 +18,7 @@ mod features;
 pub mod import;
 pub mod learner;
 pub mod learners;
+mod lookup;
 pub mod memory;
 pub mod metrics;
 pub mod model;

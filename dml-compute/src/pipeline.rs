@@ -43,6 +43,7 @@ use crate::{
     algorithm::Encoding,
     error::WorkError,
     features::{Derived, TargetEncoding, Vocabulary},
+    lookup::StringIndex,
     prepare::{ColumnValues, FeatureValues, Profile},
     table::is_missing,
 };
@@ -73,6 +74,8 @@ pub struct Pipeline {
     columns: Vec<EncodedFeature>,
     /// The derived columns of each feature. An unused feature has none.
     derived: Vec<Vec<Derived>>,
+    /// For each feature, an index of the categories in its encoding.
+    indices: Vec<StringIndex>,
     /// The optional steps before and after the learner.
     pub(crate) sections: Sections,
 }
@@ -139,7 +142,8 @@ impl Pipeline {
         columns: Vec<EncodedFeature>,
         derived: Vec<Vec<Derived>>,
     ) -> Result<Self, WorkError> {
-        let pipeline = Self { columns, derived, sections: Sections::default() };
+        let indices = vec![StringIndex::default(); columns.len()];
+        let pipeline = Self { columns, derived, indices, sections: Sections::default() };
         if pipeline.width() > 0 {
             return Ok(pipeline);
         }
@@ -382,7 +386,7 @@ impl Pipeline {
     ) {
         let mut take = |width: usize| columns.split_off_mut(..rows.len() * width).unwrap_or_default();
         let code = &self.columns[feature].code;
-        code.write(values, rows, take(code.width()));
+        code.write(&self.indices[feature], values, rows, take(code.width()));
         for derived in &self.derived[feature] {
             derived.write(values, rows, folds, take(derived.width()));
         }
@@ -432,7 +436,7 @@ impl FeatureEncoding {
     }
 
     /// Writes the encoded columns of `rows`, which must be ascending, in column-major order.
-    fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
+    fn write(&self, index: &StringIndex, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
         match self {
             Self::Ignored { .. } => {}
             Self::Standard { mean, std } => {
@@ -451,7 +455,7 @@ impl FeatureEncoding {
                 };
                 for (row, at) in rows.iter().enumerate() {
                     let place = match values.text(*at) {
-                        Some(text) => find(categories, &text).or_else(|| rest(&text)),
+                        Some(text) => index.find(categories, &text).or_else(|| rest(&text)),
                         None => missing_column,
                     };
                     if let Some(place) = place {
@@ -460,7 +464,7 @@ impl FeatureEncoding {
                 }
             }
             Self::Places { categories, places, other } => {
-                let known = |text: &str| find(categories, text).and_then(|i| places.get(i).copied());
+                let known = |text: &str| index.find(categories, text).and_then(|i| places.get(i).copied());
                 let rest = |text: &str| other.filter(|_| !is_missing(text));
                 for (place, at) in columns.iter_mut().zip(rows) {
                     let found = values.text(*at).and_then(|text| known(&text).or_else(|| rest(&text)));
@@ -501,10 +505,6 @@ fn transpose(columns: &[f64], rows: usize, cells: &mut Vec<f64>) {
     for at in width / 4 * 4..width {
         cells[first..].chunks_exact_mut(width).zip(column(at)).for_each(|(row, cell)| row[at] = *cell);
     }
-}
-
-fn find(categories: &[String], text: &str) -> Option<usize> {
-    categories.binary_search_by(|category| category.as_str().cmp(text)).ok()
 }
 
 #[cfg(test)]

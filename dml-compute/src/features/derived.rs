@@ -4,7 +4,7 @@ use dml_core::ColumnType;
 use serde::{Deserialize, Serialize};
 
 use super::{Vocabulary, calendar::Calendar, words::WordFeatures};
-use crate::prepare::ColumnValues;
+use crate::{lookup::StringIndex, prepare::ColumnValues};
 
 /// A group of encoded columns that are computed from one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -23,6 +23,8 @@ pub(crate) struct TargetEncoding {
     pub(crate) is_truncated: bool,
     /// A row for each slot of the vocabulary.
     pub(crate) table: LookupTable,
+    #[serde(skip)]
+    pub(super) index: StringIndex,
 }
 
 /// A matrix with named columns.
@@ -122,9 +124,10 @@ impl Derived {
     pub(crate) fn write(&self, values: &ColumnValues, rows: &[usize], folds: &[u8], columns: &mut [f64]) {
         match self {
             Self::Calendar(calendar) => calendar.write(values, rows, columns),
-            Self::Target(TargetEncoding { vocabulary, table, .. }) => {
+            Self::Target(TargetEncoding { vocabulary, table, index, .. }) => {
                 for (at, row) in rows.iter().enumerate() {
-                    let cells = table.row(vocabulary.slots(), folds.get(at), vocabulary.slot(values, *row));
+                    let cells =
+                        table.row(vocabulary.slots(), folds.get(at), vocabulary.slot(index, values, *row));
                     for (column, cell) in cells.iter().enumerate() {
                         columns[column * rows.len() + at] = f64::from(*cell);
                     }

@@ -243,7 +243,12 @@ impl Fitter<'_> {
         }
         let is_truncated = totals.counts[other] > 0.0;
         let table = LookupTable { names, values };
-        Some(Derived::Target(TargetEncoding { vocabulary: vocabulary.select(&kept), is_truncated, table }))
+        Some(Derived::Target(TargetEncoding {
+            vocabulary: vocabulary.select(&kept),
+            is_truncated,
+            table,
+            index: Default::default(),
+        }))
     }
 
     fn word_features(&self, words: &[String], totals: &Totals) -> Derived {

@@ -1,16 +1,12 @@
 //! Bounded, mergeable summaries of a column's values.
 
-use std::{
-    borrow::Cow,
-    cmp::Reverse,
-    collections::{BTreeSet, HashMap},
-    hash::Hash,
-};
+use std::{borrow::Cow, cmp::Reverse, collections::BTreeSet, hash::Hash};
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
 use super::FeatureLimits;
+use crate::lookup::CellMap;
 
 /// A value with a hash that is the same on every machine.
 pub(super) trait StableHash {
@@ -37,8 +33,8 @@ impl StableHash for String {
 }
 
 /// Counts the occurrences of each item.
-pub(super) fn count<T: Eq + Hash>(items: impl Iterator<Item = T>) -> HashMap<T, u64> {
-    let mut counts = HashMap::new();
+pub(super) fn count<T: Eq + Hash>(items: impl Iterator<Item = T>) -> CellMap<T, u64> {
+    let mut counts = CellMap::default();
     items.for_each(|item| *counts.entry(item).or_default() += 1);
     counts
 }
@@ -78,7 +74,7 @@ pub(super) struct FrequentValues<T>(Vec<(T, u64)>);
 
 impl FrequentValues<String> {
     /// Keeps the `limit` most frequent of the strings that have at most `max_bytes` bytes.
-    pub(super) fn of_strings(counts: HashMap<Cow<str>, u64>, max_bytes: usize, limit: usize) -> Self {
+    pub(super) fn of_strings(counts: CellMap<Cow<str>, u64>, max_bytes: usize, limit: usize) -> Self {
         let short = counts.into_iter().filter(|(text, _)| text.len() <= max_bytes);
         Self::new(short.map(|(text, rows)| (text.into_owned(), rows)), limit)
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{FeatureLimits, FeaturePlan, INNER_FOLDS, plan::Grouping, words::word_slots};
 use crate::{
     error::WorkError,
+    lookup::StringIndex,
     memory::exact,
     prepare::{ColumnValues, Profile},
 };
@@ -170,10 +171,13 @@ impl<'a> StatisticsReader<'a> {
         for (feature, grouping) in &self.groupings {
             let column = self.limits.columns.get(*feature).ok_or_else(mismatch)?;
             let values = ColumnValues::by_name_with_hint(batch, *feature, &column.name, column.r#type)?;
+            let index = StringIndex::default();
             let mut found = Vec::with_capacity(indices.len());
             for (at, row) in (0..).zip(&indices) {
                 match grouping {
-                    Grouping::Values(vocabulary) => found.push((at, vocabulary.slot(&values, *row) as u32)),
+                    Grouping::Values(vocabulary) => {
+                        found.push((at, vocabulary.slot(&index, &values, *row) as u32))
+                    }
                     Grouping::Words(words) => {
                         word_slots(words, &values, *row, |slot| found.push((at, slot as u32)))
                     }

@@ -1,7 +1,5 @@
 //! Summarizes the feature values of all rows, and decides each feature's role. It never reads a target.
 
-use std::collections::HashMap;
-
 use arrow_array::RecordBatch;
 use dml_core::{Column, ColumnType, Summary};
 use serde::{Deserialize, Serialize};
@@ -17,6 +15,7 @@ use super::{
 };
 use crate::{
     error::WorkError,
+    lookup::CellMap,
     pipeline::MIN_IDENTIFIERS,
     prepare::{ColumnValues, MAX_CATEGORY_BYTES},
     table::ColumnView,
@@ -171,7 +170,7 @@ impl ColumnReader<'_> {
             distinct: DistinctValues::new(counts.keys().map(|text| text.stable_hash()), self.present),
             ..ColumnSurvey::default()
         };
-        let mut word_counts = HashMap::new();
+        let mut word_counts = CellMap::default();
         for (text, rows) in &counts {
             if text.len() > MAX_CATEGORY_BYTES {
                 survey.long_rows += rows;

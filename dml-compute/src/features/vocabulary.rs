@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::calendar::max_value;
-use crate::{prepare::ColumnValues, table::is_missing};
+use crate::{lookup::StringIndex, prepare::ColumnValues, table::is_missing};
 
 /// Known values in ascending order. Each has a *slot*, which is its index. The two slots after them are for other
 /// values and for missing values.
@@ -37,11 +37,12 @@ impl Vocabulary {
         self.known() + 2
     }
 
-    pub(super) fn slot(&self, values: &ColumnValues, row: usize) -> usize {
+    /// Returns the slot of a row's value. `index` must be used with this vocabulary only.
+    pub(super) fn slot(&self, index: &StringIndex, values: &ColumnValues, row: usize) -> usize {
         let other = self.known();
         let found = match self {
             Self::Categories(categories) => values.text(row).and_then(|text| {
-                let known = categories.binary_search_by(|known| known.as_str().cmp(&text)).ok();
+                let known = index.find(categories, &text);
                 known.or_else(|| (!is_missing(&text)).then_some(other))
             }),
             Self::Times { unit, keys } => {

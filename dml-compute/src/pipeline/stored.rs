@@ -125,6 +125,7 @@ impl<'de> Deserialize<'de> for Pipeline {
         let mut pipeline = Self {
             columns: Vec::with_capacity(features.len()),
             derived: Vec::with_capacity(features.len()),
+            indices: vec![Default::default(); features.len()],
             sections: sections.into_owned(),
         };
         for Readable { name, r#type, code, derived } in features {

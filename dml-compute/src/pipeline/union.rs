@@ -18,7 +18,12 @@ impl Pipeline {
             EncodedFeature { name: feature.name.clone(), r#type: feature.r#type, code }
         });
         let columns: Vec<_> = columns.collect();
-        Self { derived: vec![Vec::new(); columns.len()], columns, sections: Sections::default() }
+        Self {
+            derived: vec![Vec::new(); columns.len()],
+            indices: vec![Default::default(); columns.len()],
+            columns,
+            sections: Sections::default(),
+        }
     }
 
     /// Returns `true` if both pipelines produce the same columns, whatever steps follow the learner.

@@ -6,7 +6,7 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
 };
 
 use arrow_array::RecordBatch;
@@ -19,7 +19,7 @@ mod sample;
 mod values;
 mod weighted;
 
-use crate::{error::WorkError, memory::exact};
+use crate::{error::WorkError, lookup::CellMap, memory::exact};
 pub(crate) use moments::TargetValue;
 pub use moments::{Moments, TargetStats};
 use sample::RowSample;
@@ -143,7 +143,7 @@ impl Profile {
     ) -> Result<(), WorkError> {
         let target = ColumnValues::by_name(batch, &self.target, self.target_type)?;
         let indices = batch.schema_ref().fields().iter().map(|field| field.name().as_str()).zip(0..);
-        let indices: HashMap<&str, usize> = indices.collect();
+        let indices: CellMap<&str, usize> = indices.collect();
         let columns = self.features.iter().map(|feature| {
             let at = indices.get(&*feature.name).copied().unwrap_or(usize::MAX);
             ColumnValues::by_name_with_hint(batch, at, &feature.name, feature.r#type)
@@ -343,7 +343,7 @@ impl FeatureProfile {
 
     fn add_categories(&mut self, values: &ColumnValues, rows: &[usize], y: &[f64]) {
         // Group the targets by category, in order of first appearance.
-        let mut indices = HashMap::new();
+        let mut indices = CellMap::default();
         let mut texts = Vec::<(Cow<str>, Vec<f64>)>::new();
         let mut blank = Vec::new();
         let mut is_free_text = matches!(self.values, FeatureValues::FreeText);

@@ -18,6 +18,7 @@ use super::{
     column::ColumnView,
     value::{self, ValueType},
 };
+use crate::lookup::CellMap;
 
 /// Memory budget for counting distinct strings, divided evenly among a table's columns.
 const STRING_BUDGET_BYTES: usize = 64 << 20;
@@ -32,6 +33,9 @@ const LANES: usize = 4;
 /// Number of non-numeric values that are always tolerated. Beyond it, a column in which more than one value
 /// in ten is non-numeric no longer counts as mostly numeric.
 const NON_NUMERIC_ALLOWANCE: u64 = 10;
+
+/// Number of keys, from zero, that are counted in an array.
+const SMALL_KEYS: usize = 64;
 
 /// Running statistics of a table's columns.
 ///
@@ -155,21 +159,37 @@ impl ColumnAccumulator {
             Some(nulls) => nulls.valid_indices().map(|row| array.value(row)).collect(),
             None => Cow::Borrowed(array.values()),
         };
-        for key in numbers.iter().map(|number| key(*number)) {
-            let Some(counts) = &mut self.numbers else { break };
-            match counts.binary_search_by_key(&key, |count| count.0) {
-                Ok(at) => counts[at].1 += 1,
-                Err(_) if counts.len() == MAX_COUNTS => self.numbers = None,
-                Err(at) => counts.insert(at, (key, 1)),
+        if self.numbers.is_none() {
+            return numbers;
+        }
+        // Rows alternate between four counters, so that a run of equal values does not wait for a single one.
+        let mut small = [[0_u64; 4]; SMALL_KEYS];
+        for (row, key) in numbers.iter().map(|number| key(*number)).enumerate() {
+            match usize::try_from(key).ok().and_then(|at| small.get_mut(at)) {
+                Some(counters) => counters[row % 4] += 1,
+                None if self.numbers.is_none() => break,
+                None => self.count_number(key, 1),
             }
+        }
+        for (key, counters) in (0..).zip(small) {
+            self.count_number(key, counters.iter().sum());
         }
         numbers
     }
 
-    /// Counts strings in a direct-mapped cache, which flushes an entry to the map when it is evicted. Most
-    /// columns have few distinct values, so this avoids most map lookups.
+    #[inline]
+    fn count_number(&mut self, key: i64, rows: u64) {
+        let Some(counts) = self.numbers.as_mut().filter(|_| rows > 0) else { return };
+        match counts.binary_search_by_key(&key, |count| count.0) {
+            Ok(at) => counts[at].1 += rows,
+            Err(_) if counts.len() == MAX_COUNTS => self.numbers = None,
+            Err(at) => counts.insert(at, (key, rows)),
+        }
+    }
+
+    /// Counts strings in a hash map first, so that each distinct one takes a single search in the ordered map.
     fn count_strings(&mut self, array: &StringArray) {
-        let mut recent = [("", 0); 256];
+        let mut counts = CellMap::<&str, u64>::default();
         for text in array {
             let Some(text) = text else {
                 self.nulls += 1;
@@ -177,14 +197,12 @@ impl ColumnAccumulator {
             };
             self.track_non_numeric(text);
             self.values += 1;
-            let slot = &mut recent[usize::from(cache_slot(text.as_bytes()))];
-            if slot.0 != text {
-                let (other, rows) = std::mem::replace(slot, (text, 0));
-                self.count_string(other, rows);
+            if self.strings.is_some() && counts.len() <= MAX_DISTINCT {
+                *counts.entry(text).or_default() += 1;
             }
-            slot.1 += 1;
         }
-        recent.into_iter().for_each(|(text, rows)| self.count_string(text, rows));
+        // The order is irrelevant: either all strings fit the limits, or the counts are dropped.
+        counts.into_iter().for_each(|(text, rows)| self.count_string(text, rows));
     }
 
     /// Counts non-numeric values and records the first, as long as they are rare. A code such as `00501`
@@ -264,13 +282,6 @@ impl ColumnAccumulator {
         let top = top.into_iter().map(|(value, rows)| Count { value: value.clone(), rows: *rows }).collect();
         Summary::Categories { distinct: Some(counts.len() as u64), top, strays }
     }
-}
-
-/// Hashes a string's length and three of its bytes, which distinguishes most values of a column.
-fn cache_slot(text: &[u8]) -> u8 {
-    let [first, .., last] = *text else { return text.first().copied().unwrap_or(0) };
-    let bytes = u32::from_le_bytes([first, text[text.len() / 2], last, text.len() as u8]);
-    (bytes.wrapping_mul(0x9E37_79B9) >> 24) as u8
 }
 
 /// Accumulates up to [`LANES`] columns in lockstep until the shortest is exhausted, and advances their
