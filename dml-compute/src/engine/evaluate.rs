@@ -367,8 +367,9 @@ impl LabeledChunk<'_> {
         let Self { first_row, truth, splitter, .. } = self;
         let side = if is_test { Side::Test } else { Side::Training };
         let is_chosen = |row: &usize| {
-            let is_candidate = !truth[*row].is_nan() && splitter.side(*row) == side;
-            is_candidate && (fraction >= 1.0 || rng::uniform(seed, first_row + *row as u64) < fraction)
+            // The draw comes first, because it rejects most rows of a small sample predictably.
+            let is_drawn = fraction >= 1.0 || rng::uniform(seed, first_row + *row as u64) < fraction;
+            is_drawn && !truth[*row].is_nan() && splitter.side(*row) == side
         };
         rows.filter(is_chosen).collect()
     }
@@ -458,15 +459,13 @@ pub(super) fn true_targets(
     let missing = || WorkError::Input(format!("the dataset has no column '{name}'"));
     let target = ColumnValues::by_name(batch, name, dataset.column(name).ok_or_else(missing)?.r#type)?;
     let indices: BTreeMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
-    let truth = (0..batch.num_rows()).map(|row| match problem.task {
-        Task::Regression => target.number(row),
-        Task::Classification => {
-            let index =
-                |label: &str| indices.get(label).map_or(classes.len() as f64, |index| f64::from(*index));
-            target.text(row).map(|label| index(&label))
-        }
-    });
-    Ok(truth.map(|value| value.unwrap_or(f64::NAN)).collect())
+    let rows = 0..batch.num_rows();
+    match problem.task {
+        Task::Regression => Ok(rows.map(|row| target.number(row).unwrap_or(f64::NAN)).collect()),
+        Task::Classification => target.labels(&Vec::from_iter(rows), |label| {
+            Ok(indices.get(label).map_or(classes.len() as f64, |index| f64::from(*index)))
+        }),
+    }
 }
 
 fn corrupt(why: &str) -> WorkError {

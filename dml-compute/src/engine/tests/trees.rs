@@ -233,3 +233,32 @@ fn boosting_options_are_checked_against_the_dataset() {
         assert!(error.contains(message), "{error}");
     }
 }
+
+#[test]
+fn a_table_is_binned_once_for_all_tree_models() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "sex");
+    let kinds = ["decision_tree", "gradient_boosting", "random_forest"];
+    let [first, others @ ..] = kinds.map(|kind| fixture.fit(kind, Split::All));
+    let inputs = WithoutChunks(&fixture.inputs);
+    assert!(fixture.engine.run(&first, &inputs).is_err());
+    fixture.engine.run(&first, &fixture.inputs).unwrap();
+    for fit in others {
+        fixture.engine.run(&fit, &inputs).unwrap();
+    }
+}
+
+struct WithoutChunks<'a>(&'a MemoryInputs);
+
+impl Inputs for WithoutChunks<'_> {
+    fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
+        self.0.dataset(id)
+    }
+
+    fn blob(&self, digest: Digest) -> Result<bytes::Bytes, WorkError> {
+        self.0.blob(digest)
+    }
+
+    fn chunk(&self, _: Digest, _: usize) -> Result<bytes::Bytes, WorkError> {
+        Err(WorkError::Unavailable("a chunk was read".into()))
+    }
+}
