@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, path::Path};
 use axum::body::{Body, Bytes};
 use dml::{
     Client, Cluster, Digest, Storage, cluster,
-    compute::table::PartsWriter,
+    compute::table::{CHUNK_BYTES, PartsWriter},
     core::{RecordKind, training::State},
     net::worker::Resources,
     view::{
@@ -209,12 +209,44 @@ async fn files_and_the_outputs_of_tasks_are_in_the_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_csv_file_that_outgrows_the_workers_disk_is_written_once() {
+    let local = DiskCluster::start(1, None);
+    let store = MockStore::start().await;
+    let mut storage = store.storage("dml");
+    storage.local_spool_bytes = 256 << 10;
+    let fixture = DiskCluster::start(1, Some(storage));
+    // One chunk is stored before the last row is parsed. The spellings of `a` matter once it is a column of strings.
+    let padding = "x".repeat(4000);
+    let rows = (0..5800).map(|n| format!("{}{n}.50,{n}{padding}\n", ["", "+"][n % 2]));
+    let csv = format!("a,b\n{}", String::from_iter(rows));
+
+    let ragged = format!("{csv}1,x,y,z\n{}", "1,x\n".repeat(100));
+    let body = futures_util::stream::iter([Ok(ragged.into())]);
+    fixture.client.upload("table", "text/csv", body).await.unwrap_err();
+    until("a chunk is written", async || (store.state().written_bytes > CHUNK_BYTES).then_some(())).await;
+    until("nothing remains", async || store.chunks().is_empty().then_some(())).await;
+
+    let mut stored_bytes = 0;
+    for (last_row, discarded_bytes) in [("", 0), ("unknown,x\n", CHUNK_BYTES)] {
+        let table = format!("{csv}{last_row}").into_bytes();
+        let expected = upload_whole(&local.client, "table", table.clone()).await;
+        store.state().written_bytes = 0;
+        assert_eq!(upload_whole(&fixture.client, "table", table).await.id, expected.id);
+        let written = store.state().written_bytes;
+        assert!(
+            written.abs_diff(expected.bytes + discarded_bytes) < 64 << 10,
+            "{written} of {}",
+            expected.bytes
+        );
+        stored_bytes += expected.bytes;
+        assert_eq!(store.chunk_bytes(), stored_bytes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_upload_that_outgrows_the_workers_disk_is_spooled_to_the_bucket() {
     let local = DiskCluster::start(1, None);
-    let mut csv = repeated_houses(170);
-    // The last row changes a column's type, so the text is read twice and the first pass's chunk is discarded.
-    csv.extend(b"42000,unknown,3,1,2,yes,no,yes,no,no,1,no\n");
-    let mut tables = vec![csv];
+    let mut tables = Vec::new();
     upload_whole(&local.client, "small", repeated_houses(20)).await;
     let numbers = (0..60_000_u64).map(|n| format!("{n},{}\n", dml::core::rng::below(1, n, u64::MAX >> 12)));
     upload_whole(&local.client, "numbers", format!("a,b\n{}", String::from_iter(numbers)).into()).await;
@@ -244,14 +276,7 @@ async fn an_upload_that_outgrows_the_workers_disk_is_spooled_to_the_bucket() {
         assert_eq!(upload_whole(&fixture.client, "table", table).await.id, expected.id, "table {n}");
         assert!(store.state().written.len() > 10, "table {n} was not spooled");
         stored_bytes += expected.bytes;
-        let total = || {
-            store
-                .chunks()
-                .iter()
-                .filter_map(|key| Some(store.state().objects.get(key)?.0.len() as u64))
-                .sum::<u64>()
-        };
-        until("only the tables remain", async || (total() == stored_bytes).then_some(())).await;
+        until("only the tables remain", async || (store.chunk_bytes() == stored_bytes).then_some(())).await;
     }
 }
 

@@ -59,6 +59,10 @@ impl Chunker {
         self.count
     }
 
+    pub(super) fn offset(&self) -> u64 {
+        self.offset
+    }
+
     /// Appends a segment.
     pub(super) fn push(&mut self, segment: RowSegment) {
         // Skip empty segments, so that trailing blank lines do not create an empty chunk.

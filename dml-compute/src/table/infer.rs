@@ -144,6 +144,13 @@ enum SpeculativeChunks {
     Abandoned,
 }
 
+/// The part of the spool that a speculative chunk was parsed from.
+pub(super) struct ChunkOrigin {
+    pub(super) text: Range<u64>,
+    /// The index of each column's field.
+    pub(super) fields: Vec<usize>,
+}
+
 /// The result of scanning one block.
 struct BlockScan {
     extent: BlockExtent,
@@ -194,10 +201,16 @@ impl TypeInference {
 
     /// Returns the next speculative chunk, if one is complete.
     pub(super) fn chunk(&mut self) -> Option<RecordBatch> {
-        match &mut self.speculation {
-            SpeculativeChunks::Active(_, chunks) => chunks.next_chunk(),
-            SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
-        }
+        self.chunk_with_origin().map(|(chunk, _)| chunk)
+    }
+
+    pub(super) fn chunk_with_origin(&mut self) -> Option<(RecordBatch, ChunkOrigin)> {
+        let SpeculativeChunks::Active(plan, chunks) = &mut self.speculation else { return None };
+        let header_bytes = self.header_reader.consumed();
+        let start = chunks.offset().saturating_sub(header_bytes);
+        let chunk = chunks.next_chunk()?;
+        let fields = plan.iter().map(|column| column.source).collect();
+        Some((chunk, ChunkOrigin { text: start..chunks.offset() - header_bytes, fields }))
     }
 
     /// Feeds the next bytes of the file.

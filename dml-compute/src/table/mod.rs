@@ -102,6 +102,8 @@ pub use reader::{
 pub use signature::{InputSignature, SignatureColumn, ValueRange};
 pub use spool::ChunkSpool;
 pub use statistics::Statistics;
+#[doc(hidden)]
+pub use temporary::StoredChunk;
 pub use temporary::{TemporaryFile, TemporaryStorage};
 pub use value::format_date;
 pub(crate) use value::{MISSING_MARKERS, is_missing};

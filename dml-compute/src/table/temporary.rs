@@ -2,9 +2,11 @@
 
 use std::{
     fmt::Debug,
-    io::{Read, Seek, Write},
+    io::{self, Read, Seek, Write},
     panic::{RefUnwindSafe, UnwindSafe},
 };
+
+use arrow_array::RecordBatch;
 
 /// A temporary file, which is removed when it is dropped. The bounds keep the auto traits of the public types that
 /// contain one.
@@ -16,7 +18,17 @@ impl<T: Read + Write + Seek + Debug + Send + Sync + UnwindSafe + RefUnwindSafe> 
 pub trait TemporaryStorage: Debug + Send + Sync + RefUnwindSafe {
     /// Returns an empty file. Any error is reported when the file is used.
     fn create(&self) -> Box<dyn TemporaryFile>;
+
+    /// Returns the size beyond which a file overflows into remote storage.
+    #[doc(hidden)]
+    fn local_bytes(&self) -> u64 {
+        u64::MAX
+    }
 }
+
+/// A function that reads a chunk back from the sink that stored it.
+#[doc(hidden)]
+pub type StoredChunk = Box<dyn Fn() -> io::Result<RecordBatch> + Send>;
 
 /// Files in `TMPDIR`. Small ones stay in memory, so that small requests touch no disk.
 #[derive(Debug)]

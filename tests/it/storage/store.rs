@@ -21,6 +21,8 @@ pub(crate) struct StoreState {
     pub(crate) objects: BTreeMap<String, (Bytes, u32)>,
     /// The keys that have ever been written.
     pub(crate) written: BTreeSet<String>,
+    /// The total size of the objects that have been written.
+    pub(crate) written_bytes: u64,
     pub(crate) day: u32,
     /// The number of requests still to reject, with the status and the error code.
     pub(crate) fault: Option<(usize, u16, &'static str)>,
@@ -74,6 +76,11 @@ impl MockStore {
     /// Returns the keys of the chunks.
     pub(crate) fn chunks(&self) -> BTreeSet<String> {
         self.keys().into_iter().filter(|key| !key.ends_with("/sealed")).collect()
+    }
+
+    /// Returns the total size of the chunks.
+    pub(crate) fn chunk_bytes(&self) -> u64 {
+        self.chunks().iter().filter_map(|key| Some(self.state().objects.get(key)?.0.len() as u64)).sum()
     }
 }
 
@@ -138,6 +145,7 @@ async fn handle(
                 body = state.objects[source.to_str().unwrap().split_once("tables/").unwrap().1].0.clone();
             }
             let day = state.day;
+            state.written_bytes += body.len() as u64;
             state.written.insert(key.into());
             state.objects.insert(key.into(), (body.clone(), day));
             [("etag", etag(&body))].into_response()

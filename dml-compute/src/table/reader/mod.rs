@@ -14,6 +14,7 @@ mod container;
 mod decode;
 mod decompress;
 mod delimiter;
+mod delta;
 mod doubtful_types;
 mod encoding;
 mod footer;
@@ -28,6 +29,7 @@ mod sample;
 mod short_rows;
 mod spellings;
 mod text;
+mod text_spool;
 mod totals;
 
 #[cfg(test)]
@@ -59,7 +61,7 @@ use super::{
     notes::{Note, condense},
     options::ReadOptions,
     schema_of,
-    temporary::{LocalStorage, TemporaryFile, TemporaryStorage},
+    temporary::{LocalStorage, StoredChunk, TemporaryFile, TemporaryStorage},
 };
 
 /// A destination for the chunks of a table.
@@ -69,6 +71,12 @@ pub trait ChunkSink {
 
     /// Discards all chunks so far. Later rows changed a column's type, so the table starts again from its first row.
     fn restart(&mut self);
+
+    /// Returns a handle to the latest chunk, if the sink can read it back even after a restart.
+    #[doc(hidden)]
+    fn last_stored(&self) -> Option<StoredChunk> {
+        None
+    }
 }
 
 impl ChunkSink for Vec<RecordBatch> {

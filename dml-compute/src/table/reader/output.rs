@@ -12,7 +12,7 @@ use super::{
 };
 use crate::table::{
     InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, losses::CastLosses,
-    notes::Note, schema_of, statistics::Statistics,
+    notes::Note, schema_of, statistics::Statistics, temporary::StoredChunk,
 };
 
 pub(super) fn read_typed(
@@ -107,6 +107,11 @@ impl<'a> Output<'a> {
         self.rows += chunk.num_rows() as u64;
         self.last_chunk = (chunk.num_rows() > 0).then(|| chunk.clone());
         Ok(self.sink.push(chunk)?)
+    }
+
+    /// Returns the latest chunk as the sink received it, with the sink's handle to it.
+    pub(super) fn last_stored(&self) -> Option<(&RecordBatch, StoredChunk)> {
+        self.last_chunk.as_ref().zip(self.sink.last_stored())
     }
 
     pub(super) fn restart(&mut self) {

@@ -1,6 +1,6 @@
 //! Reading the rows of a text table whose layout is known.
 
-use std::io::{self, BufRead, BufReader, Read, Seek, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 
 use super::{
     ChunkSink, ReadContext, TableSummary,
@@ -9,6 +9,7 @@ use super::{
     layout::{ColumnRole, Layout},
     output::Output,
     short_rows,
+    text_spool::TextSpool,
     totals::LastRow,
 };
 use crate::table::{
@@ -19,7 +20,6 @@ use crate::table::{
     losses::TextLosses,
     names::index_note,
     notes::Note,
-    temporary::TemporaryFile,
 };
 
 /// Size of the buffer for reading rows from a temporary file.
@@ -54,12 +54,18 @@ pub(super) fn read_from(
     }
     let rules = InferenceRules::new(layout.source, context.options, column_rules(context, layout)?);
     let new_inference = || TypeInference::new(layout.record_reader(context.limits), rules.clone());
-    let mut spool = context.temporary_file();
+    let mut spool = TextSpool::new(&*context.reader.temporary_storage, layout.delimiter);
     let mut output = Output::for_text(context, sink);
     let mut inference = new_inference();
     produce(&mut |bytes| {
         inference.push(bytes, &mut spool)?;
-        drain(&mut inference, &mut output)
+        while let Some((chunk, origin)) = inference.chunk_with_origin() {
+            output.push(chunk)?;
+            if let Some((rows, stored)) = output.last_stored() {
+                spool.compact(origin, rows, stored)?;
+            }
+        }
+        Ok(())
     })?;
     let inferred = inference.finish(&mut spool)?;
     let last_row_ends = inferred.last_row_ends;
@@ -142,7 +148,7 @@ fn find_losses(
 fn finish(
     mut inferred: InferredTable,
     source: TextSource,
-    spool: &mut Box<dyn TemporaryFile>,
+    spool: &mut TextSpool,
     output: &mut Output,
 ) -> Result<(TableSummary, LastRow), TableError> {
     inferred.notes.extend(short_rows::note(inferred.total.short_rows));

@@ -75,6 +75,10 @@ impl TemporaryStorage for Spool {
             length: 0,
         })
     }
+
+    fn local_bytes(&self) -> u64 {
+        SLOTS as u64 * self.block_bytes
+    }
 }
 
 #[derive(Debug)]

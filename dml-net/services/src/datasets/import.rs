@@ -8,14 +8,14 @@ use std::{
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use dml_compute::table::{self, ChunkSink, InputFormats, Note, ReadOptions, TableReader};
+use dml_compute::table::{self, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader};
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
     ledger::{Namespace, Stamp},
     node::Response,
     retention::Marks,
 };
-use dml_net_client::link::{LinkError, Upload};
+use dml_net_client::link::Upload;
 use dml_net_protocol::{
     format::counted,
     ledger::Consistency,
@@ -24,8 +24,8 @@ use dml_net_protocol::{
     view::{DatasetDetails, DatasetView},
 };
 use dml_net_transport::telemetry::trace::{propagate, propagate_async};
-use futures_util::future::join_all;
-use tokio::{runtime::Handle, task::JoinHandle};
+use futures_util::future::{BoxFuture, FutureExt, Shared, join_all};
+use tokio::runtime::Handle;
 
 use super::{
     dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_formats, record_notes},
@@ -312,7 +312,7 @@ pub(super) struct ChunkUploader<'a> {
     cx: &'a Context,
     runtime: &'a Handle,
     destination: &'a Upload,
-    in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
+    in_flight: VecDeque<Shared<BoxFuture<'static, Result<Chunk, Problem>>>>,
     /// Chunks that have been stored, in table order.
     chunks: Vec<Chunk>,
     /// The size of all chunks so far, which must stay within the quota.
@@ -358,15 +358,16 @@ impl<'a> ChunkUploader<'a> {
             self.cx.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
         }
         let destination = self.destination.clone();
-        let send = async move { Ok(Chunk { rows, ..destination.put(bytes).await? }) };
-        self.in_flight.push_back(self.runtime.spawn(propagate_async(send)));
+        let send = async move { Ok::<_, Problem>(Chunk { rows, ..destination.put(bytes).await? }) };
+        let task = self.runtime.spawn(propagate_async(send));
+        self.in_flight.push_back(task.map(|joined| joined.map_err(internal_error)?).boxed().shared());
         Ok(())
     }
 
     /// Waits for the oldest in-flight chunk.
     fn wait_for_oldest(&mut self) -> Result<(), Problem> {
         if let Some(task) = self.in_flight.pop_front() {
-            self.chunks.push(self.runtime.block_on(task).map_err(internal_error)??);
+            self.chunks.push(self.runtime.block_on(task)?);
         }
         Ok(())
     }
@@ -390,5 +391,16 @@ impl ChunkSink for ChunkUploader<'_> {
         self.runtime.block_on(join_all(self.in_flight.drain(..)));
         self.chunks.clear();
         self.bytes = 0;
+    }
+
+    fn last_stored(&self) -> Option<StoredChunk> {
+        let sent = self.in_flight.back()?.clone();
+        let destination = self.destination.clone();
+        let runtime = self.runtime.clone();
+        Some(Box::new(move || {
+            let chunk = runtime.block_on(sent.clone()).map_err(io::Error::other)?;
+            let bytes = runtime.block_on(destination.get(chunk.digest)).map_err(Problem::from);
+            table::decode_shared(bytes.map_err(io::Error::other)?).map_err(io::Error::other)
+        }))
     }
 }
