@@ -75,7 +75,7 @@ async fn main() -> Result<(), BoxError> {
     }
     let sizes: Vec<usize> = env::args().skip(1).filter_map(|argument| argument.parse().ok()).collect();
     println!(
-        "workers | unit | units/s | slots busy | leases lost | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db"
+        "workers | unit | units/s | slots busy | leases lost | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db | to each db"
     );
     for size in if sizes.is_empty() { vec![100, 400, 1000] } else { sizes } {
         run(size).await?;
@@ -151,9 +151,11 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
         cpu(processes).into_iter().zip(before).map(|(now, before)| (now - before) / seconds).collect()
     };
     let dbs = cores(&cluster.nodes, dbs_before);
+    let connections: Vec<usize> =
+        cluster.addresses.iter().map(count_connections).collect::<Result<_, _>>()?;
     let rate = units / seconds;
     println!(
-        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {}",
+        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {} | {connections:?}",
         if unit.is_zero() { "idle".into() } else { format!("{unit:?}") },
         100.0 * rate * unit.as_secs_f64() / size as f64,
         requests / seconds,
@@ -161,19 +163,19 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
         dbs.iter().sum::<f64>(),
         cores(hosts, hosts_before).iter().sum::<f64>(),
         cluster.nodes.iter().map(|node| nodes::rss(&node.id())).fold(0.0, f64::max),
-        count_connections(&cluster.addresses)?,
+        connections.iter().sum::<usize>(),
     );
     Ok(lost)
 }
 
-/// Returns the number of established TCP connections to these servers.
-fn count_connections(servers: &[SocketAddr]) -> io::Result<usize> {
+/// Returns the number of established TCP connections to a server.
+fn count_connections(server: &SocketAddr) -> io::Result<usize> {
     const ESTABLISHED: &str = "01";
-    let ports: Vec<String> = servers.iter().map(|server| format!(":{:04X}", server.port())).collect();
+    let port = format!(":{:04X}", server.port());
     let is_inbound = |line: &&str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, local, _, state, ..] = fields[..] else { return false };
-        state == ESTABLISHED && ports.iter().any(|port| local.ends_with(port))
+        state == ESTABLISHED && local.ends_with(&port)
     };
     Ok(fs::read_to_string("/proc/net/tcp")?.lines().filter(is_inbound).count())
 }

@@ -2,6 +2,7 @@
 
 mod backlog;
 pub(crate) mod gated;
+mod traffic;
 
 use std::{
     sync::{Arc, atomic::Ordering::SeqCst},

@@ -116,3 +116,6 @@ async fn renew_now(shared: &WorkerState) {
         Err(error) => tracing::warn!(%error, "failed to renew leases"),
     }
 }
+
+#[cfg(test)]
+mod tests;

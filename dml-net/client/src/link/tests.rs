@@ -1,3 +1,5 @@
+mod balance;
+
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use axum::{
