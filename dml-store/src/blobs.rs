@@ -15,7 +15,7 @@ use std::{
 
 use dml_core::Digest;
 
-use crate::{BlobInfo, Disk, DiskSpace, StoreError, error::verify_digest, sync_health::SyncHealth};
+use crate::{BlobInfo, Disk, DiskFile, DiskSpace, StoreError, error::verify_digest, sync_health::SyncHealth};
 
 const TMP: &str = "tmp";
 const BLOBS: &str = "blobs";
@@ -41,6 +41,13 @@ struct BucketSyncState {
     renames: u64,
     /// Number of those renames that are known to be durable.
     synced: u64,
+}
+
+/// A blob to write, with the path of its temporary file.
+struct NewBlob<'a> {
+    digest: Digest,
+    bytes: &'a [u8],
+    tmp: String,
 }
 
 impl BlobStore {
@@ -71,18 +78,31 @@ impl BlobStore {
         Ok(blobs)
     }
 
-    /// Stores a blob durably, or resets its age if an intact file already exists.
-    pub(crate) fn put(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError> {
+    /// Stores blobs durably, or resets the age of those for which an intact file already exists.
+    ///
+    /// Each step is taken for all blobs before the next, so that one sync writes the metadata that they share.
+    pub(crate) fn put(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
         self.health.check()?;
-        verify_digest(digest, bytes)?;
-        let (_, path) = bucket_and_path(digest);
-        // The touch fails if the blob was removed after it was read. It is then written again, like a missing or
-        // corrupt one.
-        let is_stored = matches!(self.get(digest), Ok(Some(_))) && self.touch_file(&path)?;
-        if !is_stored {
-            self.write_and_rename(digest, &path, bytes)?;
+        let mut missing = Vec::new();
+        for &(digest, bytes) in blobs {
+            verify_digest(digest, bytes)?;
+            // The touch fails if the blob was removed after it was read. It is then written again, like a missing or
+            // corrupt one.
+            let is_stored =
+                matches!(self.get(digest), Ok(Some(_))) && self.touch_file(&bucket_and_path(digest).1)?;
+            if !is_stored {
+                let tmp = format!("{TMP}/{}", self.next_tmp.fetch_add(1, Ordering::Relaxed));
+                missing.push(NewBlob { digest, bytes, tmp });
+            }
         }
-        self.sync_bucket(digest)
+        if let Err(error) = self.write_and_rename(&missing) {
+            // Free the space now. If this fails too, the files are removed at the next startup.
+            for blob in missing {
+                let _ = self.disk.remove(&blob.tmp);
+            }
+            return Err(error);
+        }
+        blobs.iter().try_for_each(|(digest, _)| self.sync_bucket(*digest))
     }
 
     fn lock_metadata(&self) -> MutexGuard<'_, ()> {
@@ -120,28 +140,27 @@ impl BlobStore {
         }
     }
 
-    /// Writes a blob to `path` atomically. The caller must sync the bucket afterward.
-    fn write_and_rename(&self, digest: Digest, path: &str, bytes: &[u8]) -> Result<(), StoreError> {
-        let tmp = format!("{TMP}/{}", self.next_tmp.fetch_add(1, Ordering::Relaxed));
-        // Sync the content before the rename. Otherwise a power loss could keep the name and lose the content.
-        let written = self.write_tmp(&tmp, bytes).and_then(|()| {
-            let _guard = self.lock_metadata();
-            self.disk.rename(&tmp, path).map_err(self.io_error(path))?;
-            // Count the rename before unlocking, so that a thread that touches the new file also sees a dirty bucket.
-            self.lock_bucket(digest).renames += 1;
-            Ok(())
-        });
-        if written.is_err() {
-            // Free the space now. If this fails too, the file is removed at the next startup.
-            let _ = self.disk.remove(&tmp);
+    /// Writes each blob atomically. The caller must sync the buckets afterward.
+    fn write_and_rename(&self, blobs: &[NewBlob]) -> Result<(), StoreError> {
+        let mut files = Vec::new();
+        for NewBlob { bytes, tmp, .. } in blobs {
+            let file = self.disk.create(tmp).map_err(self.io_error(tmp))?;
+            file.write_at(0, bytes).map_err(self.io_error(tmp))?;
+            files.push((tmp, file));
         }
-        written
+        // Sync the content before the rename. Otherwise a power loss could keep the name and lose the content.
+        files.into_iter().try_for_each(|(tmp, file)| self.sync_tmp(tmp, &*file))?;
+        for NewBlob { digest, tmp, .. } in blobs {
+            let (_, path) = bucket_and_path(*digest);
+            let _guard = self.lock_metadata();
+            self.disk.rename(tmp, &path).map_err(self.io_error(&path))?;
+            // Count the rename before unlocking, so that a thread that touches the new file also sees a dirty bucket.
+            self.lock_bucket(*digest).renames += 1;
+        }
+        Ok(())
     }
 
-    /// Creates, writes and syncs a temporary file.
-    fn write_tmp(&self, tmp: &str, bytes: &[u8]) -> Result<(), StoreError> {
-        let file = self.disk.create(tmp).map_err(self.io_error(tmp))?;
-        file.write_at(0, bytes).map_err(self.io_error(tmp))?;
+    fn sync_tmp(&self, tmp: &str, file: &dyn DiskFile) -> Result<(), StoreError> {
         match file.sync() {
             // Some file systems report a full disk only on sync. That is not fatal here, because the file holds no
             // acknowledged data and is discarded.

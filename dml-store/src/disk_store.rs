@@ -109,7 +109,11 @@ impl Store for DiskStore {
     }
 
     fn put_blob(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError> {
-        self.blobs.put(digest, bytes)
+        self.blobs.put(&[(digest, bytes)])
+    }
+
+    fn put_blobs(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
+        self.blobs.put(blobs)
     }
 
     fn blob(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {

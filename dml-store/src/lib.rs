@@ -60,6 +60,11 @@ pub trait Store: Send + Sync + 'static {
     /// Returns [`StoreError::Mismatch`] if `bytes` do not hash to `digest`.
     fn put_blob(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError>;
 
+    /// Stores a few blobs like [`Self::put_blob`], possibly at a lower cost. After an error, any of them may exist.
+    fn put_blobs(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
+        blobs.iter().try_for_each(|(digest, bytes)| self.put_blob(*digest, bytes))
+    }
+
     /// Returns a blob after verifying its digest, or `None` if it does not exist.
     ///
     /// A corrupt blob yields [`StoreError::Corrupt`] once. After that it is treated as missing, so that it can be
@@ -121,6 +126,10 @@ impl<S: Store + ?Sized> Store for Arc<S> {
 
     fn put_blob(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError> {
         (**self).put_blob(digest, bytes)
+    }
+
+    fn put_blobs(&self, blobs: &[(Digest, &[u8])]) -> Result<(), StoreError> {
+        (**self).put_blobs(blobs)
     }
 
     fn blob(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {

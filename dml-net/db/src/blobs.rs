@@ -9,13 +9,17 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Digest, NodeId,
-    node::{Envelope, Message},
+    node::{Envelope, Message, Request},
 };
 use dml_net_transport::rpc::{RpcRequest, call};
 use dml_store::{DiskSpace, Store, StoreError};
+use futures_util::future::try_join_all;
 use tokio::{sync::Semaphore, time::Instant};
 
-use crate::{disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics, unwrap_join};
+use crate::{
+    attachments::MAX_ATTACHMENT_BYTES, disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics,
+    unwrap_join,
+};
 
 /// Maximum number of concurrent fetches of large blobs. The source holds each in memory, for every node that fetches.
 const MAX_LARGE_FETCHES: usize = 4;
@@ -31,6 +35,16 @@ const SMALL_FETCH_BYTES: u64 = 1 << 20;
 /// unwritable.
 const MAX_WAITING_MESSAGES: usize = 256;
 
+/// The separate limit for forwarded reports, which are small. A busy slot has at most one in progress.
+const MAX_WAITING_REPORTS: usize = 4096;
+
+/// Maximum number of concurrent writes of small blobs. Uploads and replicas share one queue, so that an overloaded
+/// node slows its workers down, and keeps threads free for its records.
+const MAX_SMALL_WRITES: usize = 32;
+
+/// Maximum number of attachments in one write.
+const ATTACHMENTS_PER_WRITE: usize = 8;
+
 /// Idle timeout for fetching a blob from another node.
 const FETCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,7 +55,9 @@ pub(super) struct BlobService {
     message_sender: Option<MessageSender>,
     permits: Arc<Semaphore>,
     small_permits: Arc<Semaphore>,
+    write_permits: Arc<Semaphore>,
     waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
+    waiting_reports: Arc<Mutex<BTreeSet<MessageKey>>>,
     /// A lock for each blob that is being fetched.
     fetch_locks: Arc<Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
     recent: Arc<Mutex<RecentBlobs>>,
@@ -90,7 +106,9 @@ impl BlobService {
             message_sender,
             permits,
             small_permits,
+            write_permits: Arc::new(Semaphore::new(MAX_SMALL_WRITES)),
             waiting_messages,
+            waiting_reports: Arc::default(),
             fetch_locks,
             recent,
             metrics,
@@ -114,11 +132,36 @@ impl BlobService {
 
     /// Stores a blob. It is durable when this returns.
     pub(super) async fn put(&self, digest: Digest, bytes: Bytes) -> Result<(), StoreError> {
+        self.put_group(vec![(digest, bytes)], None).await
+    }
+
+    /// Stores the attachments of a peer's message.
+    pub(super) async fn put_attachments(&self, attached: Vec<Bytes>, from: NodeId) -> Result<(), StoreError> {
+        let blobs: Vec<_> = attached.into_iter().map(|bytes| (Digest::of(&bytes), bytes)).collect();
+        let writes =
+            blobs.chunks(ATTACHMENTS_PER_WRITE).map(|group| self.put_group(group.to_vec(), Some(from)));
+        try_join_all(writes).await.map(drop)
+    }
+
+    /// Stores blobs in one operation. `from` is the peer that sent them.
+    async fn put_group(&self, blobs: Vec<(Digest, Bytes)>, from: Option<NodeId>) -> Result<(), StoreError> {
+        let is_small = blobs.iter().all(|(_, bytes)| bytes.len() <= MAX_ATTACHMENT_BYTES);
+        let _permit = if is_small { self.write_permits.acquire().await.ok() } else { None };
         let operation = self.recent().begin_operation();
         let start = Instant::now();
-        self.blocking(move |store| store.put_blob(digest, &bytes)).await?;
-        self.metrics.blobs.observe(start.elapsed());
-        self.recent().remember(digest, operation);
+        let write = move |store: &dyn Store| {
+            let borrowed: Vec<(Digest, &[u8])> =
+                blobs.iter().map(|(digest, bytes)| (*digest, &bytes[..])).collect();
+            store.put_blobs(&borrowed)?;
+            Ok(blobs)
+        };
+        for (digest, bytes) in self.blocking(write).await? {
+            self.metrics.blobs.observe(start.elapsed());
+            self.recent().remember(digest, operation);
+            if let Some(message_sender) = &self.message_sender {
+                message_sender.attachments.insert(digest, &bytes, from);
+            }
+        }
         Ok(())
     }
 
@@ -215,9 +258,15 @@ impl BlobService {
             return None;
         };
         let message_key = (envelope.from, envelope.generation, number);
-        let mut waiting_messages = self.waiting_messages.lock().expect("lock poisoned");
-        let is_new = waiting_messages.len() < MAX_WAITING_MESSAGES && waiting_messages.insert(message_key);
-        is_new.then(|| BlobWaitPermit { message_key, waiting_messages: self.waiting_messages.clone() })
+        let is_report = matches!(&envelope.message, Message::Ask { request, .. } if matches!(**request, Request::Report { .. }));
+        let (waiting, limit) = if is_report {
+            (&self.waiting_reports, MAX_WAITING_REPORTS)
+        } else {
+            (&self.waiting_messages, MAX_WAITING_MESSAGES)
+        };
+        let mut keys = waiting.lock().expect("lock poisoned");
+        let is_new = keys.len() < limit && keys.insert(message_key);
+        is_new.then(|| BlobWaitPermit { message_key, waiting_messages: waiting.clone() })
     }
 
     /// Ensures that `blobs`, of about `bytes` in total, are stored locally. Returns the first one that is
@@ -250,6 +299,7 @@ impl BlobService {
         permits: &Arc<Semaphore>,
         from: Option<NodeId>,
     ) -> Result<Option<Digest>, StoreError> {
+        self.fetch_locks.lock().expect("lock poisoned").retain(|_, lock| lock.strong_count() > 0);
         let mut fetches = tokio::task::JoinSet::new();
         for digest in missing {
             let this = self.clone();
@@ -263,7 +313,7 @@ impl BlobService {
                     return Ok(None);
                 }
                 let Some(bytes) = this.fetch(digest, from).await else { return Ok(Some(digest)) };
-                this.put(digest, bytes).await?;
+                this.put_group(vec![(digest, bytes)], from).await?;
                 Ok(None)
             });
         }
@@ -277,7 +327,6 @@ impl BlobService {
     /// Returns the lock that is held while this blob is fetched.
     fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
         let mut fetch_locks = self.fetch_locks.lock().expect("lock poisoned");
-        fetch_locks.retain(|_, lock| lock.strong_count() > 0);
         let lock = fetch_locks.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
         fetch_locks.insert(digest, Arc::downgrade(&lock));
         lock
@@ -379,6 +428,10 @@ fn is_expired(since: SystemTime, now: SystemTime) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use dml_core::{
+        lease::{Lease, Slot, WorkUnit},
+        node::WorkOutcome,
+    };
     use dml_store::MemoryStore;
 
     use super::*;
@@ -426,6 +479,42 @@ mod tests {
         assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), None);
         assert_eq!(blobs.get(digest).await.unwrap(), None);
         assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), Some(digest));
+    }
+
+    #[tokio::test]
+    async fn attachments_need_no_fetch() {
+        let (store, blobs) = service();
+        let attached: Vec<Bytes> = (0..20).map(|n| vec![n].into()).collect();
+        let digests = attached.iter().map(|bytes| Digest::of(bytes)).collect();
+        blobs.put_attachments(attached, NodeId::new(1)).await.unwrap();
+        assert_eq!(blobs.ensure(digests, 0, None).await.unwrap(), None);
+        assert_eq!(store.blobs().unwrap().len(), 20);
+    }
+
+    #[test]
+    fn waiting_reports_do_not_displace_replication() {
+        let (_, blobs) = service();
+        let permit = |message| {
+            let id = NodeId::new(1);
+            blobs.try_wait_permit(&Envelope {
+                v: 1,
+                from: id,
+                generation: 1,
+                to: id,
+                life: 1,
+                floor: 0,
+                settled: 0,
+                trace: None,
+                message,
+            })
+        };
+        let slot = Slot { job: Digest::MIN, round: 0, piece: WorkUnit::Unit(0) };
+        let lease = Lease { slot, root: slot.job, epoch: 1 };
+        let request = Box::new(Request::Report { lease, outcome: WorkOutcome::Partial(Digest::MIN) });
+        let reports = (1..5000).map(|ticket| Message::Ask { ticket, request: request.clone(), time_ms: 0 });
+        let waiting: Vec<_> = reports.filter_map(permit).collect();
+        assert!(permit(Message::Copy { batch: 0, families: Vec::new() }).is_some());
+        assert_eq!(waiting.len(), MAX_WAITING_REPORTS);
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@
 
 mod activity;
 mod allgather;
+mod attachments;
 mod audit;
 mod authorization;
 mod backlog;

@@ -34,7 +34,11 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{membership::Membership, metrics::DbMetrics};
+use crate::{
+    attachments::{self, AttachmentCache},
+    membership::Membership,
+    metrics::DbMetrics,
+};
 
 /// Content type of the format that [`encode_messages`] writes.
 pub(crate) const MESSAGES_MEDIA_TYPE: &str = "application/vnd.dml.letters";
@@ -71,6 +75,7 @@ pub(super) struct MessageSender {
     membership: Membership,
     metrics: Arc<DbMetrics>,
     queues: Arc<Mutex<BTreeMap<NodeId, PeerQueue>>>,
+    pub(super) attachments: AttachmentCache,
 }
 
 /// The queue to one incarnation of a peer.
@@ -81,7 +86,7 @@ struct PeerQueue {
 
 impl MessageSender {
     pub(super) fn new(dial: Dialer, membership: Membership, metrics: Arc<DbMetrics>) -> Self {
-        Self { dial, membership, metrics, queues: Arc::default() }
+        Self { dial, membership, metrics, queues: Arc::default(), attachments: AttachmentCache::default() }
     }
 
     /// Opens a queue to `member`, replacing any queue to another address or incarnation of that node.
@@ -96,7 +101,14 @@ impl MessageSender {
             let peer = self.dial.peer(member.address);
             let membership = self.membership.clone();
             let metrics = self.metrics.clone();
-            tokio::spawn(send_loop(queue.clone(), peer, member.id, membership, metrics));
+            tokio::spawn(send_loop(
+                queue.clone(),
+                peer,
+                member.id,
+                membership,
+                metrics,
+                self.attachments.clone(),
+            ));
         }
         queues.insert(member.id, PeerQueue { member, batches });
     }
@@ -144,6 +156,7 @@ async fn send_loop(
     to: NodeId,
     membership: Membership,
     metrics: Arc<DbMetrics>,
+    attachments: AttachmentCache,
 ) {
     loop {
         let mut queue = queue.clone().lock_owned().await;
@@ -158,6 +171,7 @@ async fn send_loop(
             end,
             deadline: deadline.clone(),
             count: count.clone(),
+            attachments: attachments.clone(),
         };
         let body = Body::from_stream(stream::unfold(messages, MessageStream::next));
         let request = Request::post(MESSAGES).header(header::CONTENT_TYPE, MESSAGES_MEDIA_TYPE).body(body);
@@ -194,6 +208,7 @@ struct MessageStream {
     deadline: IdleDeadline,
     /// Number of messages taken so far.
     count: Arc<AtomicU64>,
+    attachments: AttachmentCache,
 }
 
 impl MessageStream {
@@ -220,23 +235,26 @@ impl MessageStream {
             envelopes.extend(more);
         }
         self.count.fetch_add(envelopes.len() as u64, Ordering::Relaxed);
-        Some(encode_messages(&envelopes))
+        Some(encode_messages(&envelopes, &self.attachments))
     }
 }
 
 /// Encodes messages for the wire. Each is a four-byte little-endian length followed by MessagePack, with
 /// named fields so that versions can differ, and with digests as bytes instead of text. An extension follows its
 /// envelope as a second value within the same length, where a version that predates extensions ignores it.
-pub(crate) fn encode_messages(envelopes: &[Extended<Envelope>]) -> Bytes {
+/// [`attachments`] follow the extension in the same way.
+pub(crate) fn encode_messages(envelopes: &[Extended<Envelope>], attachments: &AttachmentCache) -> Bytes {
     let mut bytes = Vec::new();
     for envelope in envelopes {
         let start = bytes.len() + LENGTH_PREFIX_BYTES;
         bytes.extend([0; LENGTH_PREFIX_BYTES]);
         rmp_serde::encode::write_named(&mut bytes, &envelope.value).expect("writing to memory cannot fail");
-        if !envelope.extension.is_empty() {
+        let attached = attachments.encode_for(envelope.value.to, &envelope.required_blobs());
+        if !envelope.extension.is_empty() || !attached.is_empty() {
             rmp_serde::encode::write_named(&mut bytes, &envelope.extension)
                 .expect("writing to memory cannot fail");
         }
+        bytes.extend(attached);
         let length = u32::try_from(bytes.len() - start).expect("record sizes are limited");
         bytes[start - LENGTH_PREFIX_BYTES..start].copy_from_slice(&length.to_le_bytes());
     }
@@ -253,8 +271,8 @@ pub(super) struct MessageDecoder {
 /// A received message.
 #[derive(Debug, PartialEq)]
 pub(super) enum DecodedMessage {
-    /// A message that this version understands.
-    Known(Box<Extended<Envelope>>),
+    /// A message that this version understands, with its attachments.
+    Known(Box<Extended<Envelope>>, Vec<Bytes>),
     /// A message from this sender that only a newer version understands. It is dropped, and a request that
     /// needs a response goes to another node.
     Unknown(NodeId),
@@ -310,11 +328,11 @@ fn decode_message(encoded: &[u8]) -> Result<DecodedMessage, Problem> {
     }
     let decode = |mut rest: &[u8]| -> Result<_, rmp_serde::decode::Error> {
         let envelope = rmp_serde::from_read(&mut rest)?;
-        let extension = if rest.is_empty() { Extension::default() } else { rmp_serde::from_slice(rest)? };
-        Ok(Extended::new(envelope, extension))
+        let extension = if rest.is_empty() { Extension::default() } else { rmp_serde::from_read(&mut rest)? };
+        Ok(DecodedMessage::Known(Box::new(Extended::new(envelope, extension)), attachments::decode(rest)))
     };
     match decode(encoded) {
-        Ok(envelope) => Ok(DecodedMessage::Known(Box::new(envelope))),
+        Ok(known) => Ok(known),
         Err(error) => match rmp_serde::from_slice(encoded) {
             Ok(EnvelopeHeader { from, .. }) => Ok(DecodedMessage::Unknown(from)),
             Err(_) => Err(invalid_messages(format!("invalid message: {error}"))),
@@ -348,6 +366,14 @@ mod tests {
             message: Message::Copied { batch, refused: Vec::new() },
         };
         batches.map(envelope).map(Extended::from).collect()
+    }
+
+    fn encode_messages(envelopes: &[Extended<Envelope>]) -> Bytes {
+        super::encode_messages(envelopes, &AttachmentCache::default())
+    }
+
+    fn without_attachments(envelope: Extended<Envelope>) -> DecodedMessage {
+        DecodedMessage::Known(Box::new(envelope), Vec::new())
     }
 
     async fn decode_all(chunks: Vec<Vec<u8>>) -> Result<Vec<DecodedMessage>, StatusCode> {
@@ -411,6 +437,7 @@ mod tests {
             end,
             deadline: IdleDeadline::new(IDLE_TIMEOUT),
             count: Arc::default(),
+            attachments: AttachmentCache::default(),
         };
         let chunks: Vec<_> = stream::unfold(messages, MessageStream::next).collect().await;
         let chunks: Vec<_> =
@@ -420,7 +447,7 @@ mod tests {
             "{}",
             chunks.len()
         );
-        assert_eq!(decode_all(chunks).await, Ok(vec![DecodedMessage::Known(Box::new(large))]));
+        assert_eq!(decode_all(chunks).await, Ok(vec![without_attachments(large)]));
     }
 
     #[test]
@@ -432,9 +459,27 @@ mod tests {
         assert_eq!(decoded.expect("trailing bytes are ignored"), extended[0].value);
     }
 
+    #[test]
+    fn attachments_round_trip_and_earlier_decoders_ignore_them() {
+        let digest = dml_core::Digest::of(b"blob");
+        let cache = AttachmentCache::default();
+        cache.insert(digest, b"blob", None);
+        let chunks = vec![dml_core::dataset::Chunk { digest, rows: 1, bytes: 4 }];
+        let body = dml_core::Body::Dataset(dml_core::Dataset { rows: 1, columns: Vec::new(), chunks });
+        let request = dml_core::node::Request::Create { body, name: None }.into();
+        let mut sent = envelopes(0..1);
+        sent[0].value.message = Message::Ask { ticket: 1, request, time_ms: 0 };
+        let bytes = super::encode_messages(&sent, &cache);
+        let mut rest = &bytes[LENGTH_PREFIX_BYTES..];
+        let expected = DecodedMessage::Known(Box::new(sent[0].clone()), vec!["blob".into()]);
+        assert_eq!(decode_message(rest).unwrap(), expected);
+        assert_eq!(rmp_serde::from_read::<_, Envelope>(&mut rest).unwrap(), sent[0].value);
+        assert!(rmp_serde::from_slice::<Extension>(rest).unwrap().is_empty());
+    }
+
     #[tokio::test]
     async fn messages_round_trip_with_any_chunking() {
-        let all: Vec<_> = envelopes(0..4).into_iter().map(Box::new).map(DecodedMessage::Known).collect();
+        let all: Vec<_> = envelopes(0..4).into_iter().map(without_attachments).collect();
         let bytes =
             [encode_messages(&envelopes(0..3)), encode_messages(&[]), encode_messages(&envelopes(3..4))]
                 .concat();
@@ -469,7 +514,7 @@ mod tests {
             newer(json!({ "telepathy": { "thoughts": [[1, 2], "three"] } })),
             newer(json!({ "copied": { "batch": 1, "refused": [], "warmth": 0.5 } })),
         ];
-        let mut known = envelopes(0..2).into_iter().map(Box::new).map(DecodedMessage::Known);
+        let mut known = envelopes(0..2).into_iter().map(without_attachments);
         let expected = [known.next(), Some(DecodedMessage::Unknown(NodeId::new(1))), known.next()];
         assert_eq!(decode_all(bytes.to_vec()).await, Ok(expected.into_iter().flatten().collect()));
     }
@@ -509,6 +554,7 @@ mod tests {
             end: start + MAX_OPEN_TIME,
             deadline,
             count: count.clone(),
+            attachments: AttachmentCache::default(),
         };
         let sending = tokio::spawn(async move {
             for pause in pauses {

@@ -75,7 +75,7 @@ mod tests {
         let trace = None;
         let envelope =
             Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace, message };
-        crate::messaging::encode_messages(&[envelope.into()]).to_vec()
+        crate::messaging::encode_messages(&[envelope.into()], &Default::default()).to_vec()
     }
 
     /// Returns the first datagram that a node sends after a handshake.

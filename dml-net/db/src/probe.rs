@@ -4,8 +4,10 @@
 //! released immediately instead of when they expire. Only a worker that has responded before can be declared
 //! dead: one that is unreachable from this node is left to lease expiry. So is one whose probes fail while
 //! this node is starved of CPU, because the fault may be local.
+//!
+//! A node makes a bounded number of probes per second. Workers that have been silent the longest go first.
 
-use std::{collections::BTreeMap, net::SocketAddr, pin::pin, sync::Weak, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, pin::pin, sync::Weak, time::Duration};
 
 use axum::body::Body;
 use dml_core::node::{self, WorkerInfo};
@@ -23,8 +25,11 @@ use tokio::{
 
 use crate::DbState;
 
-/// Interval between probes of a worker.
+/// Interval between rounds of probes.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of probes in a round.
+const MAX_PROBES: usize = 32;
 
 /// Timeout for a probe, not counting the time for which this node is stalled.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,6 +42,10 @@ const MAX_RESPONSE_BYTES: usize = 4096;
 
 /// Number of consecutive failed probes after which a worker is declared dead.
 const MAX_FAILURES: u32 = 3;
+
+/// The same number when many workers fail together, which suggests overload rather than crashes. It grows to this limit
+/// with the number of those workers.
+const MAX_CORRELATED_FAILURES: u32 = 15;
 
 /// A worker that has been out of contact this long is not probed: it has no leases left, or now uses another
 /// db node.
@@ -59,22 +68,18 @@ struct ProbeOutcome {
 /// Probes workers until the node is dropped.
 pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
     let mut probed: BTreeMap<String, ProbedWorker> = BTreeMap::new();
+    let mut probed_at = BTreeMap::new();
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(state) = state.upgrade() else { return };
-        let Some(workers) = state.inbox.inspect(|node| node.workers()).await else { return };
-        let is_current = |worker: &WorkerInfo| worker.age_ms < MAX_AGE_MS && worker.health.is_active();
-        let current = workers.into_iter().filter(is_current);
-        let current: Vec<WorkerInfo> =
-            current.filter(|worker| worker.address.is_some_and(is_valid_node_address)).collect();
-        probed.retain(|name, _| current.iter().any(|worker| worker.worker == *name));
+        // Unlike an inspection, a command sees the current time, to which the workers' ages refer.
+        let Some(workers) = state.inbox.command(|node| node.workers()).await else { return };
         let mut probes = JoinSet::new();
-        for worker in current {
-            let Some(address) = worker.address else { continue };
+        for (worker, address) in choose_targets(workers, &mut probed, &mut probed_at) {
             let peer = dial.peer(address);
-            probes.spawn(async move { (worker.worker, address, probe(&peer).await) });
+            probes.spawn(async move { (worker, address, probe(&peer).await) });
         }
         while let Some(Ok((worker, address, outcome))) = probes.join_next().await {
             if is_dead(&mut probed, &worker, address, outcome) {
@@ -84,6 +89,45 @@ pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
             }
         }
     }
+}
+
+/// Chooses the workers for a round of probes: suspects, then new ones, then by the time since their last probe or request.
+fn choose_targets(
+    workers: Vec<WorkerInfo>,
+    probed: &mut BTreeMap<String, ProbedWorker>,
+    probed_at: &mut BTreeMap<String, Instant>,
+) -> Vec<(String, SocketAddr)> {
+    let now = Instant::now();
+    let mut current = BTreeMap::new();
+    for WorkerInfo { worker, address, age_ms, health, .. } in workers {
+        if let Some(address) = address
+            && is_valid_node_address(address)
+            && age_ms < MAX_AGE_MS
+            && health.is_active()
+        {
+            current.insert(worker, (address, Duration::from_millis(age_ms)));
+        }
+    }
+    probed.retain(|worker, _| current.contains_key(worker));
+    probed_at.retain(|worker, _| current.contains_key(worker));
+    let mut ranked = Vec::new();
+    for (worker, (address, since_request)) in current {
+        let since_probe = probed_at.get(&worker).map(|at| now - *at);
+        let mut is_suspect = false;
+        if let Some(known) = probed.get_mut(&worker) {
+            // A worker that has made a request since is alive, however slowly it responds.
+            if Some(since_request) < since_probe {
+                known.failures = 0;
+            }
+            is_suspect = known.failures > 0;
+        }
+        let silence = since_probe.map_or(Duration::MAX, |since_probe| since_probe.min(since_request));
+        ranked.push((Reverse((is_suspect, silence)), worker, address));
+    }
+    ranked.sort_unstable();
+    ranked.truncate(MAX_PROBES);
+    probed_at.extend(ranked.iter().map(|(_, worker, _)| (worker.clone(), now)));
+    ranked.into_iter().map(|(_, worker, address)| (worker, address)).collect()
 }
 
 /// Probes a worker, and watches for stalls of this node in the meantime.
@@ -125,11 +169,12 @@ fn is_dead(
         }
         return false;
     }
+    let suspects = probed.values().filter(|known| known.failures > 0).count() as u32;
     let Some(known) = probed.get_mut(worker).filter(|known| known.address == address) else { return false };
     // A stall may have hit the worker too, if both run on one machine, so the count starts again.
     known.failures = if outcome.has_stalled { 0 } else { known.failures + 1 };
     let refused = matches!(&outcome.response, Err(RpcError::Peer(error)) if error.is_refused());
-    refused || known.failures >= MAX_FAILURES
+    refused || known.failures >= suspects.clamp(MAX_FAILURES, MAX_CORRELATED_FAILURES)
 }
 
 #[cfg(test)]
@@ -137,6 +182,52 @@ mod tests {
     use dml_net_transport::peer::PeerError;
 
     use super::*;
+
+    /// Runs 20 rounds on workers of which the first `failing` time out from round 0 on. The others make a request every
+    /// five rounds, as do those if they are `alive`. Returns the round of each verdict.
+    async fn verdict_rounds(workers: u64, failing: u64, alive: bool) -> Vec<u64> {
+        let address = SocketAddr::from(([127, 0, 0, 1], 7300));
+        let mut probed: BTreeMap<_, _> =
+            (0..workers).map(|n| (n.to_string(), ProbedWorker { address, failures: 0 })).collect();
+        let mut probed_at = probed.keys().map(|worker| (worker.clone(), Instant::now())).collect();
+        let number = |worker: &str| worker.parse::<u64>().unwrap();
+        let mut verdicts = Vec::new();
+        for round in 0..20 {
+            tokio::time::advance(INTERVAL).await;
+            let info = |worker: &String| {
+                let n = number(worker);
+                let age = if alive || n >= failing { (round + n) % 5 } else { round };
+                let health = dml_core::swim::Health::Active;
+                WorkerInfo {
+                    worker: worker.clone(),
+                    capacity: 1,
+                    leases: 1,
+                    age_ms: age * 1000 + 500,
+                    address: Some(address),
+                    health,
+                }
+            };
+            let targets = choose_targets(probed.keys().map(info).collect(), &mut probed, &mut probed_at);
+            assert_eq!(targets.len(), probed.len().min(MAX_PROBES));
+            for (worker, address) in targets {
+                let response =
+                    if number(&worker) < failing { Err(RpcError::TimedOut(PROBE_TIMEOUT)) } else { Ok(true) };
+                if is_dead(&mut probed, &worker, address, ProbeOutcome { response, has_stalled: false }) {
+                    probed.remove(&worker);
+                    verdicts.push(round);
+                }
+            }
+        }
+        verdicts
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn few_probes_find_dead_workers_and_spare_overloaded_ones() {
+        assert_eq!(verdict_rounds(10, 1, false).await, [2]);
+        assert!(matches!(verdict_rounds(1000, 3, false).await[..], [_, _, ..=7]));
+        assert_eq!(verdict_rounds(20, 20, false).await, [14; 20]);
+        assert!(verdict_rounds(1000, 250, true).await.is_empty());
+    }
 
     #[test]
     fn only_a_worker_that_has_responded_can_be_declared_dead() {

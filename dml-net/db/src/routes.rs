@@ -242,14 +242,14 @@ async fn receive_messages(
     let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
         let from = match &received {
-            DecodedMessage::Known(envelope) => envelope.value.from,
+            DecodedMessage::Known(envelope, _) => envelope.value.from,
             DecodedMessage::Unknown(from) => *from,
         };
         if let Some(Extension(caller)) = &caller {
             caller.require_db_node(from)?;
         }
         match received {
-            DecodedMessage::Known(envelope) => deliver_traced(&db, *envelope).await,
+            DecodedMessage::Known(envelope, attached) => deliver_traced(&db, *envelope, attached).await,
             DecodedMessage::Unknown(from) => {
                 let unknown = &db.state.metrics.messages_unknown;
                 if unknown.get() == 0 {
@@ -263,20 +263,20 @@ async fn receive_messages(
 }
 
 /// Delivers a message within the trace of the request that it forwards.
-async fn deliver_traced(db: &Db, envelope: Extended<Envelope>) {
+async fn deliver_traced(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
     let Some(trace) = envelope.value.trace.as_deref().and_then(Trace::parse) else {
-        return deliver(db, envelope).await;
+        return deliver(db, envelope, attached).await;
     };
     let from = envelope.value.from;
     let delivery = async {
         tracing::debug!("received a forwarded request");
-        deliver(db, envelope).await;
+        deliver(db, envelope, attached).await;
     };
     trace.scope(|| tracing::info_span!(parent: None, "letter", %trace, %from), delivery).await;
 }
 
 /// Passes a message to the state machine once the blobs that it references are stored locally.
-async fn deliver(db: &Db, envelope: Extended<Envelope>) {
+async fn deliver(db: &Db, envelope: Extended<Envelope>, attached: Vec<Bytes>) {
     let from = envelope.value.from;
     let blobs = envelope.required_blobs();
     if blobs.is_empty() {
@@ -292,7 +292,11 @@ async fn deliver(db: &Db, envelope: Extended<Envelope>) {
     let db = db.clone();
     tokio::spawn(propagate_async(async move {
         let _permit = permit;
-        match db.state.blobs.ensure(blobs, blob_bytes(&envelope.value), Some(from)).await {
+        let stored = match db.state.blobs.put_attachments(attached, from).await {
+            Ok(()) => db.state.blobs.ensure(blobs, blob_bytes(&envelope.value), Some(from)).await,
+            Err(error) => Err(error),
+        };
+        match stored {
             Ok(None) => db.state.inbox.deliver(envelope).await,
             Ok(Some(blob)) => {
                 tracing::debug!(%blob, %from, "dropping a message whose blob is unavailable")

@@ -47,6 +47,12 @@ const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of times the loop yields to collect more messages before it acts.
 const MAX_BATCHING_YIELDS: usize = 4;
 
+/// Maximum time for which the loop sleeps while there are leases. A longer gap between events reveals a stall.
+const LEASE_TICK: Duration = Duration::from_millis(200);
+
+/// The shortest delay that counts as a stall.
+const MIN_STALL: Duration = Duration::from_millis(100);
+
 /// A blob that was uploaded again this recently is not removed, because a record is about to reference it.
 /// This is the minute that the state machine waits after a blob loses its last reference
 /// ([`dml_core::node::Settings::blob_grace`]), so any blob uploaded since then is kept. With more, the
@@ -56,7 +62,8 @@ const BLOB_GRACE: Duration = Duration::from_secs(60);
 /// An input to the event loop.
 enum InboxMessage {
     Request(Ticket, Box<Extended<Request>>, PendingRequest),
-    Canceled(Ticket),
+    /// A request whose caller has stopped waiting, with any work that it was granted.
+    Canceled(Ticket, Vec<Assignment>),
     PeerMessage(Box<Extended<Envelope>>),
     Membership(Change),
     DiskFull(bool),
@@ -89,8 +96,8 @@ impl Inbox {
         let (reply, response) = oneshot::channel();
         let requester = PendingRequest { reply, trace: Trace::current() };
         self.sender.send(InboxMessage::Request(ticket, Box::new(request), requester)).await.ok()?;
-        let mut guard = CancelOnDrop { ticket: Some(ticket), sender: self.sender.clone() };
-        let response = response.await.ok();
+        let mut guard = CancelOnDrop { ticket: Some(ticket), response, sender: self.sender.clone() };
+        let response = (&mut guard.response).await.ok();
         guard.ticket = None;
         response
     }
@@ -153,17 +160,28 @@ impl Inbox {
 /// A guard that cancels a pending request when it is dropped.
 struct CancelOnDrop {
     ticket: Option<Ticket>,
+    response: oneshot::Receiver<Extended<Response>>,
     sender: mpsc::Sender<InboxMessage>,
 }
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            // If the queue is full, the request stays pending until its wait expires, and the response is
-            // discarded.
-            let _ = self.sender.try_send(InboxMessage::Canceled(ticket));
+        let Some(ticket) = self.ticket else { return };
+        // From here on, the loop sees that a response is undeliverable. It may have sent one already.
+        self.response.close();
+        let canceled = InboxMessage::Canceled(ticket, assignments(self.response.try_recv().ok()));
+        if let Err(mpsc::error::TrySendError::Full(canceled)) = self.sender.try_send(canceled)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let sender = self.sender.clone();
+            runtime.spawn(async move { drop(sender.send(canceled).await) });
         }
     }
+}
+
+/// Returns the work that a response grants.
+fn assignments(response: Option<Extended<Response>>) -> Vec<Assignment> {
+    if let Some(Response::Work(work)) = response.map(|response| response.value) { work } else { Vec::new() }
 }
 
 /// Starts the event loop. If the loop fails, the watch channel receives the error.
@@ -189,6 +207,7 @@ pub(super) fn spawn(
         disk_health,
         divergences: 0,
         start: Instant::now(),
+        last_event: Duration::ZERO,
         pending_requests: HashMap::new(),
         queued_writes: Default::default(),
         members: Arc::default(),
@@ -214,6 +233,8 @@ struct EventLoop {
     disk_health: DiskHealth,
     divergences: u64,
     start: Instant,
+    /// The time of the last event, since `start`.
+    last_event: Duration,
     pending_requests: HashMap<Ticket, PendingRequest>,
     /// Writes queued behind the one in progress: their sequence numbers, and the records to write (`None` to
     /// delete). A record that changed several times is written once, and buffered once while the disk is
@@ -235,7 +256,8 @@ type CommitFuture = Pin<Box<dyn Future<Output = Result<(), StoreError>> + Send>>
 impl EventLoop {
     async fn run(mut self, mut inbox: mpsc::Receiver<InboxMessage>) -> Result<(), DbError> {
         loop {
-            let deadline = self.node.deadline(self.start.elapsed());
+            let lease_tick = self.node.has_leases().then_some(self.last_event + LEASE_TICK);
+            let deadline = self.node.deadline(self.start.elapsed()).into_iter().chain(lease_tick).min();
             let sleep = async {
                 match deadline {
                     Some(at) => tokio::time::sleep_until(self.start + at).await,
@@ -300,9 +322,10 @@ impl EventLoop {
                     Event::Request { ticket, request: request.value, time_ms: now.as_millis() as u64 };
                 self.ingest(Extended::new(event, request.extension));
             }
-            InboxMessage::Canceled(ticket) => {
+            InboxMessage::Canceled(ticket, work) => {
                 self.pending_requests.remove(&ticket);
                 self.ingest(Event::Gone(ticket));
+                self.release(work);
             }
             InboxMessage::PeerMessage(envelope) => {
                 self.ingest(Extended::new(Event::Letter(envelope.value), envelope.extension));
@@ -334,7 +357,13 @@ impl EventLoop {
     }
 
     fn ingest(&mut self, event: impl Into<Extended<Event>>) {
-        self.node.ingest_extended(self.start.elapsed(), event.into());
+        let now = self.start.elapsed();
+        let delay = now.saturating_sub(self.last_event + LEASE_TICK);
+        if delay >= MIN_STALL {
+            self.node.on_stall(now, delay);
+        }
+        self.last_event = now;
+        self.node.ingest_extended(now, event.into());
     }
 
     /// Performs the effects of all events ingested so far.
@@ -360,8 +389,12 @@ impl EventLoop {
                     }
                 }
             }
+            if undelivered.is_empty() {
+                break;
+            }
             // Releasing undelivered work can produce further effects, hence the loop.
-            effects = self.release(undelivered);
+            self.release(undelivered);
+            effects = self.node.act_extended();
         }
         if let Some(message_sender) = &self.message_sender {
             outgoing.into_iter().for_each(|(to, outgoing)| message_sender.send(to, outgoing));
@@ -387,24 +420,16 @@ impl EventLoop {
             Some(requester) => requester.reply.send(response).err(),
             None => Some(response),
         };
-        if let Some(Response::Work(work)) = undelivered.map(|response| response.value) {
-            work
-        } else {
-            Vec::new()
-        }
+        assignments(undelivered)
     }
 
-    /// Releases the leases of undelivered assignments, and returns the resulting effects.
-    fn release(&mut self, work: Vec<Assignment>) -> Vec<Extended<Effect>> {
-        if work.is_empty() {
-            return Vec::new();
-        }
+    /// Releases the leases of undelivered assignments.
+    fn release(&mut self, work: Vec<Assignment>) {
         for assignment in work {
             let outcome = WorkOutcome::Released { pause_ms: 0 };
             let request = Request::Report { lease: assignment.lease, outcome };
             self.ingest(Event::Request { ticket: 0, request, time_ms: 0 });
         }
-        self.node.act_extended()
     }
 
     /// Starts the next commit, unless one is in progress.
@@ -498,29 +523,4 @@ pub(super) async fn commit(
 const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn requests_wait_while_the_queue_is_full() {
-        let (sender, mut messages) = mpsc::channel(INBOX_CAPACITY);
-        let inbox = Arc::new(Inbox { sender, tickets: AtomicU64::new(1) });
-        let ask = |_| {
-            let inbox = inbox.clone();
-            tokio::spawn(async move { inbox.ask(Request::Workers).await })
-        };
-        let tasks: Vec<_> = (0..INBOX_CAPACITY + 10).map(ask).collect();
-        while messages.len() < INBOX_CAPACITY {
-            tokio::task::yield_now().await;
-        }
-        for _ in &tasks {
-            let Some(InboxMessage::Request(_, _, requester)) = messages.recv().await else {
-                panic!("expected a request")
-            };
-            requester.reply.send(Response::Done.into()).expect("the caller is waiting");
-        }
-        for tasks in tasks {
-            assert_eq!(tasks.await.expect("no panic"), Some(Response::Done));
-        }
-    }
-}
+mod tests;

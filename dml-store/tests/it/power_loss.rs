@@ -276,3 +276,27 @@ fn acknowledged_group_commits_survive_power_loss() {
         );
     }
 }
+
+#[test]
+fn a_group_of_blobs_is_durable_once_acknowledged_and_never_torn() {
+    let blobs = [b"one", b"two", b"one", b"six"].map(|bytes| (Digest::of(bytes), bytes.as_slice()));
+    let mut acknowledged = 0;
+    for operations in 1..40 {
+        let disk = SimDisk::new(operations);
+        let store = DiskStore::open_on(disk.clone()).unwrap();
+        disk.cut_power_after(operations);
+        let is_acknowledged = store.put_blobs(&blobs).is_ok();
+        acknowledged += u32::from(is_acknowledged);
+        disk.cut_power();
+        drop(store);
+        disk.restart();
+        let store = DiskStore::open_on(disk).unwrap();
+        for (digest, _) in blobs {
+            assert!(
+                store.blob(digest).unwrap().is_some() || !is_acknowledged,
+                "after {operations} operations"
+            );
+        }
+    }
+    assert!((1..30).contains(&acknowledged), "{acknowledged}");
+}

@@ -70,7 +70,8 @@ impl JobSpans {
     fn drop_spans(&mut self, id: Digest, count: usize) {
         self.dropped = self.timing(id, count).map(|timing| (Instant::now(), timing));
         self.spans.drain(..count);
-        self.spans.shrink_to_fit();
+        // The spare capacity keeps a job at its limit from reallocating for each report.
+        self.spans.shrink_to(self.spans.len() * 2);
     }
 }
 
