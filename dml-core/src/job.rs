@@ -60,6 +60,13 @@ impl Plan {
         Self { rounds: rounds.max(1), units: 1, fold: true }
     }
 
+    /// Creates the plan of a search job whose units are row shards. Its rounds are unlimited, because their number depends
+    /// on trials that are not chosen yet.
+    #[doc(hidden)]
+    pub fn sharded_search(shards: u32) -> Self {
+        Self { rounds: u32::MAX, units: shards, fold: true }
+    }
+
     /// Creates a plan with `rounds` passes over all rows. Each unit covers consecutive chunks with about
     /// `rows_per_unit` rows.
     pub fn over_chunks(rounds: u32, rows: u64, chunks: usize, rows_per_unit: u64) -> Self {
@@ -241,8 +248,7 @@ impl JobSpec {
     /// Returns `true` for the search job of a study if its work units are row shards instead of trials.
     #[doc(hidden)]
     pub fn is_sharded_search(&self) -> bool {
-        matches!(&self.work, Work::Search { study, .. } if study.search != self.plan)
-            && self.work.can_be_resharded()
+        matches!(self.work, Work::Search { .. }) && self.plan == Plan::sharded_search(self.plan.units)
     }
 
     /// Returns `true` if the specs differ at most in their sharding.

@@ -98,20 +98,17 @@ impl MetricDefaults {
 }
 
 impl TrainingRequest {
-    /// Replaces the defaults in this request's `spec` that keep a booster from being sharded, but nothing that the request
-    /// states. Returns `true` if there were any.
+    /// Replaces the default objectives in this request's `spec` that keep a booster from being sharded, but none that the
+    /// request states. Returns `true` if there were any.
     #[doc(hidden)]
     pub fn make_shardable(&self, spec: &mut TrainingSpec) -> bool {
-        let is_default = |name: &str| self.models.iter().all(|model| !model.params.0.contains_key(name));
+        let is_default = self.models.iter().all(|model| !model.params.0.contains_key(OBJECTIVE));
         let mut has_changed = false;
         for model in spec.models.iter_mut().filter(|model| model.kind == BOOSTING) {
             let objective = ObjectiveKind::from_params(&model.params);
-            if objective.approximation() != objective && is_default(OBJECTIVE) {
+            if objective.approximation() != objective && is_default {
                 model.params.0.insert(OBJECTIVE.into(), Value::Text(objective.approximation().name().into()));
                 has_changed = true;
-            }
-            for name in ["linear_trend", "random_strength"] {
-                has_changed |= is_default(name) && model.params.0.remove(name).is_some();
             }
         }
         has_changed

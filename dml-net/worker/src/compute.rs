@@ -163,7 +163,7 @@ impl UnitTask {
         let round = slot.round;
         inputs.check_interrupt()?;
         if let WorkUnit::Unit(unit) = slot.piece
-            && GatherParticipant::can_share(&spec)
+            && (GatherParticipant::can_share(&spec) || spec.is_sharded_search() && !is_abandoned)
         {
             let member = GatherParticipant {
                 shared: &shared,
@@ -173,7 +173,11 @@ impl UnitTask {
                 slot,
                 unit,
             };
-            if let Some(output) = member.run_rounds(state.as_ref()) {
+            let output = match spec.is_sharded_search() {
+                true => member.run_trial_rounds(state.as_deref()),
+                false => member.run_rounds(state.as_ref()),
+            };
+            if let Some(output) = output {
                 return Ok(output);
             }
         }

@@ -8,7 +8,7 @@ use dml_net_client::link::LinkError;
 use dml_net_protocol::compile_once;
 use dml_net_transport::memory::Reservation;
 
-use crate::{WorkerState, compute::UnitError};
+use crate::{Capacity, WorkerState, compute::UnitError};
 
 #[compile_once]
 impl WorkerState {
@@ -117,8 +117,15 @@ impl WorkerState {
         let declared = record.names.metadata().requirements().declared;
         for child in children {
             let child = parent.spawn(child).ok_or(UnitError::Cancelled)?;
-            let requirements =
-                self.estimate(&child, declared.clone(), self.slots.resources().threads).await?;
+            let own = self.slots.resources();
+            let mut requirements = self.estimate(&child, declared.clone(), own.threads).await?;
+            if requirements.peak_memory() > own.memory {
+                // The db nodes may not list this worker's resources yet after a failover.
+                let alone =
+                    Capacity { worker: self.options.name.clone(), memory: own.memory, threads: own.threads };
+                let capacity = Capacity::of(&self.active_workers().await?, &declared).unwrap_or(alone);
+                requirements = self.estimate_within(&child, declared.clone(), &capacity).await?;
+            }
             let name = record.names.latest().map(String::from);
             let id = child.id_for(record.owner());
             let marks = Marks::created_by_study(parent_id, &record.names);

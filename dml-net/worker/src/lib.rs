@@ -4,6 +4,7 @@
 mod activity;
 #[doc(hidden)]
 pub mod audit;
+mod capacity;
 mod claim;
 mod compute;
 mod create;
@@ -22,6 +23,7 @@ pub mod serving;
 mod slots;
 #[doc(hidden)]
 pub mod streams;
+mod trial_rounds;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -38,6 +40,7 @@ use self::{audit::AuditTrail, metrics::WorkerMetrics, slots::SlotTable, streams:
 use crate::serving::{Serving, ServingResources};
 
 #[doc(hidden)]
+pub use capacity::Capacity;
 pub use inputs::{BlockingInputs, ChunkOwner};
 pub use resources::Resources;
 

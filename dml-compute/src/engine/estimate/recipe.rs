@@ -5,8 +5,10 @@ use dml_core::{Effort, ModelSpec, Params, Recipe, TrainingSpec};
 use super::{BASE_BYTES, FOLD_BYTES, MemoryEstimator};
 use crate::{
     engine::{
-        assess::MAX_DECISION_SCORES, calibrate::sample_bytes, ensemble_selection::MAX_BYTES,
-        select::MAX_SCORES,
+        assess::MAX_DECISION_SCORES,
+        calibrate::sample_bytes,
+        ensemble_selection::MAX_BYTES,
+        select::{MAX_ROWS, MAX_SCORES},
     },
     memory::GROWTH,
 };
@@ -25,7 +27,7 @@ impl MemoryEstimator<'_> {
         }
         // A row has its scores, its target, its weight and the input of the selection.
         let classes = self.table(training).shape.classes.max(1) as f64;
-        let rows = f64::min(self.dataset.rows as f64, MAX_SCORES as f64 / classes);
+        let rows = f64::min(self.dataset.rows.min(MAX_ROWS as u64) as f64, MAX_SCORES as f64 / classes);
         let predictions = (1.0 + GROWTH) * 8.0 * rows * (classes + 3.0);
         let predicting = candidates
             .iter()

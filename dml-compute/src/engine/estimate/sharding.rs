@@ -52,8 +52,7 @@ impl MemoryEstimator<'_> {
         let estimates = Vec::from_iter(counts.map(|shards| (shards, self.search_with(study, Some(shards)))));
         let &(units, bytes) =
             budgets(memory).find_map(|budget| estimates.iter().find(|(_, bytes)| *bytes <= budget))?;
-        // The number of rounds depends on trials that are not chosen yet.
-        Some((Plan { rounds: u32::MAX, units, fold: true }, bytes))
+        Some((Plan::sharded_search(units), bytes))
     }
 }
 

@@ -1,23 +1,49 @@
 //! Admission control: determines what the jobs of a new resource need, and refuses what no worker can hold.
 
 use dml_core::{
-    Body, ErrorCode, JobRequirements, Requirements, TrainingSpec, WorkerResources,
-    node::Request,
-    resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label, round_memory},
+    Body, ErrorCode, JobRequirements, Requirements, TrainingSpec,
+    resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
 use dml_net_protocol::{
     format::size,
     problem::Problem,
-    view::{NewRequirements, NodeDetails},
+    view::{NewRequirements, Note, TrainingRequest},
 };
+use dml_net_worker::Capacity;
 
-use crate::{Context, lookup::unexpected_response};
+use crate::Context;
+
+const BOOSTING: &str = "gradient_boosting";
 
 /// Maximum number of slots per work unit.
 const MAX_SLOTS: u32 = 1024;
 
-/// Returns the requirements of the jobs of `body`. A model that no worker can fit whole is sharded if possible,
-/// which changes the plan in `body`.
+/// The requirements of a resource's jobs, compared with the workers.
+enum Admission {
+    Admitted(JobRequirements),
+    /// A job exceeds this capacity, even in shards.
+    TooLarge(JobRequirements, Capacity),
+}
+
+impl Admission {
+    fn into_result(self, body: &Body) -> Result<JobRequirements, Problem> {
+        let (requirements, capacity) = match self {
+            Self::Admitted(requirements) => return Ok(requirements),
+            Self::TooLarge(requirements, capacity) => (requirements, capacity),
+        };
+        let (subject, remedy) = explain(body, &requirements, capacity.memory);
+        let detail = format!(
+            "{subject} needs up to {} of memory, but the largest worker, {}, has {} for work units: add a worker \
+             with more memory, or {remedy}",
+            size(requirements.peak_memory()),
+            capacity.worker,
+            size(capacity.memory)
+        );
+        Err(Problem::of(ErrorCode::NotEnoughMemory, detail))
+    }
+}
+
+/// Returns the requirements of the jobs of `body`. A fit or a search that no worker can hold is sharded if possible.
 ///
 /// Missing labels and slots are not an error: the jobs wait for a suitable worker.
 pub(super) async fn admit(
@@ -25,45 +51,76 @@ pub(super) async fn admit(
     body: &mut Body,
     requested: &NewRequirements,
 ) -> Result<JobRequirements, Problem> {
+    assess(cx, body, requested).await?.into_result(body)
+}
+
+/// Like [`admit`], but gives up the defaults of `request` that no worker can hold. Returns a warning for each change.
+pub(super) async fn admit_training(
+    cx: &Context,
+    body: &mut Body,
+    request: &TrainingRequest,
+) -> Result<(JobRequirements, Vec<Note>), Problem> {
+    let requested = &request.options.requires;
+    let mut notes = Vec::new();
+    let mut admission = assess(cx, body, requested).await?;
+    if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &mut *body)
+        && has_oversized_booster(&training.spec, requirements, capacity.memory)
+        && request.make_shardable(&mut training.spec)
+    {
+        let message = "boosting uses an objective that can be sharded, because the exact one for this metric needs more \
+                       memory than any worker has; add a larger worker and train again to use the exact one";
+        notes.push(Note::warning("objective-replaced", message));
+        admission = assess(cx, body, requested).await?;
+    }
+    if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &mut *body)
+        && request.models.is_empty()
+        && let Some(note) = omit_oversized_models(&mut training.spec, requirements, capacity.memory)
+    {
+        notes.push(note);
+        let dataset = cx.dataset(training.spec.problem.dataset).await?;
+        training.spec.evaluate = cx.worker.engine.plan_evaluate_models(&dataset, &training.spec);
+        admission = assess(cx, body, requested).await?;
+    }
+    Ok((admission.into_result(body)?, notes))
+}
+
+async fn assess(cx: &Context, body: &mut Body, requested: &NewRequirements) -> Result<Admission, Problem> {
     let declared = check_requirements(requested)?;
     let worker = &cx.worker;
     let requirements = worker.estimate(body, declared.clone(), worker.slots.resources().threads).await?;
     if requirements == JobRequirements::default() {
-        return Ok(requirements);
+        return Ok(Admission::Admitted(requirements));
     }
-    let workers = active_workers(cx).await?;
+    let workers = worker.active_workers().await?;
     // Workers that report no resources get only the default class, so an estimate would keep the jobs from them.
     if !workers.is_empty() && workers.iter().all(|worker| worker.resources.is_none()) {
-        return Ok(JobRequirements::new(declared));
+        return Ok(Admission::Admitted(JobRequirements::new(declared)));
     }
-    let mut candidates: Vec<(String, WorkerResources)> =
-        workers.into_iter().filter_map(|worker| Some((worker.node.id, worker.resources?))).collect();
-    candidates
-        .retain(|(_, worker)| declared.labels.is_subset(&worker.labels) && declared.slots <= worker.slots);
-    let threads = candidates.iter().map(|(_, resources)| resources.threads).max().unwrap_or(1);
-    let Some((name, largest)) = candidates.into_iter().max_by_key(|(_, resources)| resources.memory) else {
-        return Ok(requirements);
+    let Some(capacity) = Capacity::of(&workers, &declared) else {
+        // The workers that return are probably as small as those for which the resource was sharded.
+        let record = worker.link.record(body.id_for(cx.new_owner().await?)).await?;
+        let stored = record.map(|record| record.names.metadata().requirements());
+        let sharded = stored.filter(|stored| stored.has_sharded_plans() && stored.declared == declared);
+        return Ok(Admission::Admitted(sharded.unwrap_or(requirements)));
     };
-    let mut requirements = worker.estimate(body, declared.clone(), threads).await?;
+    let mut requirements = worker.estimate_within(body, declared.clone(), &capacity).await?;
     // An existing resource may have finished on workers that have left since.
-    if requirements.peak_memory() <= largest.memory || exists(cx, body).await? {
-        return Ok(requirements);
+    if requirements.peak_memory() <= capacity.memory || exists(cx, body).await? {
+        return Ok(Admission::Admitted(requirements));
     }
-    if let Body::Training(training) = body {
-        shard_large_models(cx, &mut training.spec, threads, largest.memory).await?;
-        requirements = worker.estimate(body, declared, threads).await?;
+    // Nodes of earlier releases also run recipes 1 and 2, and take the plans only from the spec.
+    if let Body::Training(training) = &mut *body
+        && !is_v3(&training.spec)
+    {
+        let dataset = cx.dataset(training.spec.problem.dataset).await?;
+        let estimator = worker.engine.memory_estimator(&dataset, capacity.threads as usize);
+        training.spec = estimator.shard_training(&training.spec, capacity.memory);
+        requirements = worker.estimate(body, declared, capacity.threads).await?;
+        if requirements.peak_memory() <= capacity.memory || exists(cx, body).await? {
+            return Ok(Admission::Admitted(requirements));
+        }
     }
-    if requirements.peak_memory() <= largest.memory || exists(cx, body).await? {
-        return Ok(requirements);
-    }
-    let (subject, remedy) = explain(body, &requirements, largest.memory);
-    let detail = format!(
-        "{subject} needs up to {} of memory, but the largest worker, {name}, has {} for work units: add a worker \
-         with more memory, or {remedy}",
-        size(requirements.peak_memory()),
-        size(largest.memory)
-    );
-    Err(Problem::of(ErrorCode::NotEnoughMemory, detail))
+    Ok(Admission::TooLarge(requirements, capacity))
 }
 
 /// Returns `true` if the resource that the user would create exists already.
@@ -98,35 +155,45 @@ fn check_requirements(requested: &NewRequirements) -> Result<Requirements, Probl
     Ok(declared)
 }
 
-async fn active_workers(cx: &Context) -> Result<Vec<NodeDetails>, Problem> {
-    let response = cx.worker.link.ask_extended(&Request::Workers.into()).await?;
-    let workers = NodeDetails::workers(response).ok_or_else(unexpected_response)?;
-    Ok(workers.into_iter().filter(|worker| worker.active).collect())
+fn is_v3(spec: &TrainingSpec) -> bool {
+    spec.recipe().is_some_and(|recipe| recipe.is_v3())
 }
 
-/// Partitions the rows of each model that needs more than `memory`, if its algorithm supports that.
-async fn shard_large_models(
-    cx: &Context,
+/// Returns the most memory that a job of the model with this index needs.
+fn model_memory(spec: &TrainingSpec, requirements: &JobRequirements, index: usize) -> u64 {
+    let last_split = spec.splits().len() - 1;
+    let roles = [format!("fit/{index}"), format!("evaluate/{index}"), format!("fit/{index}/{last_split}")];
+    roles.iter().map(|role| requirements.of_job(role).memory).max().unwrap_or(0)
+}
+
+fn has_oversized_booster(spec: &TrainingSpec, requirements: &JobRequirements, memory: u64) -> bool {
+    let mut boosters = (0..spec.candidate_count()).filter(|index| spec.models[*index].kind == BOOSTING);
+    boosters.any(|index| model_memory(spec, requirements, index) > memory)
+}
+
+/// Removes the default models that need more than `memory`, and returns a warning. Returns `None` and changes nothing if
+/// no boosted model would remain, because the rest would be a poor substitute.
+fn omit_oversized_models(
     spec: &mut TrainingSpec,
-    threads: u32,
+    requirements: &JobRequirements,
     memory: u64,
-) -> Result<(), Problem> {
-    let dataset = cx.dataset(spec.problem.dataset).await?;
-    let estimator = cx.worker.engine.memory_estimator(&dataset, threads as usize);
-    for index in 0..spec.candidate_count() {
-        let model = &spec.models[index];
-        if round_memory(estimator.fit(spec, model)) <= memory {
-            continue;
-        }
-        // Between rounds a shard stays in the cache, which gets only the memory that is not reserved. A shard of at
-        // most half the memory therefore need not be rebuilt in every round. Rounding adds up to an eighth.
-        let budgets = [memory / 2, memory].map(|budget| budget / 9 * 8);
-        if let Some(plan) = budgets.into_iter().find_map(|budget| estimator.sharded_plan(spec, model, budget))
-        {
-            spec.models[index].plan = plan;
-        }
+) -> Option<Note> {
+    let (oversized, kept): (Vec<usize>, Vec<usize>) =
+        (0..spec.candidate_count()).partition(|index| model_memory(spec, requirements, *index) > memory);
+    let keeps_booster = kept.iter().any(|index| spec.models[*index].kind == BOOSTING);
+    if !keeps_booster || !is_v3(spec) || spec.ensemble.is_some() {
+        return None;
     }
-    Ok(())
+    let needed = oversized.iter().map(|index| model_memory(spec, requirements, *index)).max()?;
+    let mut kinds = Vec::from_iter(oversized.iter().rev().map(|index| spec.models.remove(*index).kind));
+    kinds.reverse();
+    let message = format!(
+        "some default models fit no worker and were left out: {}; to include them, add a worker with {} of memory for \
+         work units and train again",
+        kinds.join(", "),
+        size(needed)
+    );
+    Some(Note::warning("models-omitted", message))
 }
 
 /// Returns the part of a resource that needs the most memory, and a way to need less than `memory`.
@@ -134,24 +201,26 @@ fn explain(body: &Body, requirements: &JobRequirements, memory: u64) -> (String,
     if requirements.declared.memory > 0 {
         return ("each work unit".into(), "require less".into());
     }
-    if body.as_study().is_some() {
-        return ("a trial".into(), "use fewer rows or features, or a search space of smaller models".into());
-    }
-    let Some(training) = body.as_training() else {
-        return ("the prediction".into(), "predict offline with the downloaded model".into());
-    };
     let needs = |role: &str| requirements.of_job(role).memory;
     if needs("prepare") > memory {
         return ("reading the table".into(), "use fewer features".into());
     }
+    if body.as_study().is_some() {
+        let remedy = "use fewer rows or features, or a search space of smaller models (only gradient_boosting is sharded, \
+                      in recipe 3, and not with an absolute or quantile loss or with early stopping in halving)";
+        return ("a trial".into(), remedy.into());
+    }
+    let Some(training) = body.as_training() else {
+        return ("the prediction".into(), "predict offline with the downloaded model".into());
+    };
     let mut names = training.spec.model_names();
     names.truncate(training.spec.candidate_count());
-    let last_split = training.spec.splits().len() - 1;
-    let model_needs = |index: &usize| {
-        let roles =
-            [format!("fit/{index}"), format!("evaluate/{index}"), format!("fit/{index}/{last_split}")];
-        roles.iter().map(|role| needs(role)).max().unwrap_or(0)
-    };
+    if (0..names.len())
+        .all(|index| needs(&format!("fit/{index}")) <= memory && needs(&format!("evaluate/{index}")) > memory)
+    {
+        return ("evaluating the models".into(), "use a smaller holdout or smaller models".into());
+    }
+    let model_needs = |index: &usize| model_memory(&training.spec, requirements, *index);
     if (0..names.len()).all(|index| model_needs(&index) <= memory) {
         return ("combining the models".into(), "use a lower effort, or fewer models or folds".into());
     }

@@ -13,7 +13,7 @@ pub(super) mod training_status;
 use std::{sync::Arc, time::Duration};
 
 use dml_compute::plan::internal::warnings_first;
-use dml_core::{Body, Dataset, Digest, ErrorCode, Recipe, RecordKind, Scope, Training};
+use dml_core::{Body, Dataset, Digest, Recipe, RecordKind, Scope, Training};
 use dml_net_protocol::{
     compile_once,
     json::CachedJson,
@@ -25,7 +25,7 @@ use dml_net_sql::FeatureSetVersion;
 use self::{long_running::LongRunning, recipe_version::build_with_recipe, training_status::TrainingSnapshot};
 use crate::{
     Context, Requester, Services,
-    datasets::import::resolve_dataset,
+    datasets::{dataset_record::record_notes, import::resolve_dataset},
     idempotency::IdempotencyKey,
     lookup::{check_name, fetch_family, internal_error, resolve_id},
 };
@@ -142,18 +142,14 @@ pub(super) async fn start(
         Some(name) => check_name(name)?,
         None => default_name(cx, dataset_id, &request.target).await?,
     };
-    // Register the request before admission, whose choice of plan depends on the current workers.
+    // Register the request before admission, which may adapt it to the current workers.
     cx.idempotency.register(key, &("training", body.id(), &name))?;
-    let mut admitted = admission::admit(cx, &mut body, &request.options.requires).await;
-    if admitted.as_ref().is_err_and(|problem| problem.is(ErrorCode::NotEnoughMemory))
-        && let Body::Training(training) = &mut body
-        && request.make_shardable(&mut training.spec)
-    {
-        admitted = admission::admit(cx, &mut body, &request.options.requires).await;
-    }
-    let requirements = admitted?;
+    let (requirements, warnings) = admission::admit_training(cx, &mut body, &request).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
+    if !warnings.is_empty() {
+        record_notes(cx, id, &warnings).await?;
+    }
     Ok(StartedTraining { id, replicas, note, is_joined })
 }
 

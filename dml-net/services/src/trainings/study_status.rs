@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dml_compute::{
+    engine::ShardedSearch,
     plan::internal::warnings_first,
     search::{self, History, Trial},
 };
@@ -20,7 +21,10 @@ use super::{
     training_notes::column_notes,
     training_status::TrainingSnapshot,
 };
-use crate::{Context, lookup::FETCH_CONCURRENCY};
+use crate::{
+    Context,
+    lookup::{FETCH_CONCURRENCY, internal_error},
+};
 
 /// Number of top trials in a study's view.
 const LEADERBOARD_LEN: usize = 20;
@@ -41,8 +45,26 @@ impl StudySnapshot {
         self.jobs.get(id).map(|(job, _)| job)
     }
 
+    /// Fetches the state of the search if it is sharded and unfinished.
+    async fn sharded_search(&self, cx: &Context) -> Result<Option<ShardedSearch>, Problem> {
+        let search = self.job(&self.study.spec.search_id(self.id));
+        let Some(search) = search.filter(|job| job.spec.is_sharded_search() && !job.is_finished()) else {
+            return Ok(None);
+        };
+        let Some(state) = search.progress.state else { return Ok(Some(ShardedSearch::default())) };
+        match cx.worker.blob(state).await {
+            Ok(bytes) => ShardedSearch::from_state(Some(&bytes[..])).map(Some).map_err(internal_error),
+            // A later state has replaced it in the meantime.
+            Err(LinkError::NoBlob(_)) => Ok(Some(ShardedSearch::default())),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Fetches the trials of all completed rounds and those finished so far in the current round.
     async fn trials(&self, cx: &Context) -> Result<History, Problem> {
+        if let Some(search) = self.sharded_search(cx).await? {
+            return search.trials().map_err(internal_error);
+        }
         let Some(search) = self.job(&self.study.spec.search_id(self.id)) else {
             return Ok(History::default());
         };
@@ -122,7 +144,10 @@ impl LongRunning for StudySnapshot {
     async fn view(&self, cx: &Context) -> Result<StudyDetails, Problem> {
         let spec = &self.study.spec;
         let status = self.study.status(self.id, |id| self.job(id));
-        let trials = self.trials(cx).await?;
+        let (trials, permille) = match self.sharded_search(cx).await? {
+            Some(search) => (search.trials().map_err(internal_error)?, search.permille(spec)),
+            None => (self.trials(cx).await?, status.permille),
+        };
         let ranked = trials.ranked(&spec.metric);
         let training = match status.state.is_final() {
             true => self.best_training(cx, &trials).await?,
@@ -132,7 +157,7 @@ impl LongRunning for StudySnapshot {
             id: self.id,
             name: self.name.clone(),
             state: status.state,
-            progress: f64::from(status.permille) / 1000.0,
+            progress: f64::from(permille) / 1000.0,
             task: spec.training.problem.task,
             dataset: spec.training.problem.dataset,
             target: spec.training.problem.target.clone(),

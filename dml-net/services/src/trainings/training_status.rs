@@ -10,7 +10,7 @@ use dml_compute::{
     },
 };
 use dml_core::{
-    Digest, Effort, Job, Params, Recipe, Training, Validation,
+    Digest, Effort, Job, JobRequirements, Params, Recipe, Training, Validation,
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
@@ -18,7 +18,7 @@ use dml_net_protocol::{
     leaderboard::metric_notes,
     literal,
     problem::Problem,
-    view::{NewEnsemble, SelectionView, TrainedView, TrainingDetails, TrainingView},
+    view::{NewEnsemble, Note, SelectionView, TrainedView, TrainingDetails, TrainingView},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value as Json;
@@ -42,6 +42,9 @@ pub(crate) struct TrainingSnapshot {
     pub(crate) training: Training,
     /// Each job with its number of leased work units.
     jobs: BTreeMap<Digest, (Job, u32)>,
+    requirements: JobRequirements,
+    /// The warnings about defaults that admission has changed.
+    admission_notes: Vec<Note>,
     leaderboard: OnceCell<Leaderboard>,
 }
 
@@ -126,8 +129,10 @@ impl TrainingSnapshot {
     ) -> TrainedView {
         let spec = &self.training.spec;
         let id = spec.model_id(self.id, index);
-        let plan = spec.models[index].plan;
         let fit = self.job(&id);
+        let planned =
+            self.requirements.sharded_plan(&format!("fit/{index}")).unwrap_or(spec.models[index].plan);
+        let plan = fit.map_or(planned, |fit| fit.spec.plan);
         let is_fitted = fit.is_some_and(Job::is_finished);
         let leased =
             spec.jobs_of(self.id, index).iter().any(|job| self.jobs.get(job).is_some_and(|(_, n)| *n > 0));
@@ -259,9 +264,19 @@ impl LongRunning for TrainingSnapshot {
     type View = TrainingDetails;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
-        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
+        let RecordSnapshot { id, version, name, names, created_ms, body, jobs, .. } = snapshot;
         let training = body.into_training()?;
-        Some(Self { id, version, name, created_ms, training, jobs, leaderboard: OnceCell::new() })
+        Some(Self {
+            id,
+            version,
+            name,
+            created_ms,
+            training,
+            jobs,
+            requirements: names.metadata().requirements(),
+            admission_notes: names.metadata().notes(),
+            leaderboard: OnceCell::new(),
+        })
     }
 
     fn version(&self) -> u64 {
@@ -292,7 +307,12 @@ impl LongRunning for TrainingSnapshot {
             selection: self.selection(cx, leaderboard, effort).await?,
             notes: Vec::new(),
         });
-        let notes = [result_notes(spec, leaderboard), column_notes, metric_notes(&details)];
+        let notes = [
+            self.admission_notes.clone(),
+            result_notes(spec, leaderboard),
+            column_notes,
+            metric_notes(&details),
+        ];
         let eliminated = match self.shortlist() {
             Some(shortlist) => race_note(spec, &cx.worker.blob(shortlist).await?).map_err(internal_error)?,
             None => None,

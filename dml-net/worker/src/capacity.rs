@@ -1,0 +1,85 @@
+//! Finds the largest worker for a resource, and shards the jobs that it cannot hold.
+
+use dml_core::{Body, JobRequirements, Requirements, Training, node::Request};
+use dml_net_client::link::LinkError;
+use dml_net_protocol::{compile_once, view::NodeDetails};
+
+use crate::WorkerState;
+
+/// The most that any suitable worker offers to a work unit.
+#[derive(Debug)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Capacity {
+    /// The name of the worker with the most memory.
+    pub worker: String,
+    /// Its memory for work units, in bytes.
+    pub memory: u64,
+    /// The highest thread count of any of the workers.
+    pub threads: u32,
+}
+
+impl Capacity {
+    /// Returns the capacity of the workers that have the declared labels and slots, or `None` if there are none.
+    pub fn of(workers: &[NodeDetails], declared: &Requirements) -> Option<Self> {
+        let reported =
+            workers.iter().filter_map(|worker| Some((&worker.node.id, worker.resources.as_ref()?)));
+        let suitable = reported.filter(|(_, worker)| {
+            declared.labels.is_subset(&worker.labels) && declared.slots <= worker.slots
+        });
+        let threads = suitable.clone().map(|(_, worker)| worker.threads).max()?;
+        let (name, largest) = suitable.max_by_key(|(_, worker)| worker.memory)?;
+        Some(Self { worker: name.clone(), memory: largest.memory, threads })
+    }
+}
+
+#[compile_once]
+impl WorkerState {
+    /// Returns the cluster's active workers.
+    pub async fn active_workers(&self) -> Result<Vec<NodeDetails>, LinkError> {
+        let response = self.link.ask_extended(&Request::Workers.into()).await?;
+        let workers =
+            NodeDetails::workers(response).ok_or(LinkError::Garbled("a response that lists no workers"))?;
+        Ok(workers.into_iter().filter(|worker| worker.active).collect())
+    }
+
+    /// Returns the requirements of a resource's jobs. From recipe 3 on, they shard the fits and searches that exceed
+    /// `capacity`, where that is possible. Other jobs may still exceed it.
+    pub async fn estimate_within(
+        &self,
+        body: &Body,
+        declared: Requirements,
+        capacity: &Capacity,
+    ) -> Result<JobRequirements, LinkError> {
+        let mut requirements = self.estimate(body, declared.clone(), capacity.threads).await?;
+        if declared.memory > 0 || requirements.peak_memory() <= capacity.memory {
+            return Ok(requirements);
+        }
+        let threads = capacity.threads as usize;
+        if let Body::Training(Training { spec, .. }) = body
+            && spec.recipe().is_some_and(|recipe| recipe.is_v3())
+        {
+            let dataset = self.dataset(spec.problem.dataset).await?;
+            let sharded =
+                self.engine.memory_estimator(&dataset, threads).shard_training(spec, capacity.memory);
+            let plans = Vec::from_iter(sharded.models.iter().map(|model| model.plan));
+            let sharded = Body::Training(Training { spec: sharded, priority: 0, stops: 0 });
+            requirements = self.estimate(&sharded, declared, capacity.threads).await?;
+            for (index, plan) in plans.into_iter().enumerate() {
+                if plan != spec.models[index].plan {
+                    requirements.set_sharded_plan(&format!("fit/{index}"), plan);
+                }
+            }
+        } else if let Body::Study(study) = body
+            && study.spec.recipe().is_some_and(|recipe| recipe.is_v3())
+        {
+            let dataset = self.dataset(study.spec.training.problem.dataset).await?;
+            let estimator = self.engine.memory_estimator(&dataset, threads);
+            if let Some((plan, bytes)) = estimator.shard_search(&study.spec, capacity.memory) {
+                requirements.set_sharded_plan("search", plan);
+                requirements.set_estimate("search", bytes);
+            }
+        }
+        Ok(requirements)
+    }
+}
