@@ -377,6 +377,17 @@ impl Harness {
             let work = training.fit(prepared[0].1, prepared[0].0, kind, &weighted.params);
             self.check(&format!("{what}, weighted fit"), estimator.fit(training, &weighted), plan, work);
         }
+        if kind == "gradient_boosting" && dataset.chunks.len() > 1 {
+            let mut given = Recipe::current(dml_core::Effort::Default).apply(&params);
+            given.0.insert("shards".into(), Value::Int(3));
+            let plan = engine.plan_fit(kind, &given, &shape).expect("the algorithm exists");
+            assert!(plan.has_shards(), "{what}");
+            // Every round reads its shard again, because the cache is disabled.
+            given.0.insert("n_estimators".into(), Value::Int(2));
+            let sharded = ModelSpec { kind: kind.into(), params: given, plan };
+            let work = training.fit(prepared[0].1, prepared[0].0, kind, &sharded.params);
+            self.check(&format!("{what}, sharded fit"), estimator.fit(training, &sharded), plan, work);
+        }
         let file = self.store.blob(models[0].0).expect("the model is stored");
         let fitted = Model::from_bytes(&file).expect("the model is valid");
         let plan = engine.plan_prediction(dataset, &fitted);

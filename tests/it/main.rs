@@ -54,6 +54,7 @@ mod rollouts;
 mod same_bytes;
 mod scaling_policy;
 mod scheduling;
+mod sharding;
 mod signatures;
 mod snapshots;
 mod storage;

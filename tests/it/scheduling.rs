@@ -416,5 +416,5 @@ async fn boosting_shards_itself_on_small_workers_and_gives_the_same_model() {
     let whole = fit(None).await;
     let sharded = fit(Some(230 * MIB)).await;
     assert!(whole.units == 1 && sharded.units > 1, "{} shards", sharded.units);
-    assert_eq!(sharded.digest, whole.digest);
+    assert_eq!((sharded.id, sharded.digest), (whole.id, whole.digest));
 }

@@ -60,6 +60,7 @@ if dml --json train large --target y --model random_forest:min_samples_leaf=1 >"
 grep not-enough-memory "$work/result.json"
 dml --json train large --target y --model ridge --model gradient_boosting:n_estimators=20 >"$work/result.json"
 if grep -q '"failed"' "$work/result.json"; then cat "$work/result.json" && exit 1; fi
+dml --json tune large --target y --trials 2 --model gradient_boosting:n_estimators=5 >"$work/result.json"
 for n in 1 2; do
     [[ $(docker inspect --format '{{.State.Running}}' "$name-$n") == true ]]
     grep VmHWM "/proc/$(docker inspect --format '{{.State.Pid}}' "$name-$n")/status"

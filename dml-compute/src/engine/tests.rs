@@ -14,6 +14,7 @@ mod features;
 mod interrupt;
 mod recipe;
 mod search;
+mod sharding;
 mod trees;
 
 const PENGUINS: &[u8] = include_bytes!("../../../data/penguins.csv");

@@ -1,0 +1,212 @@
+//! Trainings and studies on workers that cannot hold their table, against one worker that can.
+
+use std::{
+    io::Cursor,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
+
+use dml::{
+    Client, ClientError, Db, Digest, Peer, Registry, Worker,
+    compute::{
+        Engine, Inputs, MemoryInputs,
+        table::{Limits, read_table},
+    },
+    core::{Body, Dataset, JobRequirements, node::Request, rng, training::State},
+    net::{
+        link::Link,
+        worker::{Options, Resources},
+    },
+    view::{TrainingRequest, TrainingView},
+};
+use serde_json::{Value as Json, json};
+
+use crate::common::digests_and_metrics;
+
+const MIB: u64 = 1 << 20;
+const CHUNK_ROWS: usize = 10_000;
+
+/// Bounds a test that would otherwise hang.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Two million rows with a numeric target, a binary one and one of 40 classes. Estimates count all rows, but only one in
+/// 50 has targets, which keeps the fits cheap.
+static TABLE: LazyLock<(MemoryInputs, Arc<Dataset>)> = LazyLock::new(|| {
+    let mut csv = String::from("a,b,number,binary,many\n");
+    for row in 0..40_000 {
+        let [a, b, noise] = [4, 3, 10_000].map(|values| rng::below(values, row, values));
+        let number = 5000 * (a ^ b) + noise;
+        csv += &format!("{a},{b},{number},{},{}\n", u8::from(number > 12_000), number / 625);
+        csv += &format!("{a},{b},,,\n").repeat(49);
+    }
+    let (chunks, columns) = read_table(Cursor::new(csv), Limits::default()).unwrap();
+    let slices = chunks.iter().flat_map(|chunk| {
+        let starts = (0..chunk.num_rows()).step_by(CHUNK_ROWS);
+        starts.map(move |start| chunk.slice(start, CHUNK_ROWS.min(chunk.num_rows() - start)))
+    });
+    let mut inputs = MemoryInputs::default();
+    let dataset = inputs.put_table(&Vec::from_iter(slices), columns);
+    (inputs, dataset)
+});
+
+struct Fixture {
+    db: Db,
+    link: Link,
+    client: Client,
+}
+
+impl Fixture {
+    /// Starts a db node with [`TABLE`], and workers that each have `memory` for work units.
+    async fn new(workers: usize, memory: u64) -> Self {
+        let db = Db::in_memory().unwrap();
+        let link = Link::new([Peer::router(db.router())]);
+        let (inputs, dataset) = &*TABLE;
+        for chunk in &dataset.chunks {
+            link.put_blob(inputs.blob(chunk.digest).unwrap().to_vec()).await.unwrap();
+        }
+        let body = Body::Dataset(Dataset::clone(dataset));
+        db.ask(Request::Create { body, name: Some("table".into()) }).await.unwrap();
+        let api = Worker::new(link.clone(), Arc::new(Engine::new(Registry::default())), Options::default());
+        let fixture = Self { db, link, client: Client::new([Peer::router(api.router())]) };
+        fixture.add_workers(workers, memory).await;
+        fixture
+    }
+
+    async fn add_workers(&self, count: usize, memory: u64) {
+        for number in 0..count {
+            let mut resources = Resources::default();
+            // A worker keeps 64 MiB and an eighth of its limit for itself, besides its cache.
+            resources.memory = Some((memory + 72 * MIB) / 7 * 8);
+            let options =
+                Options { name: format!("w{number}"), slots: 1, cache_bytes: 8 << 20, ..Options::default() };
+            let link = Link::new([Peer::router(self.db.router())]);
+            let engine = Arc::new(Engine::new(Registry::default()));
+            let worker = Worker::builder(link, engine).options(options).resources(resources).build();
+            tokio::spawn(async move { worker.run().await });
+        }
+        let joined = async {
+            while self
+                .client
+                .list_nodes()
+                .await
+                .unwrap()
+                .iter()
+                .filter(|node| node.resources.is_some())
+                .count()
+                < count
+            {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(TIMEOUT, joined).await.unwrap();
+    }
+
+    async fn requirements(&self, id: Digest) -> JobRequirements {
+        JobRequirements::of_record(&self.link.record(id).await.unwrap().unwrap())
+    }
+
+    /// Returns a memory that is too small for the largest job of a resource.
+    async fn too_little_for(&self, id: Digest) -> u64 {
+        self.requirements(id).await.peak_memory() / 4 * 3
+    }
+
+    async fn finish(&self, id: Digest) -> TrainingView {
+        let view =
+            tokio::time::timeout(TIMEOUT, self.client.watch(&id.to_string(), |_| ())).await.unwrap().unwrap();
+        assert!(view.models.iter().all(|model| model.state == State::Succeeded), "{view:?}");
+        view
+    }
+
+    async fn train(&self, request: &TrainingRequest) -> TrainingView {
+        self.finish(self.client.create_training(request).await.unwrap().id).await
+    }
+}
+
+fn request<T: serde::de::DeserializeOwned>(target: &str, mut options: Json) -> T {
+    options["dataset"] = json!("table");
+    options["target"] = json!(target);
+    options["task"] = json!(if target == "number" { "regression" } else { "classification" });
+    options["features"] = json!(["a", "b"]);
+    options["validation"] = json!({"holdout": 0.02});
+    serde_json::from_value(options).unwrap()
+}
+
+fn assert_only_sharding_differs(whole: &TrainingView, sharded: &TrainingView) {
+    assert_eq!((sharded.id, sharded.best), (whole.id, whole.best));
+    assert_eq!(digests_and_metrics(sharded), digests_and_metrics(whole));
+    let has_shards = |view: &TrainingView| {
+        view.models.iter().any(|model| model.kind == "gradient_boosting" && model.units > 1)
+    };
+    assert!(has_shards(sharded) && !has_shards(whole));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_default_training_is_the_same_on_small_workers() {
+    let request = request("number", json!({"budget": 0.01}));
+    let large = Fixture::new(1, 2048 * MIB).await;
+    let whole = large.train(&request).await;
+    let small = Fixture::new(2, large.too_little_for(whole.id).await).await;
+    assert_only_sharding_differs(&whole, &small.train(&request).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_classifier_is_sharded_when_its_request_is_repeated() {
+    let large = Fixture::new(1, 2048 * MIB).await;
+    for target in ["binary", "many"] {
+        let params = json!({"n_estimators": 2, "max_leaves": 4, "early_stopping": true, "keep_best": true});
+        let request = request(target, json!({"models": [{"kind": "gradient_boosting", "params": params}]}));
+        let whole = large.train(&request).await;
+        let small = Fixture::new(0, 0).await;
+        small.client.create_training(&request).await.unwrap();
+        small.add_workers(3, large.too_little_for(whole.id).await).await;
+        assert_only_sharding_differs(&whole, &small.train(&request).await);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_study_and_its_final_fit_are_the_same_on_small_workers() {
+    let models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 4}, "space": {"max_leaves": [2, 3, 5]}}]);
+    let request = request("number", json!({"strategy": "halving", "reduction": 2, "models": models}));
+    let tune = async |fixture: &Fixture| {
+        let id = fixture.client.create_study(&request).await.unwrap().id;
+        let finished = async {
+            loop {
+                let study = fixture.client.study(&id.to_string(), Duration::from_secs(1)).await.unwrap();
+                if study.state.is_final() {
+                    return study;
+                }
+            }
+        };
+        let study = tokio::time::timeout(TIMEOUT, finished).await.unwrap();
+        assert_eq!((study.state, study.done, study.failed), (State::Succeeded, 3, 0), "{study:?}");
+        (fixture.finish(study.training.unwrap()).await, study)
+    };
+    let large = Fixture::new(1, 2048 * MIB).await;
+    let (whole, whole_study) = tune(&large).await;
+    let small = Fixture::new(2, large.too_little_for(whole.id).await).await;
+    let (sharded, study) = tune(&small).await;
+    assert!(small.requirements(study.id).await.has_sharded_plans());
+    assert_eq!((study.id, study.leaders), (whole_study.id, whole_study.leaders));
+    assert_only_sharding_differs(&whole, &sharded);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_default_that_fits_no_worker_gets_a_warning_and_a_stated_choice_is_refused() {
+    let small = Fixture::new(1, 64 * MIB).await;
+    let defaults = request("number", json!({"effort": "fast", "metric": "mae"}));
+    let created = small.client.create_training(&defaults).await.unwrap();
+    small.client.cancel(&created.id.to_string()).await.unwrap();
+    assert!(created.models.iter().all(|model| model.kind != "random_forest"));
+    let warning = |code: &str| created.notes.iter().find(|note| note.warning && note.code == code);
+    assert!(warning("models-omitted").unwrap().message.contains("random_forest"));
+    assert!(warning("objective-replaced").is_some());
+
+    let models = json!([{"kind": "gradient_boosting"}, {"kind": "random_forest"}]);
+    let named =
+        small.client.create_training(&request("number", json!({"models": models}))).await.unwrap_err();
+    let earlier = small.client.create_study(&request("number", json!({"recipe": 2}))).await.unwrap_err();
+    for error in [named, earlier] {
+        let ClientError::Problem(problem) = error else { panic!("{error:?}") };
+        assert_eq!(problem.code, "not-enough-memory");
+    }
+}
