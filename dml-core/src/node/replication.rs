@@ -52,7 +52,7 @@ const MAX_LARGE_RETRY_DELAY: Duration = Duration::from_secs(10);
 const PACING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of units per round from which a job's deltas are paced.
-const MIN_UNITS_FOR_PACING: u32 = 64;
+const MIN_UNITS_FOR_PACING: u32 = 16;
 
 impl Node {
     /// Queues a local change for persistence and replication. If `delta` is `None`, the full record is sent.

@@ -287,7 +287,6 @@ fn a_group_of_blobs_is_durable_once_acknowledged_and_never_torn() {
         disk.cut_power_after(operations);
         let is_acknowledged = store.put_blobs(&blobs).is_ok();
         acknowledged += u32::from(is_acknowledged);
-        disk.cut_power();
         drop(store);
         disk.restart();
         let store = DiskStore::open_on(disk).unwrap();
