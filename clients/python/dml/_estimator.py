@@ -319,6 +319,8 @@ class DMLEstimator(BaseEstimator):
         self, samples: Samples, target: str, params: dict[str, Any], **options: Scalar
     ) -> dict[str, Any]:
         """Trains a model, sets the fitted attributes, and returns the model's description."""
+        if samples.weights is not None and self.kind == _estimator_params.BOOSTING:
+            params = _estimator_params.for_weights(params, self._given(), float(samples.weights.mean()))
         options |= self._training_options(len(samples.y), params)
         if samples.origins is not None and samples.groups is None:
             # A few groups may leave a fold with only one target value. The copies must then cross the folds.

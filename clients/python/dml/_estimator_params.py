@@ -35,6 +35,12 @@ ALIASES = {
     "reg_lambda": "l2_regularization",
 }
 
+_PENALTIES = ("l1_regularization", "l2_regularization", "min_child_weight", "min_split_gain")
+"""The hyperparameters that are compared with sums of the rows' derivatives."""
+
+_RESCALED_OBJECTIVES = ("huber", "poisson", "tweedie", "absolute_error", "l1", "mae")
+"""The objectives whose derivatives differ from LightGBM's."""
+
 _FIXED = {"boosting_type": "gbdt", "subsample_for_bin": 200_000}
 """LightGBM's parameters that DML cannot vary, and the value that is accepted."""
 
@@ -92,6 +98,10 @@ def translate(
         del params["objective"]
     elif params.get("objective") == "regression_l1":
         params["objective"] = "absolute_error"
+    if params.get("objective") in _RESCALED_OBJECTIVES and (penalties := _lightgbm_penalties(params, given)):
+        names = ", ".join(spellings[name] for name in penalties)
+        message = f"the {params['objective']} loss has another scale than in LightGBM: retune {names}"
+        warnings.warn(DMLWarning(message), stacklevel=3)
     leaf_size = params.get("min_samples_leaf")
     cap = max(1, rows // 16)
     if "min_samples_leaf" not in given and isinstance(leaf_size, numbers.Integral) and int(leaf_size) > cap:
@@ -101,6 +111,17 @@ def translate(
     if isinstance(signs, (str, Mapping, numbers.Number)) or len(signs) != len(features):
         raise ValueError(f"monotone_constraints must list -1, 0 or 1 for all {len(features)} features")
     return params | {f"monotone.{name}": sign for name, sign in zip(features, signs, strict=True) if sign}
+
+
+def _lightgbm_penalties(params: Mapping[str, Any], given: Mapping[str, Any]) -> list[str]:
+    """Returns the names of the nonzero penalties that were given under one of LightGBM's names."""
+    own = [name for name in ("l1_regularization", "l2_regularization") if given.get(name) is not None]
+    return [name for name in _PENALTIES if name not in own and params.get(name)]
+
+
+def for_weights(params: dict[str, Any], given: Mapping[str, Any], mean_weight: float) -> dict[str, Any]:
+    """Divides LightGBM's penalties by the mean weight, as the booster does with the weights themselves."""
+    return params | {name: float(params[name]) / mean_weight for name in _lightgbm_penalties(params, given)}
 
 
 def _take_subsample_freq(params: dict[str, Any], *, is_lightgbm: bool) -> None:

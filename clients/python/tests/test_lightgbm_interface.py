@@ -87,6 +87,30 @@ def test_regularization_agrees_with_lightgbm(remote, params):
     assert model.predict_proba(X) == pytest.approx(peer.predict_proba(X), abs=1e-4)
 
 
+@pytest.mark.parametrize(
+    "params",
+    [{"reg_alpha": 40, "reg_lambda": 100}, {"min_child_weight": 200}, {"min_split_gain": 150}],
+    ids=str,
+)
+def test_weighted_regularization_agrees_with_lightgbm(remote, params):
+    weights = np.linspace(0, 10, len(Y))
+    plain, peer = (lightgbm.LGBMRegressor(**COMMON | each).fit(X, Y, weights) for each in ({}, params))
+    assert plain.predict(X) != pytest.approx(peer.predict(X), abs=1e-3)
+    model = DMLRegressor(cluster=remote, folds=2, **COMMON | params).fit(X, Y, weights)
+    assert model.predict(X) == pytest.approx(peer.predict(X), abs=1e-4)
+
+
+def test_penalties_under_their_own_names_stay_relative_to_the_mean_weight():
+    params = {"l1_regularization": 2, "l2_regularization": 3}
+    assert _estimator_params.for_weights(params, params, 5) == params
+
+
+def test_penalties_on_a_rescaled_loss_warn():
+    params = {"objective": "poisson", "reg_alpha": 1, "reg_lambda": 0}
+    with pytest.warns(DMLWarning, match="retune reg_alpha$"):
+        _estimator_params.translate(params, "gradient_boosting", "regression", ["a"], 99)
+
+
 def test_early_stopping_and_contributions_agree_with_lightgbm(remote, monkeypatch):
     monkeypatch.setattr("dml._estimator._FIRST_TRIAL_ITERATIONS", 3)
     params = COMMON | {"n_estimators": 50, "learning_rate": 0.3}
