@@ -1,8 +1,8 @@
 """The contenders of end_to_end.py.
 
-Each reads a CSV file, fits on 80% of its rows and scores the rest. After the clock has stopped, it scores a test
-file that is the same for all. Each needs a new process and imports only its own libraries, because peak memory
-is counted per process and inherited by child processes.
+Each reads a CSV file, fits on 80% of its rows and scores the rest. After the clock has stopped, it scores a
+test file that is the same for all. Each needs a new process and imports only its own libraries, because peak
+memory is counted per process and inherited by child processes.
 """
 
 import resource
