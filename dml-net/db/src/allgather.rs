@@ -6,7 +6,7 @@
 //! worker can compute any that is missing. If this node fails, workers resume from the last durable state.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     pin::pin,
     sync::{Arc, Mutex, MutexGuard},
@@ -77,6 +77,8 @@ struct GatherRound {
     partials: BTreeMap<u32, Bytes>,
     /// Time of each unit's last reassignment, and the number of reassignments.
     reassigned: BTreeMap<u32, (Instant, u32)>,
+    /// The units that were started by a worker that has no other.
+    dedicated: BTreeSet<u32>,
     ends: bool,
     apart: bool,
 }
@@ -197,7 +199,10 @@ impl GatherSession {
         }
         self.last_request = Some(now);
         round.ends |= request.ends;
-        round.apart |= request.apart && !round.is_complete();
+        // A slow round is abandoned so that no worker computes several long units without a break. If all of its units
+        // already run side by side, that would only add durable writes.
+        let can_complete = !partials.is_empty() && round.dedicated.len() == round.units as usize;
+        round.apart |= request.apart && !round.is_complete() && !can_complete;
         if !partials.is_empty() {
             // Decay the estimate gradually, so that one slow round is not forgotten immediately.
             self.unit_time =
@@ -233,6 +238,9 @@ impl GatherSession {
         }
         match self.choose(request, now) {
             Ok(todo) => {
+                if self.units_of(&request.member).count() == 1 {
+                    self.rounds.get_mut(&request.round)?.dedicated.extend(&todo);
+                }
                 about.todo = todo;
                 Some(GatherAction::Respond(GatherFrame { about, partials }))
             }
@@ -292,7 +300,16 @@ impl GatherRound {
         let GatherRequest { from, units, .. } = *request;
         let partials = BTreeMap::new();
         let reassigned = BTreeMap::new();
-        Self { started_at, from, units, partials, reassigned, ends: false, apart: false }
+        Self {
+            started_at,
+            from,
+            units,
+            partials,
+            reassigned,
+            dedicated: BTreeSet::new(),
+            ends: false,
+            apart: false,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -425,6 +442,23 @@ mod tests {
         assert_eq!(a.map_err(|problem| problem.status), Err(404), "b has abandoned the round");
         let next = submit(&sessions, "a", 1, &[0, 1]).await;
         assert!(next.about.complete, "the next round is unaffected");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_round_takes_two_requests_if_every_unit_has_a_worker() {
+        let sessions = GatherSessions::default();
+        let finish_slowly = async |member: &str, round: u32, unit: u32| {
+            let slow = GatherRequest { apart: true, took_us: 900_000, ..request(member, round, 2, &[unit]) };
+            sessions.gather(JOB, &slow, vec![partial(round, unit)]).await.map_err(|problem| problem.status)
+        };
+        assert_eq!(submit(&sessions, "a", 0, &[]).await, todo(&[0]));
+        assert_eq!(submit(&sessions, "b", 0, &[]).await, todo(&[1]));
+        let (a, b) = tokio::join!(finish_slowly("a", 0, 0), finish_slowly("b", 0, 1));
+        assert_eq!(a, Ok(complete(&[0], vec![partial(0, 1)])));
+        assert_eq!(b, Ok(complete(&[1], vec![partial(0, 0)])));
+
+        assert_eq!(submit(&sessions, "a", 1, &[]).await, todo(&[0]));
+        assert_eq!(finish_slowly("a", 1, 0).await, Err(404), "b has not started this round");
     }
 
     #[tokio::test(start_paused = true)]

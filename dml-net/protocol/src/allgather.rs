@@ -68,7 +68,7 @@ pub struct GatherRequest {
     /// True if the worker wants to checkpoint the state after this round.
     pub ends: bool,
     /// True if the round is unsuitable for an all-gather, so each worker should report its partial results
-    /// separately.
+    /// separately. If they are included anyway, the round still completes provided that every unit has its own worker.
     pub apart: bool,
 }
 

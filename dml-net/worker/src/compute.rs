@@ -11,6 +11,7 @@ use dml_core::{
 };
 use dml_net_client::link::LinkError;
 use dml_net_transport::telemetry::trace::propagate;
+use futures_util::future::try_join_all;
 use tokio::runtime::Handle;
 
 use crate::{
@@ -20,6 +21,9 @@ use crate::{
     rounds::{GatherParticipant, UnitOutput},
     slots::UnitPermit,
 };
+
+/// The number of partial results that a reduce step fetches at a time.
+const CONCURRENT_FETCHES: usize = 8;
 
 /// The reason that a work unit produced no result.
 pub(super) enum UnitError {
@@ -67,9 +71,11 @@ pub(super) async fn compute(
     };
     let mut partials = Vec::new();
     if lease.slot.piece == WorkUnit::Fold {
-        for partial in progress.units.values() {
+        let digests: Vec<_> = progress.units.values().copied().collect();
+        for digests in digests.chunks(CONCURRENT_FETCHES) {
             permit.interrupt.check_cancelled()?;
-            partials.push(shared.blob(*partial).await?);
+            let fetches: Vec<_> = digests.iter().map(|digest| shared.blob(*digest)).collect();
+            partials.extend(try_join_all(fetches).await?);
         }
     }
     // Without a pool of its own the unit is slower to start, but still correct.

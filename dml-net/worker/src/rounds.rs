@@ -24,7 +24,8 @@ use crate::WorkerState;
 /// Time after which workers report their state. It bounds the work that is lost if all of them fail.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A round is reported individually, with its own durable write, if a unit takes longer than this.
+/// A round is reported individually, with its own durable write, if a unit takes longer than this and there are fewer
+/// workers than units.
 const MAX_UNIT_TIME: Duration = Duration::from_millis(250);
 /// A round is also reported individually if its partial results exceed this size in total.
 const MAX_ROUND_BYTES: usize = MAX_BYTES / 2;
@@ -134,7 +135,7 @@ impl GatherParticipant<'_> {
                 results.iter().any(|(_, partial)| partial.len() * units as usize > MAX_ROUND_BYTES);
             // Only a slow first round counts. A slow later round is more likely due to load on the machine.
             let apart = is_large || time_per_unit > MAX_UNIT_TIME && round == self.slot.round;
-            if apart {
+            if is_large {
                 results.clear();
             }
             let request = GatherRequest {
