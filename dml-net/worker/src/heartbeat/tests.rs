@@ -70,7 +70,8 @@ impl Cluster {
             let joined =
                 Network { thread: false, ..Network::new(move || others.dial(), address(node), vec![seeds]) };
             let options = dml_net_db::Options { network: Some(joined), ..Default::default() };
-            let db = Db::start(Arc::new(dml_store::MemoryStore::default()), options).unwrap();
+            let store = Db::in_memory().unwrap().store();
+            let db = Db::start(store, options).unwrap();
             let is_outdated = outdated.contains(&node);
             let filter = move |request: HttpRequest, next: Next| async move {
                 if is_outdated && request.uri().path().starts_with(STANDBY) {
