@@ -65,6 +65,27 @@ async fn only_a_shift_raises_an_alarm_and_it_survives_a_restore() {
     assert_eq!(history.iter().map(|point| point.queries).sum::<u64>(), 7000);
 }
 
+#[tokio::test]
+async fn a_changed_mix_is_provisional_online_and_raises_an_alarm_in_a_task() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    train(client, "ridge").await;
+    deploy(client, "d", "t").await;
+    let rows = (0..1000).map(|row| {
+        let [a, b, c] = [4, 5, 6].map(|seed| rng::uniform(seed, row));
+        format!("{a:.2},{:.3},{:.3}\n", b / 2.0, c / 2.0)
+    });
+    let subset = format!("a,b,c\n{}", String::from_iter(rows));
+    client.query_file("d", "text/csv", subset.clone()).await.unwrap();
+    let view = client.drift("d").await.unwrap().remove(0);
+    assert!(!view.alarm && view.features[0].note.as_ref().unwrap().contains("provisional"), "{view:?}");
+
+    upload_whole(client, "subset", subset.into()).await;
+    let task = client.submit_task("d", &NewTask::dataset("subset")).await.unwrap();
+    client.task(&task.id, WAIT).await.unwrap();
+    assert!(client.drift("d").await.unwrap()[0].alarm);
+}
+
 async fn apply(client: &Client, name: &str, trigger: &str) -> Vec<Note> {
     let source = format!("name = '{name}'\nsteps.a.set = {{ n = 1 }}\ntrigger.{trigger}");
     client.apply_workflow(&NewWorkflow::new(source)).await.unwrap().notes

@@ -6,7 +6,9 @@
 
 mod bins;
 mod comparison;
+mod mix;
 mod order;
+mod persistence;
 #[cfg(test)]
 mod tests;
 
@@ -16,11 +18,14 @@ use arrow_array::{RecordBatch, UInt32Array};
 use dml_core::{ColumnType, rng, serving::BinCounts};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use self::comparison::{ColumnTest, Comparison, Sample, WINDOW_QUERIES};
 use self::{
     bins::{Bins, Values},
     order::Trend,
+};
+#[doc(hidden)]
+pub use self::{
+    comparison::{ColumnTest, Comparison, Sample, WINDOW_QUERIES},
+    persistence::ARRIVAL_MS,
 };
 use super::{Model, PredictError, Predictor, concat_scores};
 use crate::{error::WorkError, learner::Scores, metrics::decide, prepare::ColumnValues};
@@ -57,8 +62,15 @@ pub struct Distribution {
     held_out: Option<Vec<u64>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     importance: Option<f64>,
+    /// A bit for each bin whose rows differ significantly from all rows in some other feature.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    correlated_bins: u32,
     #[serde(skip)]
     is_time_column: bool,
+}
+
+fn is_zero(bits: &u32) -> bool {
+    *bits == 0
 }
 
 /// The part of a [`Baseline`] that comes from a training's validation.
@@ -109,6 +121,14 @@ fn all_outputs<'a>(model: &'a Model, scores: &Scores) -> Vec<(String, Values<'a>
     if rows == 0 { Vec::new() } else { outputs(model, scores, &Vec::from_iter(0..rows)) }
 }
 
+fn columns_by_name<'a, 'v>(
+    model: &'a Model,
+    columns: &'a [Option<ColumnValues<'v>>],
+) -> BTreeMap<&'a str, &'a ColumnValues<'v>> {
+    let named = model.features.iter().zip(columns);
+    named.filter_map(|((name, _), column)| Some((name.as_str(), column.as_ref()?))).collect()
+}
+
 impl Distribution {
     fn of_feature(name: &str, r#type: ColumnType, values: &Values, is_time_column: bool) -> Self {
         let bins =
@@ -121,6 +141,7 @@ impl Distribution {
             held_out,
             bins,
             importance: None,
+            correlated_bins: 0,
             is_time_column: false,
         }
     }
@@ -139,6 +160,7 @@ impl Distribution {
             held_out,
             bins,
             importance: None,
+            correlated_bins: 0,
             is_time_column: false,
         }
     }
@@ -261,6 +283,16 @@ impl Baseline {
         }
         features.sort_by(|a, b| b.importance.unwrap_or(0.0).total_cmp(&a.importance.unwrap_or(0.0)));
 
+        predictor.with_columns(&rows, None, |columns| {
+            let by_name = columns_by_name(model, columns);
+            mix::mark_correlated_bins(&mut features, |feature| {
+                let values =
+                    Values::of_column(by_name[feature.name.as_str()], feature.r#type, rows.num_rows());
+                feature.bins.assign(&values).collect()
+            });
+            Ok(())
+        })?;
+
         let json_bytes = |column: &Distribution| serde_json::to_vec(column).map_or(0, |json| json.len() + 1);
         let mut bytes = json_bytes(&prediction) + probabilities.iter().map(json_bytes).sum::<usize>();
         features.retain(|feature| {
@@ -320,9 +352,7 @@ impl Baseline {
         let mut predicted = predicted.map(|(column, (_, values))| column.bins.count(&values));
         let prediction = predicted.next();
         predictor.with_columns(&sample, None, |columns| {
-            let by_name: BTreeMap<&str, &ColumnValues> = (model.features.iter().zip(columns))
-                .filter_map(|((name, _), column)| Some((name.as_str(), column.as_ref()?)))
-                .collect();
+            let by_name = columns_by_name(model, columns);
             let mut counts = Vec::from_iter(prediction);
             let mut trends = Vec::new();
             for feature in &self.features {

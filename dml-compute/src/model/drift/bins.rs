@@ -188,15 +188,18 @@ impl Bins {
         }
     }
 
-    pub(super) fn count(&self, values: &Values) -> Vec<u64> {
+    /// Returns the bin of each value.
+    pub(super) fn assign(&self, values: &Values) -> impl Iterator<Item = usize> {
         let missing = self.missing();
-        let mut counts = vec![0; missing + 1];
-        for number in values.numbers() {
-            counts[number.map_or(missing, |number| self.of_number(number))] += 1;
-        }
-        for text in values.strings() {
-            counts[text.as_deref().map_or(missing, |text| self.of_string(text))] += 1;
-        }
+        let numbers =
+            values.numbers().iter().map(move |number| number.map_or(missing, |n| self.of_number(n)));
+        let strings = values.strings().iter().map(Option::as_deref);
+        numbers.chain(strings.map(move |text| text.map_or(missing, |text| self.of_string(text))))
+    }
+
+    pub(super) fn count(&self, values: &Values) -> Vec<u64> {
+        let mut counts = vec![0; self.missing() + 1];
+        self.assign(values).for_each(|bin| counts[bin] += 1);
         counts
     }
 

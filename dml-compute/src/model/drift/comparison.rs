@@ -62,8 +62,39 @@ impl Sample {
         }
     }
 
+    /// Returns an empty sample that links the order of the next queries to the last of these.
+    #[must_use]
+    pub fn continuation(&self) -> Self {
+        Self { trends: self.trends.iter().map(|trend| trend.continuation()).collect(), ..Self::default() }
+    }
+
+    pub(super) fn sum<'a>(samples: impl IntoIterator<Item = &'a Self>) -> Self {
+        let mut sum = Self::default();
+        samples.into_iter().for_each(|sample| sum.merge(sample.clone()));
+        sum
+    }
+
+    /// Returns the shortest prefix of `samples` that has this many queries, or else all of them.
+    pub(super) fn prefix(samples: &[Self], queries: u64) -> &[Self] {
+        let mut total = 0;
+        let last = samples.iter().position(|sample| {
+            total += sample.queries;
+            total >= queries
+        });
+        last.map_or(samples, |last| &samples[..=last])
+    }
+
+    /// Returns `true` if a feature differs between two samples by more than chance.
+    pub(super) fn differs_from(&self, other: &Self, feature: usize) -> bool {
+        let counts = [self, other].map(|sample| sample.counts.columns().get(1 + feature));
+        let [Some(own), Some(others)] = counts else { return false };
+        let sizes = SampleSizes(self.effective_rows(), other.effective_rows());
+        let [own, others] = [shares(own), shares(others)];
+        sizes.index(&own, &others) > sizes.noise(&own, &others, 1)
+    }
+
     /// Returns the size of an unweighted sample that is as precise (Kish 1965, "Survey Sampling").
-    fn effective_rows(&self) -> f64 {
+    pub(super) fn effective_rows(&self) -> f64 {
         let weights = self.counts.rows() as f64;
         (weights * weights / self.squared_weights.max(1.0)).max(1.0)
     }
@@ -110,16 +141,39 @@ pub struct Comparison<'a> {
     pub features: Vec<ColumnTest<'a>>,
 }
 
+/// The effective numbers of rows behind two histograms.
+struct SampleSizes(f64, f64);
+
+impl SampleSizes {
+    /// Returns the population stability index between two lists of shares.
+    fn index(&self, expected: &[f64], observed: &[f64]) -> f64 {
+        // Half a row of the smaller sample keeps the term of an empty bin within what chance could give.
+        let smoothing = 0.5 / self.0.min(self.1);
+        let term = |(a, b): (&f64, &f64)| (a - b) * libm::log((a + smoothing) / (b + smoothing));
+        expected.iter().zip(observed).map(term).sum()
+    }
+
+    /// Returns the largest index that chance explains, in one of `columns` simultaneous tests.
+    ///
+    /// Without drift, the index is a chi-squared variable times 1/n + 1/m (Yurdakul and Naranjo 2020). Its quantile is
+    /// bounded as in Laurent and Massart 2000, with a Bonferroni correction.
+    fn noise(&self, expected: &[f64], observed: &[f64], columns: usize) -> f64 {
+        let used_bins = expected.iter().zip(observed).filter(|(a, b)| **a + **b > 0.0).count();
+        let degrees = (used_bins.max(2) - 1) as f64;
+        let exponent = libm::log(columns as f64 / FALSE_ALARM_BOUND);
+        let quantile = degrees + 2.0 * (degrees * exponent).sqrt() + 2.0 * exponent;
+        quantile * (1.0 / self.0 + 1.0 / self.1)
+    }
+}
+
 impl Distribution {
     /// Tests the counts of `rows` effective rows, as one of `columns` simultaneous tests.
-    fn test(&self, counts: &[u64], rows: f64, columns: usize) -> ColumnTest<'_> {
+    pub(super) fn test(&self, counts: &[u64], rows: f64, columns: usize) -> ColumnTest<'_> {
         let held_out = self.held_out.as_ref().unwrap_or(&self.counts);
         let baseline_rows = held_out.iter().sum::<u64>().min(self.counts.iter().sum()).max(1) as f64;
-        // Half a row of the smaller sample keeps the term of an empty bin within what chance could give.
-        let smoothing = 0.5 / rows.min(baseline_rows);
-        let term = |(a, b): (&f64, &f64)| (a - b) * libm::log((a + smoothing) / (b + smoothing));
+        let sizes = SampleSizes(rows, baseline_rows);
         let mut observed = shares(counts);
-        let index = |expected: &[f64]| expected.iter().zip(&observed).map(term).sum::<f64>();
+        let index = |expected: &[f64]| sizes.index(expected, &observed);
 
         // Queries may be new rows, training rows or both, and none of that is drift.
         let trained = shares(&self.counts);
@@ -141,21 +195,15 @@ impl Distribution {
             && (self.is_time_column || matches!(self.r#type, ColumnType::Date | ColumnType::DateTime))
             && let Some((a, b)) = expected.last().zip(observed.last())
         {
-            psi = term((a, b)) + term((&(1.0 - a), &(1.0 - b)));
+            psi = sizes.index(&[*a, 1.0 - a], &[*b, 1.0 - b]);
         }
 
-        // Without drift, the index is a chi-squared variable times 1/n + 1/m (Yurdakul and Naranjo 2020). Its quantile
-        // is bounded as in Laurent and Massart 2000, with a Bonferroni correction.
-        let used_bins = expected.iter().zip(&observed).filter(|(a, b)| **a + **b > 0.0).count();
-        let degrees = (used_bins.max(2) - 1) as f64;
-        let exponent = libm::log(columns as f64 / FALSE_ALARM_BOUND);
-        let quantile = degrees + 2.0 * (degrees * exponent).sqrt() + 2.0 * exponent;
-        let noise = quantile * (1.0 / rows + 1.0 / baseline_rows);
+        let noise = sizes.noise(&expected, &observed, columns);
         // The correction amplifies noise, so it only measures a difference that the raw counts have established.
         if psi > noise && matches!(self.bins, Bins::ManyCategories { .. }) {
             self.bins.correct_false_positives(&mut expected);
             self.bins.correct_false_positives(&mut observed);
-            psi = expected.iter().zip(&observed).map(term).sum();
+            psi = sizes.index(&expected, &observed);
         }
         ColumnTest { column: self, psi, noise, exemption: None, expected, observed }
     }
@@ -184,15 +232,12 @@ impl Baseline {
     ///
     /// Every part of a sorted table drifts, but the whole does not. The window therefore extends over the drifted
     /// windows before it, if they cancel its drift.
-    pub(super) fn compare_latest(&self, samples: Vec<Sample>) -> Comparison<'_> {
-        let mut samples = samples.into_iter();
+    #[doc(hidden)]
+    pub fn compare_latest(&self, mut samples: &[Sample]) -> Comparison<'_> {
         let mut windows = std::iter::from_fn(|| {
-            let mut window = samples.next()?;
-            while window.queries < WINDOW_QUERIES {
-                let Some(earlier) = samples.next() else { break };
-                window.merge(earlier);
-            }
-            Some(window)
+            let window = Sample::prefix(samples, WINDOW_QUERIES);
+            samples = &samples[window.len()..];
+            (!window.is_empty()).then(|| Sample::sum(window))
         });
         let mut pool = windows.next().unwrap_or_default();
         let latest = self.compare(&pool);

@@ -114,19 +114,19 @@ fn a_sorted_table_is_not_drift_and_earlier_traffic_hides_none() {
     let mut sorted: Vec<f64> = (2000..7000).map(normal).collect();
     sorted.sort_by(f64::total_cmp);
     let batch = |n: u64| sample(&training, &numbers(100 * n..100 * (n + 1), |row| sorted[row as usize]));
-    let whole = training.compare_latest((0..50).map(batch).collect());
+    let whole = training.compare_latest(&Vec::from_iter((0..50).map(batch)));
     assert_eq!((whole.queries, whole.features[0].is_alarm()), (5000, false));
 
     let traffic = [numbers(0..1000, |row| normal(row) + 1.0), numbers(2000..90_000, normal)];
-    let latest = training.compare_latest(traffic.iter().map(|values| sample(&training, values)).collect());
+    let latest = training.compare_latest(&traffic.map(|values| sample(&training, &values)));
     assert_eq!((latest.queries, latest.features[0].is_alarm()), (1000, true));
 }
 
 #[test]
 fn alarms_wait_for_the_rest_of_a_sorted_table_but_not_forever() {
     let training = baseline(ColumnType::Float, &numbers(0..2000, normal));
-    let is_alarm = |samples: &[Sample], fresh: usize| {
-        let comparison = training.compare_arriving(samples.to_vec(), fresh);
+    let is_alarm = |samples: &[Sample], age_ms: i64| {
+        let comparison = training.compare_arriving(samples, &vec![age_ms; samples.len()]);
         comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_alarm)
     };
     let mut sorted: Vec<f64> = (2000..7000).map(normal).collect();
@@ -142,14 +142,117 @@ fn alarms_wait_for_the_rest_of_a_sorted_table_but_not_forever() {
                 ));
             }
             samples.insert(0, record);
-            assert!(!is_alarm(&samples, usize::MAX), "{start}");
+            assert!(!is_alarm(&samples, 0), "{start}");
         }
-        assert!(is_alarm(&samples[10..], 9));
+        assert!(is_alarm(&samples[10..], ARRIVAL_MS));
     }
     let shifted = numbers(0..1000, |row| sorted[5 * row as usize] + 1.0);
     let truncated = numbers(0..1000, |row| normal(row).abs());
     for drifted in [shifted, truncated, numbers(0..1000, |_| 0.0)] {
-        assert!(is_alarm(&[sample(&training, &drifted)], usize::MAX));
+        assert!(is_alarm(&[sample(&training, &drifted)], 0));
+    }
+}
+
+/// Returns a target and four features. The first three are related to it, and the last two are coarse.
+fn related_row(row: u64) -> [f64; 5] {
+    let [target, a, b, c] = [0, 1, 2, 3].map(|term| normal(4 * row + term));
+    [target, target + a, target + b, f64::from(target + c > 0.0), rng::below(3, row, 3) as f64]
+}
+
+fn related_rows(rows: Range<u64>) -> Vec<[f64; 5]> {
+    rows.map(related_row).collect()
+}
+
+/// The queries to a model of [`related_row`], newest first.
+struct Traffic {
+    baseline: Baseline,
+    samples: Vec<Sample>,
+    ages_ms: Vec<i64>,
+    open: Sample,
+}
+
+impl Traffic {
+    fn column(rows: &[[f64; 5]], at: usize) -> Values<'static> {
+        Values::Numbers(rows.iter().map(|row| Some(row[at])).collect())
+    }
+
+    fn new() -> Self {
+        let rows = related_rows(0..2000);
+        let fit = |at: usize| {
+            Distribution::of_feature(&at.to_string(), ColumnType::Float, &Self::column(&rows, at), false)
+        };
+        let mut features: Vec<_> = (1..5).map(fit).collect();
+        mix::mark_correlated_bins(&mut features, |feature| {
+            feature.bins.assign(&Self::column(&rows, feature.name.parse().unwrap())).collect()
+        });
+        let baseline = Baseline { features, ..baseline(ColumnType::Float, &Self::column(&rows, 0)) };
+        Self { baseline, samples: Vec::new(), ages_ms: Vec::new(), open: Sample::default() }
+    }
+
+    /// Stores a record for each batch, and returns `true` if there is an alarm after the last.
+    fn send(&mut self, rows: &[[f64; 5]], batch: usize) -> bool {
+        for rows in rows.chunks(batch) {
+            let columns = self.baseline.columns().enumerate();
+            let counts = columns.map(|(at, column)| column.bins.count(&Self::column(rows, at)));
+            let mut sample = Sample::new(rows.len() as u64, &BinCounts::new(counts.collect()), 1);
+            sample.trends = (1..5).map(|at| Trend::of(&Self::column(rows, at))).collect();
+            self.open.merge(sample);
+            let stored = serde_json::to_string(&self.open).unwrap();
+            self.samples.insert(0, serde_json::from_str(&stored).unwrap());
+            self.ages_ms.insert(0, 0);
+            self.open = self.open.continuation();
+        }
+        self.wait(0)
+    }
+
+    /// Lets time pass, and returns `true` if there is an alarm then.
+    fn wait(&mut self, minutes: i64) -> bool {
+        self.ages_ms.iter_mut().for_each(|age| *age += 60_000 * minutes);
+        let comparison = self.baseline.compare_arriving(&self.samples, &self.ages_ms);
+        comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_alarm)
+    }
+}
+
+#[test]
+fn no_part_of_a_table_raises_an_alarm_whatever_it_is_sorted_by() {
+    for (key, batch) in [(0, 1), (0, 250), (1, 100), (3, 100), (4, 100)] {
+        let mut rows = related_rows(2000..6000);
+        rows.sort_by(|a, b| a[key].total_cmp(&b[key]));
+        let mut traffic = Traffic::new();
+        // The table takes 40 minutes, and comes again an hour after its start and on the next day.
+        for pause in [20, 1440, 60].into_iter().take(if batch == 1 { 1 } else { 3 }) {
+            for (at, part) in rows.chunks(500).enumerate() {
+                assert!(!traffic.send(part, batch) && !traffic.wait(5), "{key} {batch} {pause} {at}");
+            }
+            assert!(!traffic.wait(pause), "{key} {batch} {pause}");
+        }
+    }
+}
+
+#[test]
+fn a_changed_mix_raises_an_alarm_once_it_has_lasted() {
+    let mut rows = related_rows(3000..5500);
+    rows.retain(|row| row[0] > 0.0);
+    let mut traffic = Traffic::new();
+    traffic.send(&related_rows(2000..3000), 500);
+    let alarms = [(); 6].map(|()| {
+        traffic.wait(20);
+        traffic.send(&rows, 500)
+    });
+    assert_eq!(alarms, [false, false, false, true, true, true]);
+}
+
+#[test]
+fn a_fault_in_one_feature_raises_an_alarm_within_a_window() {
+    let faults: [fn(&mut [f64; 5]); 3] = [|row| row[1] += 1.4, |row| row[1] /= 2.2, |row| row[3] = 0.0];
+    for (at, fault) in faults.into_iter().enumerate() {
+        let mut rows = related_rows(2000..3000);
+        let mut traffic = Traffic::new();
+        assert!(!traffic.send(&rows, 100));
+        rows.iter_mut().for_each(fault);
+        assert!(traffic.send(&rows, 1), "{at}");
+        rows.sort_by(|a, b| a[0].total_cmp(&b[0]));
+        assert!(Traffic::new().send(&rows, 100), "{at}");
     }
 }
 

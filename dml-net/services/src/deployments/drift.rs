@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_compute::model::drift::{Baseline, ColumnTest, Sample};
+use dml_compute::model::drift::{ARRIVAL_MS, Baseline, ColumnTest, Comparison, Sample, WINDOW_QUERIES};
 use dml_core::{
     ErrorCode, Feature, Scope,
     ledger::{Key, Namespace},
@@ -30,9 +30,6 @@ use crate::{Requester, ledger::UserLedger};
 
 /// The least number of queries for which drift is reported.
 const MIN_QUERIES: u64 = 200;
-
-/// The longest time for which a sorted table defers an alarm.
-const MAX_DEFERRAL_MS: i64 = HOUR_MS;
 
 #[compile_once]
 impl Deployments<'_> {
@@ -146,24 +143,16 @@ pub(crate) async fn measure(
         view.note = Some(note.into());
         return Ok(view);
     };
-    let mut fresh = 0;
-    let samples = match drift::recent(worker, &version, baseline.fingerprint()).await {
+    let comparison = match drift::recent(worker, &version, baseline.fingerprint()).await {
         Ok((records, is_truncated)) => {
             view.until_ms = records.first().map(|record| record.time_ms as u64);
-            let since_ms = now_ms() - MAX_DEFERRAL_MS;
-            fresh = records.iter().take_while(|record| record.time_ms > since_ms).count();
-            // A table that reaches back to the oldest record read may have begun at any time.
-            if fresh == records.len() && is_truncated {
-                fresh = fresh.saturating_sub(1);
-            }
-            records.into_iter().map(|record| record.sample).collect()
+            compare_recent(baseline, records, is_truncated)
         }
         Err(problem) => {
             worker.link.node_without(Feature::Streams).await.ok_or(problem)?;
-            vec![Sample::new(coordinator.rows(), coordinator, 1)]
+            baseline.compare(&Sample::new(coordinator.rows(), coordinator, 1))
         }
     };
-    let comparison = baseline.compare_arriving(samples, fresh);
     view.queries = comparison.queries;
     if view.queries < MIN_QUERIES {
         view.note = Some(format!("drift needs at least {MIN_QUERIES} queries"));
@@ -177,6 +166,25 @@ pub(crate) async fn measure(
     // The sort is stable, so each level stays in the order of importance.
     view.features.sort_by_key(|feature| (!feature.alarm, feature.level() == "low"));
     Ok(view)
+}
+
+/// Tests the latest window of the result of [`drift::recent`].
+fn compare_recent(baseline: &Baseline, records: Vec<DriftRecord>, is_truncated: bool) -> Comparison<'_> {
+    let tasks = records.iter().take_while(|record| record.is_task());
+    let task_queries: u64 = tasks.map(|record| record.sample.queries).sum();
+    let is_complete = task_queries >= WINDOW_QUERIES || records.iter().all(DriftRecord::is_task);
+    let now_ms = now_ms();
+    let mut ages_ms: Vec<i64> = records.iter().map(|record| now_ms - record.time_ms).collect();
+    // The records that were read then stand for both periods, or else no change would ever count as lasting.
+    if is_truncated && let Some(&oldest) = ages_ms.last() {
+        ages_ms.iter_mut().for_each(|age| *age = age.saturating_mul(2 * ARRIVAL_MS) / oldest.max(1));
+    }
+    let samples: Vec<Sample> = records.into_iter().map(|record| record.sample).collect();
+    if is_complete {
+        baseline.compare_latest(&samples)
+    } else {
+        baseline.compare_arriving(&samples, &ages_ms)
+    }
 }
 
 fn describe(test: &ColumnTest) -> ColumnDrift {

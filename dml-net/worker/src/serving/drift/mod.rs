@@ -9,7 +9,7 @@ mod scan;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray};
-use dml_compute::model::drift::{Sample, WINDOW_QUERIES};
+use dml_compute::model::drift::{ARRIVAL_MS, Sample, WINDOW_QUERIES};
 use dml_core::ledger::Key;
 use dml_net_protocol::{problem::Problem, random::random};
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,13 @@ pub struct DriftRecord {
     task: Option<TaskPosition>,
     /// The histograms.
     pub sample: Sample,
+}
+
+impl DriftRecord {
+    /// Returns `true` if the queries are those of a task.
+    pub fn is_task(&self) -> bool {
+        self.task.is_some()
+    }
 }
 
 /// One of a task's `parts`.
@@ -163,8 +170,8 @@ async fn read(
     Ok(scan.finish())
 }
 
-/// Returns the latest records of a version whose baseline has this fingerprint, newest first, and whether older ones
-/// may exist.
+/// Returns the latest records of a version whose baseline has this fingerprint, newest first, and whether there were
+/// too many to cover two periods of [`ARRIVAL_MS`].
 pub async fn recent(
     worker: &WorkerState,
     version: &ServedVersion,
@@ -172,20 +179,25 @@ pub async fn recent(
 ) -> Result<(Vec<DriftRecord>, bool), Problem> {
     let model = version.slot.file.version.to_string();
     let is_own = |record: &DriftRecord| record.baseline == baseline && record.model == model;
+    let since_ms = now_ms() - 2 * ARRIVAL_MS;
+    let mut is_truncated = false;
     let mut scanned = 0;
     let mut queries = 0;
     let mut is_requested = |record: &DriftRecord| {
-        let limit = if queries < WINDOW_QUERIES { MAX_RECENT_RECORDS } else { MIN_RECENT_RECORDS };
+        let is_recent = record.time_ms > since_ms;
+        let limit =
+            if is_recent || queries < WINDOW_QUERIES { MAX_RECENT_RECORDS } else { MIN_RECENT_RECORDS };
         // A task may turn out to be incomplete.
         if is_own(record) && record.task.is_none() {
             queries += record.sample.queries;
         }
         scanned += 1;
+        is_truncated |= is_recent && scanned > limit;
         scanned <= limit
     };
     let mut records = read(worker, &version.deployment, SAMPLES, &mut is_requested).await?;
     records.retain(is_own);
-    Ok((records, scanned > MIN_RECENT_RECORDS))
+    Ok((records, is_truncated))
 }
 
 /// Returns one record for each hour and version, oldest first.
@@ -219,7 +231,7 @@ fn by_hour(records: Vec<DriftRecord>, combine: fn(&mut Sample, Sample)) -> Vec<D
         let key = (record.time_ms / HOUR_MS, record.model.clone(), record.baseline);
         match hours.get_mut(&key) {
             Some(hour) => combine(&mut hour.sample, record.sample),
-            None => drop(hours.insert(key, record)),
+            None => drop(hours.insert(key, DriftRecord { task: None, ..record })),
         }
     }
     hours.into_values().collect()

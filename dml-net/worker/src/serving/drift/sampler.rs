@@ -50,6 +50,7 @@ impl State {
             self.refilled_ms = self.refilled_ms.max(now_ms) + RECORD_INTERVAL_MS;
         }
         let record = std::mem::take(&mut self.open);
+        self.open.sample = record.sample.continuation();
         self.push(record);
     }
 

@@ -27,7 +27,7 @@ impl Scan {
     pub(super) fn add(&mut self, mut record: DriftRecord, is_requested: bool) -> bool {
         let time_ms = record.time_ms;
         self.end_ms = self.end_ms.or((!is_requested).then_some(time_ms));
-        match record.task.take() {
+        match record.task.clone() {
             Some(task) if self.end_ms.is_none() || self.tasks.contains_key(&task.id) => {
                 let (at, parts) = self.tasks.entry(task.id).or_insert((self.records.len(), BTreeSet::new()));
                 // A part that was computed twice counts once.
