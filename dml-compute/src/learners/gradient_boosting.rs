@@ -26,16 +26,16 @@ use serde::{Deserialize, Serialize};
 use super::trees::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
-    binned_tree::{add_trees, training_scores},
+    binned_tree::recompute_scores,
     boost::{Booster, BoosterOutput},
     boosting_stats::BoostingStats,
-    distributed::max_requested_nodes,
     early_stopping::{best_iteration, keeps_best},
     footprint::BoostingSize,
     interrupt::Interrupt,
     objective::{BoostingObjective, GradientBounds, StatsLayout},
-    regression_loss::ObjectiveKind,
-    shard::{IterationStatus, RoundContext, ShardPartial, ShardReport, ShardState, ShardedIteration},
+    shard::{
+        IterationStatus, RoundContext, ShardPartial, ShardReport, ShardSchedule, ShardState, ShardedIteration,
+    },
     shortlist::Shortlist,
     stats::GradientStats,
 };
@@ -57,11 +57,6 @@ const ROUND_VALUES: u64 = 1 << 28;
 /// overhead, because each round may have to read the table and recompute the raw scores.
 const ROUNDS: (u64, u64) = (8, 20);
 
-/// The maximum numbers of classes and leaves for sharding. Beyond them, the traffic outweighs the speedup.
-const MAX_SHARDED: (usize, i64) = (16, 1024);
-/// The maximum number of bins that a sharded round may request. More would not fit in one message.
-const MAX_REQUESTED_BINS: usize = 1 << 23;
-
 /// The learner for the `gradient_boosting` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GradientBoosting;
@@ -77,6 +72,7 @@ pub struct BoostingState {
     #[serde(rename = "reach")]
     bounds: Vec<GradientBounds>,
     /// The current iteration of a sharded fit, or `None` if the fit is not sharded.
+    #[serde(with = "super::trees::shard::stored")]
     iteration: Option<ShardedIteration>,
 }
 
@@ -157,18 +153,12 @@ impl Learner for GradientBoosting {
     }
 
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
+        if let Some(plan) = ShardSchedule::plan(params, shape, trees_per_iteration(shape)) {
+            return plan;
+        }
         let iterations = iterations(params);
         let trees = trees_per_iteration(shape) as u64;
         let values = shape.rows.saturating_mul(shape.columns as u64).max(1);
-        let shards = if can_be_sharded(params, shape) { params.int("shards").max(1) as u64 } else { 1 };
-        let units = shards.min(shape.chunks as u64).max(1) as u32;
-        if units > 1 {
-            // Every round of an iteration except the first settles at least one split, so one round per leaf
-            // is enough. Shortlists can take more, so they are used only once earlier iterations have left
-            // enough spare rounds.
-            let rounds = reserved_rounds(params, iterations);
-            return Plan { rounds: rounds.min(u64::from(u32::MAX)) as u32, units, fold: true };
-        }
         let (min_rounds, max_rounds) = ROUNDS;
         let values = iterations.saturating_mul(values).saturating_mul(trees);
         let rounds = values.div_ceil(ROUND_VALUES).clamp(min_rounds, max_rounds);
@@ -189,8 +179,10 @@ impl Learner for GradientBoosting {
         let mut state = BoostingState { ensemble, losses: Vec::new(), bounds, iteration: None };
         if fit.plan.units > 1 {
             let bins = bins(fit)?;
-            state.iteration =
-                Some(ShardedIteration::next(&round_context(fit, &bins, &objective, &state), Vec::new(), 0));
+            let mut iteration = ShardedIteration::default();
+            // The first group has no rounds to spare.
+            iteration.start_group(&round_context(fit, &bins, &objective, &state), 0);
+            state.iteration = Some(iteration);
         }
         Ok(state)
     }
@@ -271,29 +263,9 @@ fn iterations(params: &Params) -> u64 {
     params.int("n_estimators").max(1) as u64
 }
 
-/// Returns the rounds that a sharded fit may need for this many iterations: one per leaf and, with `keep_best`, one
-/// for the loss of the last iteration.
-fn reserved_rounds(params: &Params, iterations: u64) -> u64 {
-    iterations.saturating_mul(params.int("max_leaves") as u64).saturating_add(keeps_best(params).into())
-}
-
 /// Returns the number of trees per iteration.
 fn trees_per_iteration(shape: &Shape) -> usize {
     if shape.classes > 2 { shape.classes } else { 1 }
-}
-
-fn can_be_sharded(params: &Params, shape: &Shape) -> bool {
-    let (classes, leaves) = MAX_SHARDED;
-    let max_leaves = params.int("max_leaves");
-    let bins = shape.columns.saturating_mul(params.int("max_bins").max(2) as usize);
-    let requested_bins = max_requested_nodes(max_leaves.max(2) as usize)
-        .saturating_mul(trees_per_iteration(shape))
-        .saturating_mul(bins);
-    let is_small = shape.classes <= classes && max_leaves <= leaves && requested_bins <= MAX_REQUESTED_BINS;
-    let needs_all_rows = ObjectiveKind::from_params(params).renews_leaves()
-        || params.bool("linear_trend")
-        || params.float("random_strength") > 0.0;
-    is_small && !needs_all_rows
 }
 
 /// Returns the bins of every feature. All workers get the same bins, because they share the row sample.
@@ -325,7 +297,7 @@ fn run_iterations(
     let key = scores_key(fit, &state.ensemble)?;
     let scores = match take_cached::<Vec<f64>>(fit, key) {
         Some(scores) if scores.len() == table.rows() * objective.outputs => scores,
-        _ => recompute_scores(fit, &state.ensemble, bins, &table)?,
+        _ => recompute_scores(&state.ensemble, bins, &table, fit.rows, 0..fit.rows.chunks())?,
     };
     // The initial bounds hold only for a constant raw score.
     let starts_from_trend = state.ensemble.trend().is_some() && state.ensemble.trees().is_empty();
@@ -349,21 +321,6 @@ fn run_iterations(
         fit.rows.keep(extend_key(fit, key, &trees)?, bytes, Arc::new(Mutex::new(Some(scores))));
     }
     Ok(BoostedTrees { trees, losses, bounds, stopped })
-}
-
-/// Returns the raw scores of all training rows, summed in the order of an uninterrupted fit.
-fn recompute_scores(
-    fit: &Fit,
-    ensemble: &TreeEnsemble,
-    bins: &Bins,
-    table: &BinnedTable,
-) -> Result<Vec<f64>, WorkError> {
-    let interrupt = Interrupt::new(fit.rows);
-    let Some(trend) = ensemble.trend() else { return training_scores(ensemble, bins, table, &interrupt) };
-    let mut scores = vec![ensemble.base()[0]; table.rows()];
-    trend.add_to_scores(fit.rows, &mut scores)?;
-    add_trees(&mut scores, ensemble, 0, bins, table, &interrupt)?;
-    Ok(scores)
 }
 
 /// Returns the state after an unsharded round.
@@ -405,11 +362,11 @@ fn run_shard_unit<S: BoostingStats>(
 ) -> Result<BoostingPartial, WorkError> {
     let fit = context.fit;
     let chunks = fit.plan.unit_range(index, fit.rows.chunks());
-    let table = BinnedTable::load_chunks(fit, context.bins, bins_key(fit), chunks)?;
+    let table = BinnedTable::load_chunks(fit, context.bins, bins_key(fit), chunks.clone())?;
     // The key omits the round, because a shard's state from any round can be brought up to date.
     let key = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));
     let ((report, shortlists), shard) =
-        iteration.run_shard(context, &table, take_cached::<ShardState<S>>(fit, key))?;
+        iteration.run_shard(context, &table, chunks, take_cached::<ShardState<S>>(fit, key))?;
     let bytes = shard.bytes();
     fit.rows.keep(key, bytes, Arc::new(Mutex::new(Some(shard))));
     Ok(if shortlists.is_empty() {
@@ -439,36 +396,34 @@ fn reduce_shards(
     let objective = BoostingObjective::new(fit)?;
     let mut losses = std::mem::take(&mut state.losses);
     let context = round_context(fit, &bins, &objective, &state);
-    let status = match objective.layout() {
-        StatsLayout::Residuals => iteration.reduce::<GradientStats<2>>(&context, &mut losses, partials)?,
-        StatsLayout::Packed => iteration.reduce::<GradientStats<3>>(&context, &mut losses, partials)?,
-        StatsLayout::Wide => iteration.reduce::<GradientStats<3, true>>(&context, &mut losses, partials)?,
+    let reduce = match objective.layout() {
+        StatsLayout::Residuals => ShardedIteration::reduce::<GradientStats<2>>,
+        StatsLayout::Packed => ShardedIteration::reduce::<GradientStats<3>>,
+        StatsLayout::Wide => ShardedIteration::reduce::<GradientStats<3, true>>,
     };
+    let status = reduce(&mut iteration, &context, round, &mut losses, partials)?;
     state.losses = losses;
     match status {
         IterationStatus::Stopped => return Ok(Reduced::Done(state.into_model(fit.params))),
-        IterationStatus::Growing => state.iteration = Some(iteration),
+        IterationStatus::Growing => {}
+        IterationStatus::Rescaled(bounds) => state.bounds = bounds,
         IterationStatus::Grown(trees, bounds) => {
             state.ensemble = state.ensemble.with_trees(trees)?;
             state.bounds = bounds;
-            let finished_iterations =
-                state.ensemble.trees().len() as u64 / objective.trees_per_iteration().max(1) as u64;
-            let reserved =
-                reserved_rounds(fit.params, iterations(fit.params).saturating_sub(finished_iterations));
-            if reserved == 0 {
+            let context = round_context(fit, &bins, &objective, &state);
+            if context.schedule().reserved_rounds(state.ensemble.trees().len()) == 0 {
                 return Ok(Reduced::Done(state.into_model(fit.params)));
             }
-            let context = round_context(fit, &bins, &objective, &state);
-            // The rounds that are not reserved may be spent on shortlists.
-            let spare = u64::from(fit.plan.rounds).saturating_sub(u64::from(round) + 1 + reserved);
-            let next = ShardedIteration::next(&context, iteration.into_trees(), spare);
-            state.iteration = Some(next);
+            iteration.start_group(&context, fit.plan.rounds.saturating_sub(round + 1));
         }
     }
+    state.iteration = Some(iteration);
     Ok(Reduced::Next(state))
 }
 
 #[cfg(test)]
 mod option_tests;
+#[cfg(test)]
+mod shard_tests;
 #[cfg(test)]
 mod tests;

@@ -87,9 +87,8 @@ pub(super) fn all() -> Vec<Param> {
             "shards",
             "Number of row shards, so that as many workers can train in parallel. The trees do not change. \
              Workers exchange histograms through a db node several times per tree, so this pays off on \
-             large tables. With more than 16 classes or 1024 leaves, with thousands of columns, or with \
-             random_strength, linear_trend or the absolute_error, absolute_percentage_error or quantile \
-             objective, one worker fits the model.",
+             large tables. With more than 1024 leaves or 16,000 columns, or with the absolute_error, \
+             absolute_percentage_error or quantile objective, one worker fits the model.",
             1,
             1,
             1024,

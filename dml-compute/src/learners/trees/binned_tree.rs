@@ -1,5 +1,7 @@
 //! Prediction on binned training rows, with thresholds converted to bin indices.
 
+use std::ops::Range;
+
 use rayon::prelude::*;
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
     interrupt::Interrupt,
     tree::{Tree, TreeNode},
 };
-use crate::error::WorkError;
+use crate::{error::WorkError, learner::Rows};
 
 /// The number of rows per parallel batch.
 const ROWS_PER_BATCH: usize = 256;
@@ -71,7 +73,7 @@ impl<'a> BinnedTree<'a> {
 pub(super) const SCORES_PER_CHECK: usize = 1 << 22;
 
 /// Returns the raw scores of the training rows in row-major order: the base score plus every tree, in order.
-pub(crate) fn training_scores(
+fn training_scores(
     ensemble: &TreeEnsemble,
     bins: &Bins,
     table: &BinnedTable,
@@ -88,6 +90,22 @@ pub(crate) fn training_scores(
         }
     }
     add_trees(&mut scores, ensemble, 0, bins, table, interrupt)?;
+    Ok(scores)
+}
+
+/// Like [`training_scores`], for an ensemble that may start from a trend. `table` holds these `chunks` of `rows`.
+pub(crate) fn recompute_scores(
+    ensemble: &TreeEnsemble,
+    bins: &Bins,
+    table: &BinnedTable,
+    rows: &dyn Rows,
+    chunks: Range<usize>,
+) -> Result<Vec<f64>, WorkError> {
+    let interrupt = Interrupt::new(rows);
+    let Some(trend) = ensemble.trend() else { return training_scores(ensemble, bins, table, &interrupt) };
+    let mut scores = vec![ensemble.base()[0]; table.rows()];
+    trend.add_to_scores(rows, chunks, &mut scores)?;
+    add_trees(&mut scores, ensemble, 0, bins, table, &interrupt)?;
     Ok(scores)
 }
 

@@ -244,7 +244,7 @@ impl<'a> Booster<'a> {
     ) -> Result<GrownTree, WorkError> {
         let Self { fit, bins, table, ref interrupt, .. } = *self;
         let noise = split_noise::standard_deviation(self.noise_strength, &stats, &rows);
-        let stats = &with_rules(fit, stats, SplitRules { noise, ..split_rules(fit, self.objective, seed) });
+        let stats = &configured(fit, self.objective, stats, seed, noise);
         let limits = limits(fit, self.objective);
         let sampling = split_sampling(fit, table.width, seed);
         TreeGrower { bins, table, stats, limits, sampling, parallel, interrupt }.grow(rows, false)
@@ -330,11 +330,9 @@ pub(super) fn configured<S: BoostingStats>(
     objective: &BoostingObjective,
     stats: S,
     seed: u64,
+    noise: f64,
 ) -> S {
-    with_rules(fit, stats, split_rules(fit, objective, seed))
-}
-
-fn with_rules<S: BoostingStats>(fit: &Fit, stats: S, rules: SplitRules) -> S {
+    let rules = SplitRules { noise, ..split_rules(fit, objective, seed) };
     stats.configured(fit.params.float("l2_regularization"), fit.params.float("learning_rate"), rules)
 }
 

@@ -13,6 +13,8 @@
 //!    needs a node that is not evaluated yet, several such nodes are requested for the next round. Otherwise
 //!    the tree is finished, and the candidates that the replay did not reach are left out.
 //!
+//! That takes at least one round per level of the tree, unless the [shards](super::shard) also report on guessed splits.
+//!
 //! # Why the tree equals that of one machine
 //!
 //! - Histograms are integers on a scale that all shards share, so their sum is exactly the histogram of all
@@ -47,6 +49,8 @@ use super::{
 /// unresolved.
 const MIN_EXPANSIONS: usize = 4;
 const MAX_EXPANSIONS: usize = 32;
+/// The minimum for a round that has a budget, as far as that allows.
+pub(super) const MIN_BUDGETED_EXPANSIONS: usize = 6;
 
 /// Returns the maximum number of nodes whose histograms one round requests, for a tree with this leaf limit.
 pub(crate) fn max_requested_nodes(max_leaves: usize) -> usize {
@@ -58,7 +62,7 @@ pub(crate) fn max_requested_nodes(max_leaves: usize) -> usize {
 pub(crate) struct CandidateNode {
     /// The seed for the node's random choices, derived from its path from the root.
     pub(super) path: u64,
-    depth: u32,
+    pub(super) depth: u32,
     /// The summed statistics of the node's rows. Empty for a root before its first round.
     pub(super) total: Vec<i64>,
     pub(super) state: NodeState,
@@ -103,7 +107,7 @@ pub(crate) struct NodeSplit {
     pub(crate) bin: u8,
     pub(crate) missing_left: bool,
     pub(super) gain: f64,
-    left_total: Vec<i64>,
+    pub(super) left_total: Vec<i64>,
 }
 
 /// A tree under construction from shards. The first node is the root, and children come after their parents.
@@ -151,6 +155,11 @@ impl NodeSplit {
             gain: split.gain,
             left_total: left,
         }
+    }
+
+    /// Returns true if the rows of `bin` go left. `missing` is the feature's bin for missing values.
+    pub(super) fn goes_left(&self, bin: usize, missing: usize) -> bool {
+        if bin == missing { self.missing_left } else { bin <= usize::from(self.bin) }
     }
 }
 
@@ -234,8 +243,21 @@ impl DistributedTree {
         index: usize,
         histogram: Histogram,
         scratch: &mut Scratch,
-    ) -> (SplitOutcome, Histogram) {
-        let CandidateNode { path, depth, total, .. } = &self.nodes[index];
+    ) -> (Option<NodeSplit>, Histogram) {
+        self.search(grower, index, &self.nodes[index].total, histogram, scratch)
+    }
+
+    /// Like [`Self::find_split`], but applies the node's random choices and constraints to any rows, whose summed
+    /// statistics are `total`.
+    pub(super) fn search<S: SplitStats>(
+        &self,
+        grower: &TreeGrower<S>,
+        index: usize,
+        total: &[i64],
+        histogram: Histogram,
+        scratch: &mut Scratch,
+    ) -> (Option<NodeSplit>, Histogram) {
+        let CandidateNode { path, depth, .. } = &self.nodes[index];
         let mut node_total = grower.stats.zero();
         node_total.as_mut().copy_from_slice(total);
         let range = grower
@@ -254,7 +276,7 @@ impl DistributedTree {
         let with_totals = |split: BinSplit| {
             NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
         };
-        (SplitOutcome::Resolved(split.map(with_totals)), histogram)
+        (split.map(with_totals), histogram)
     }
 
     /// Returns the steps that monotone constraints allow a node, which follow from its ancestors' splits.
@@ -279,23 +301,21 @@ impl DistributedTree {
         };
     }
 
-    /// Returns the finished tree, or requests more nodes for the next round and returns `None`.
+    /// Returns the finished tree, or requests more nodes for the next round and returns `None`. `budget` limits the
+    /// number of histograms that they take.
     pub(crate) fn grow<S: SplitStats>(
         &mut self,
         stats: &S,
         bins: &Bins,
         limits: &TreeLimits,
+        budget: Option<usize>,
     ) -> Option<Tree> {
         loop {
             let replay = self.replay(limits);
             if replay.unresolved.is_empty() {
                 return Some(self.finish(stats, bins, limits, &replay));
             }
-            // The later candidates may be displaced by the children of the earlier ones, and requesting them
-            // all sends about 50% more data. Request the first half, unless splits do not compete for leaves.
-            // A few wasted requests still cost less than an extra round.
-            let likely = replay.unresolved.len().div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
-            let batch = likely.clamp(MIN_EXPANSIONS, MAX_EXPANSIONS);
+            let batch = self.batch_len(&replay.unresolved, limits, budget);
             for &index in replay.unresolved.iter().take(batch) {
                 match self.nodes[index].split {
                     Some(_) => self.expand::<S>(index, limits),
@@ -311,9 +331,26 @@ impl DistributedTree {
         }
     }
 
+    /// Returns the number of `unresolved` nodes to expand in this round, which is at least 1.
+    fn batch_len(&self, unresolved: &[usize], limits: &TreeLimits, budget: Option<usize>) -> usize {
+        // The later candidates may be displaced by the children of the earlier ones, and requesting them
+        // all sends about 50% more data. Request the first half, unless splits do not compete for leaves.
+        // A few wasted requests still cost less than an extra round.
+        let likely = unresolved.len().div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
+        let Some(budget) = budget else { return likely.clamp(MIN_EXPANSIONS, MAX_EXPANSIONS) };
+        let wanted = unresolved.iter().take(likely.clamp(MIN_BUDGETED_EXPANSIONS, MAX_EXPANSIONS));
+        let mut spent = 0;
+        let is_affordable = |&&index: &&usize| {
+            // Two shortlists are smaller than one histogram.
+            spent += if self.nodes[index].state == NodeState::Resolved { 2 } else { 1 };
+            spent <= budget
+        };
+        wanted.take_while(is_affordable).count().max(1)
+    }
+
     /// Appends the two children of a node that has a split, and requests those that the limits allow to be
     /// split.
-    fn expand<S: SplitStats>(&mut self, index: usize, limits: &TreeLimits) {
+    pub(super) fn expand<S: SplitStats>(&mut self, index: usize, limits: &TreeLimits) {
         let parent = &self.nodes[index];
         let Some(split) = &parent.split else { return };
         // The children's totals follow from the parent's split, so the limits can be checked without a round.

@@ -182,6 +182,12 @@ impl Histogram {
         &self.cells[at(feature)..at(feature + 1)]
     }
 
+    /// Returns the cells of one feature for modification.
+    pub(super) fn feature_mut(&mut self, table: &BinnedTable, feature: usize) -> &mut [i64] {
+        let [start, end] = [feature, feature + 1].map(|i| table.bin_offsets[i] as usize * self.channels);
+        &mut self.cells[start..end]
+    }
+
     /// Returns the summed statistics of all rows. Every feature's bins cover all rows, so this sums the tree's
     /// first feature, which must exist.
     pub(crate) fn total<S: SplitStats>(&self, table: &BinnedTable, stats: &S) -> S::Total {

@@ -1,4 +1,4 @@
-//! The map and reduce steps of a round of sharded boosting.
+//! The shared state of sharded boosting, and the map step of a round.
 //!
 //! In the map step ([`ShardedIteration::run_shard`]), a shard partitions its rows by the splits chosen so far
 //! and reports histograms or shortlists for the requested nodes. The reduce step
@@ -7,9 +7,13 @@
 //! from the job state. [`distributed`](super::distributed) explains why the result equals the tree of one
 //! machine.
 
+mod lookahead;
+mod reduce;
+mod schedule;
 mod state;
+pub(crate) mod stored;
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
@@ -17,22 +21,22 @@ use serde::{Deserialize, Serialize};
 use super::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
-    boost::{configured, limits, max_leaf_magnitude, split_sampling, tree_seed},
+    boost::{limits, split_sampling, tree_seed},
     boosting_stats::{BoostingStats, Targets},
-    distributed::{DistributedTree, NodeState, SplitOutcome},
-    early_stopping::{ValidationLoss, ValidationSet, should_stop},
-    grow::TreeGrower,
+    distributed::{DistributedTree, NodeState},
+    early_stopping::{ValidationLoss, ValidationSet},
     histogram::{Histogram, node_total},
-    histogram_codec::{PackedHistograms, split_histograms},
+    histogram_codec::PackedHistograms,
     interrupt::Interrupt,
     objective::{BoostingObjective, GradientBounds},
     shortlist::Shortlist,
-    split::SplitSearch,
-    split_finder::Scratch,
+    split_noise,
     split_rules::Penalties,
-    stats::add_all,
 };
 use crate::{error::WorkError, learner::Fit};
+use lookahead::SplitGuess;
+pub(crate) use reduce::IterationStatus;
+pub(crate) use schedule::ShardSchedule;
 pub(crate) use state::ShardState;
 
 /// The budget for cached histograms of open nodes, in `i64` values (32 MiB). Beyond it, they are recomputed.
@@ -41,15 +45,24 @@ pub(super) const MAX_CACHED_CELLS: usize = 1 << 22;
 /// The state of the current boosting iteration, shared by all shards.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ShardedIteration {
-    /// The finished trees of the previous iteration, with which a shard updates its raw scores.
+    /// The finished trees of the previous [group](schedule), with which a shard updates its raw scores.
     #[serde(rename = "before")]
     previous: Vec<DistributedTree>,
-    /// The trees under construction.
+    /// The trees of the group under construction.
     #[serde(rename = "now")]
     current: Vec<DistributedTree>,
-    /// The largest derivatives of each output in this iteration, over all shards.
+    /// The largest derivatives of each output so far in this iteration, over all shards.
     #[serde(rename = "greatest")]
     observed_bounds: Vec<GradientBounds>,
+    /// The trees of this iteration's earlier groups. [`stored`] serializes them.
+    #[serde(skip)]
+    finished: Arc<Vec<Tree>>,
+    /// The standard deviation of each current tree's split noise, if there is any. [`stored`] serializes it.
+    #[serde(skip)]
+    noise: Vec<f64>,
+    /// The [`lookahead`] of this round, each guess with its tree. [`stored`] serializes it.
+    #[serde(skip)]
+    guesses: Vec<(usize, SplitGuess)>,
     /// The summed histograms of nodes whose children are not evaluated yet, keyed by `(tree, node)`. If a
     /// parent is listed here, shards report only the smaller child, and its sibling follows by subtraction.
     /// This cache is not serialized, so after a state is deserialized the shards report both children.
@@ -60,19 +73,20 @@ pub(crate) struct ShardedIteration {
 /// A shard's report for one round.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardReport {
-    /// The largest derivatives of each output. Only in the first round of an iteration.
+    /// The largest derivatives of each tree. Only in the first round of a group.
     #[serde(rename = "greatest")]
     observed_bounds: Vec<GradientBounds>,
-    /// The summed statistics of each tree's root. Only in the first round of an iteration.
+    /// The summed statistics of each tree's root, which include its [squares](split_noise::sum_of_squares) if there
+    /// is split noise. Only in the first round of a group.
     totals: Vec<Vec<i64>>,
     /// The validation loss. Only in the first round of an iteration, and only with early stopping.
     #[serde(rename = "tally")]
     validation_loss: Option<ValidationLoss>,
-    /// The full histograms of the requested nodes, ordered by tree.
+    /// The full histograms of the requested nodes, ordered by tree, and then those of the guesses.
     histograms: PackedHistograms,
 }
 
-/// A shard's partial result: its report and the requested shortlists, ordered by tree.
+/// A shard's partial result: its report and the requested shortlists, in the same order as the histograms.
 pub(crate) type ShardPartial = (ShardReport, Vec<Shortlist>);
 
 /// A node whose full histogram the shards report.
@@ -83,9 +97,6 @@ struct ReportedNode<'a> {
     /// subtraction.
     sibling: Option<(usize, &'a Histogram)>,
 }
-
-/// A node as `(tree, node)`, the result of its split search and its histogram over all shards.
-type EvaluatedNode = ((usize, usize), (SplitOutcome, Histogram));
 
 /// The inputs that the map and reduce steps of a round share.
 pub(crate) struct RoundContext<'a> {
@@ -98,16 +109,6 @@ pub(crate) struct RoundContext<'a> {
     pub(crate) interrupt: Interrupt<'a>,
 }
 
-/// The status of an iteration after a reduce step.
-pub(crate) enum IterationStatus {
-    /// The trees need more rounds.
-    Growing,
-    /// The iteration's finished trees, and the derivative bounds for the next iteration.
-    Grown(Vec<Tree>, Vec<GradientBounds>),
-    /// Early stopping has triggered, or there are no trees to grow.
-    Stopped,
-}
-
 impl RoundContext<'_> {
     /// Returns the number of finished iterations.
     fn iteration(&self) -> u64 {
@@ -117,35 +118,55 @@ impl RoundContext<'_> {
     fn seed(&self) -> u64 {
         rng::draw(self.fit.seed, self.iteration())
     }
+
+    fn noise_strength(&self) -> f64 {
+        split_noise::strength(self.fit.params, self.objective.rows, self.iteration())
+    }
+
+    pub(crate) fn schedule(&self) -> ShardSchedule<'_> {
+        let trees = self.objective.trees_per_iteration();
+        ShardSchedule::new(self.fit.params, self.fit.plan, trees, self.bins.width())
+    }
 }
 
 impl ShardedIteration {
-    /// Starts the iteration that follows the trees `previous`. `spare_rounds` is the number of rounds
-    /// available beyond one per leaf.
-    pub(crate) fn next(context: &RoundContext, previous: Vec<DistributedTree>, spare_rounds: u64) -> Self {
+    /// Starts the next group of trees, once the current ones are finished. The plan has `rounds_left` more rounds.
+    pub(crate) fn start_group(&mut self, context: &RoundContext, rounds_left: u32) {
         let RoundContext { fit, bins, objective, .. } = *context;
+        let schedule = context.schedule();
+        let reserved_rounds = schedule.reserved_rounds(self.finished_trees(context));
+        let spare_rounds = u64::from(rounds_left).saturating_sub(reserved_rounds);
         // In the worst case, every node's shortlists are inconclusive and its histogram takes an extra round.
         let has_spare_rounds = spare_rounds >= 2 * limits(fit, objective).max_leaves as u64;
         // The bounds prove the best split over all features and cuts, so shortlists cannot be used with
-        // feature sampling, random splits or constraints.
+        // feature sampling, random splits, noise or constraints.
         let uses_all_features = split_sampling(fit, bins.width(), 0).features >= bins.width();
         let uses_all_cuts = !fit.params.bool("random_splits")
+            && context.noise_strength() == 0.0
             && objective.monotone.is_empty()
             && Penalties::of(fit).is_none();
         let use_shortlists =
             has_spare_rounds && uses_all_features && uses_all_cuts && Shortlist::is_worthwhile(bins.width());
         let root_state = if use_shortlists { NodeState::NeedsShortlist } else { NodeState::NeedsHistogram };
-        let current = (0..objective.trees_per_iteration())
+        let current = (self.finished.len()..objective.trees_per_iteration())
+            .take(schedule.group_trees())
             .map(|k| DistributedTree::new(tree_seed(context.seed(), k), root_state))
             .collect();
-        Self { previous, current, observed_bounds: Vec::new(), parent_histograms: Vec::new() }
+        self.previous = std::mem::replace(&mut self.current, current);
+        self.noise.clear();
     }
 
-    /// Returns the trees of this iteration, which must be finished.
-    pub(crate) fn into_trees(self) -> Vec<DistributedTree> {
-        self.current
+    /// Returns the outputs of the current trees.
+    fn outputs(&self) -> Range<usize> {
+        self.finished.len()..self.finished.len() + self.current.len()
     }
 
+    /// Returns the number of the fit's trees that precede the current ones.
+    fn finished_trees(&self, context: &RoundContext) -> usize {
+        context.ensemble.trees().len() + self.finished.len()
+    }
+
+    /// Returns true in the first round of a group.
     fn is_new(&self) -> bool {
         self.current.iter().all(DistributedTree::is_new)
     }
@@ -155,10 +176,18 @@ impl ShardedIteration {
         let channels = S::CHANNELS;
         let trees = context.objective.trees_per_iteration();
         let all_trees = || self.previous.iter().chain(&self.current);
-        let has_all_trees =
-            self.current.len() == trees && (self.previous.is_empty() || self.previous.len() == trees);
+        let remaining = trees.checked_sub(self.finished.len());
+        let group = remaining.map(|remaining| remaining.min(context.schedule().group_trees()));
+        let max_previous = if self.finished.is_empty() { trees } else { self.finished.len() };
+        let has_all_trees = group == Some(self.current.len()) && self.previous.len() <= max_previous;
         let has_all_bounds = context.bounds.len() == context.objective.outputs;
-        if has_all_trees && has_all_bounds && all_trees().all(|tree| tree.is_valid(context.bins, channels)) {
+        let is_valid_guess = |(tree, guess): &(usize, SplitGuess)| {
+            let has_node = self.current.get(*tree).is_some_and(|tree| guess.node < tree.nodes.len());
+            has_node && guess.side < 2 && (guess.split.feature as usize) < context.bins.width()
+        };
+        let are_valid = all_trees().all(|tree| tree.is_valid(context.bins, channels))
+            && self.guesses.iter().all(is_valid_guess);
+        if has_all_trees && has_all_bounds && are_valid {
             return Ok(());
         }
         Err(WorkError::Corrupt { what: "the boosting state", why: "its trees are inconsistent".into() })
@@ -166,6 +195,11 @@ impl ShardedIteration {
 
     fn parent_histogram(&self, k: usize, index: usize) -> Option<&Histogram> {
         self.parent_histograms.iter().find(|(node, _)| *node == (k, index)).map(|(_, histogram)| &**histogram)
+    }
+
+    /// Returns true if the shards report a guess as the shortlists of both children, instead of the histogram of one.
+    fn wants_shortlists(&self, tree: usize, guess: &SplitGuess) -> bool {
+        self.current[tree].nodes[guess.node].state == NodeState::NeedsShortlist
     }
 
     /// Returns the nodes of a tree whose full histograms the shards report, in report order.
@@ -192,21 +226,23 @@ impl ShardedIteration {
         growing.histogram_requests::<S>().into_iter().flat_map(for_siblings).collect()
     }
 
-    /// Runs the map step for one shard. `cached` is the shard's state from any earlier round, if this worker
-    /// has it. An error discards that state, so a partly updated one is never cached.
+    /// Runs the map step for the shard whose `table` holds these `chunks`. `cached` is the shard's state from any
+    /// earlier round, if this worker has it. An error discards that state, so a partly updated one is never cached.
     pub(crate) fn run_shard<S: BoostingStats>(
         &self,
         context: &RoundContext,
         table: &BinnedTable,
+        chunks: Range<usize>,
         cached: Option<ShardState<S>>,
     ) -> Result<(ShardPartial, ShardState<S>), WorkError> {
         self.check::<S>(context)?;
         let RoundContext { fit, objective, bounds, ref interrupt, .. } = *context;
         let is_usable = |shard: &ShardState<S>| {
             shard.scores.len() == table.rows() * objective.outputs
-                && shard.trees <= context.ensemble.trees().len()
+                && shard.trees <= self.finished_trees(context)
         };
-        let mut shard = cached.filter(is_usable).map_or_else(|| ShardState::new(context, table), Ok)?;
+        let mut shard =
+            cached.filter(is_usable).map_or_else(|| ShardState::new(context, table, chunks), Ok)?;
         shard.catch_up(context, table, self)?;
         let mut report = ShardReport {
             observed_bounds: Vec::new(),
@@ -214,18 +250,19 @@ impl ShardedIteration {
             validation_loss: None,
             histograms: PackedHistograms::default(),
         };
-        // The shard has no trees in the first round of an iteration, or when this worker takes it over later.
+        // The shard has no trees in the first round of a group, or when this worker takes it over later.
         // In the second case the first-round fields stay empty, so the report does not depend on the cache.
         if shard.growing.is_empty() {
             let validation = ValidationSet::new(fit, table)?;
-            report.observed_bounds = shard.start_iteration(context, table, validation.as_ref())?;
-            if self.is_new() {
+            report.observed_bounds =
+                shard.start_group(context, table, self.outputs(), validation.as_ref())?;
+            if !self.is_new() {
+                report.observed_bounds.clear();
+            } else if self.finished.is_empty() {
                 let targets = Targets { y: &table.y, weights: &shard.weights };
                 let loss =
                     |set: ValidationSet| set.loss(objective, targets, &shard.scores, bounds, interrupt);
                 report.validation_loss = validation.map(loss).transpose()?;
-            } else {
-                report.observed_bounds.clear();
             }
         }
         let mut shortlists = Vec::new();
@@ -233,7 +270,11 @@ impl ShardedIteration {
             growing.sync_with(tree, context, table, &mut shard.buffer)?;
             if self.is_new() {
                 let total = node_total(table, &growing.stats, &growing.rows, growing.histograms.get(&0));
-                report.totals.push(total.as_ref().to_vec());
+                let mut total = total.as_ref().to_vec();
+                if context.noise_strength() > 0.0 {
+                    total.extend(split_noise::sum_of_squares(&growing.stats, &growing.rows));
+                }
+                report.totals.push(total);
             }
             for ReportedNode { index, .. } in self.reported_nodes::<S>(k) {
                 S::pack(growing.histogram(index, table, interrupt)?.cells(), &mut report.histograms.0);
@@ -245,190 +286,20 @@ impl ShardedIteration {
             };
             shortlists.extend(interrupt.map(requests.len(), rayon::current_num_threads(), shortlist)?);
         }
+        for (tree, guess) in &self.guesses {
+            let growing = &mut shard.growing[*tree];
+            let histogram = growing.guessed_side(guess, context, table, &mut shard.buffer)?;
+            if self.wants_shortlists(*tree, guess) {
+                let node = growing.histogram(guess.node, table, interrupt)?;
+                let children = guess.children(&node, histogram.clone());
+                shortlists
+                    .extend(children.iter().map(|child| Shortlist::build(table, &growing.stats, child)));
+            } else {
+                S::pack(histogram.cells(), &mut report.histograms.0);
+            }
+            growing.guessed.insert(guess.node, (guess.clone(), histogram));
+        }
         report.histograms.0.shrink_to_fit();
         Ok(((report, shortlists), shard))
     }
-
-    /// Runs the reduce step on the partial results of all shards.
-    pub(crate) fn reduce<S: BoostingStats>(
-        &mut self,
-        context: &RoundContext,
-        losses: &mut Vec<f64>,
-        partials: Vec<ShardPartial>,
-    ) -> Result<IterationStatus, WorkError> {
-        self.check::<S>(context)?;
-        let (reports, shortlists): (Vec<_>, Vec<_>) = partials.into_iter().unzip();
-        let RoundContext { fit, bins, objective, bounds, .. } = *context;
-        let limits = limits(fit, objective);
-        if self.is_new() {
-            let stop = self.record_loss(context, losses, &reports)?;
-            // With `keep_best`, one round follows the last iteration, only to record its loss.
-            let is_past_end = context.iteration() >= fit.params.int("n_estimators").max(1) as u64;
-            if stop || is_past_end || self.current.is_empty() {
-                return Ok(IterationStatus::Stopped);
-            }
-            self.set_roots::<S>(objective, &reports)?;
-        }
-        // The reduce step has no rows. These statistics only carry the quantization scale, the full L2
-        // penalty, the learning rate and the rules, which scoring needs.
-        let without_rows = |k: usize| {
-            let (stats, _) = S::compute(objective, k, bounds[k], Targets::default(), &[]);
-            configured(fit, objective, stats, tree_seed(context.seed(), k))
-        };
-        let stats: Vec<S> = (0..objective.trees_per_iteration()).map(without_rows).collect();
-        let evaluated = self.evaluate_histograms(context, &stats, &reports)?;
-        for (node, (outcome, histogram)) in evaluated {
-            self.current[node.0].record_outcome(node.1, outcome);
-            self.parent_histograms.push((node, Arc::new(histogram)));
-        }
-        self.evaluate_shortlists(context, &stats, &shortlists).ok_or_else(mismatch)?;
-        let trees = self.current.iter_mut().zip(&stats).map(|(tree, stats)| tree.grow(stats, bins, &limits));
-        // Collect in two steps. Collecting straight into an `Option` would stop at the first unfinished tree,
-        // and the later trees would not request their next nodes.
-        let trees: Vec<Option<Tree>> = trees.collect();
-        let trees = trees.into_iter().collect::<Option<Vec<Tree>>>();
-        // Keep only the histograms that a later round can subtract from, and none if they exceed the budget.
-        let open = self
-            .current
-            .iter()
-            .enumerate()
-            .flat_map(|(k, tree)| tree.unexpanded_nodes().map(move |index| (k, index)));
-        let open: Vec<_> = open.collect();
-        let fits_budget = open.len() * histogram_size::<S>(bins) <= MAX_CACHED_CELLS;
-        self.parent_histograms.retain(|(node, _)| trees.is_none() && fits_budget && open.contains(node));
-        Ok(match trees {
-            None => IterationStatus::Growing,
-            Some(trees) => {
-                let bounds = objective.next_bounds(&self.observed_bounds, max_leaf_magnitude(&trees));
-                IterationStatus::Grown(trees, bounds)
-            }
-        })
-    }
-
-    /// Sums the reported histograms and finds each node's split while its histogram is still in the CPU
-    /// cache. Fails if the reports do not match the requests.
-    fn evaluate_histograms<S: BoostingStats>(
-        &self,
-        context: &RoundContext,
-        stats: &[S],
-        reports: &[ShardReport],
-    ) -> Result<Vec<EvaluatedNode>, WorkError> {
-        let RoundContext { fit, bins, objective, ref interrupt, .. } = *context;
-        let table = &BinnedTable::empty(bins);
-        let limits = limits(fit, objective);
-        let sampling = split_sampling(fit, bins.width(), 0);
-        let reported: Vec<ReportedNode> =
-            (0..self.current.len()).flat_map(|tree| self.reported_nodes::<S>(tree)).collect();
-        let packed = reports.iter().map(|report| {
-            split_histograms(&report.histograms, reported.len(), histogram_size::<S>(bins), S::CHANNELS)
-        });
-        let packed: Vec<_> = packed.collect::<Option<_>>().ok_or_else(mismatch)?;
-        let evaluate = |nth: usize| {
-            let ReportedNode { tree, index, sibling } = reported[nth];
-            // Integer addition is exact, so this equals the histogram that one machine builds from all rows.
-            let mut histogram = Histogram::empty(table, S::CHANNELS);
-            for shard_histograms in &packed {
-                S::unpack(shard_histograms[nth], histogram.cells_mut()).ok_or_else(mismatch)?;
-            }
-            let grower =
-                TreeGrower { bins, table, stats: &stats[tree], limits, sampling, parallel: false, interrupt };
-            let candidates = &self.current[tree];
-            let mut scratch = Scratch::new(table, grower.stats);
-            // The reported node may not be requested itself, if it serves only to derive its larger sibling.
-            let sibling = sibling.map(|(index, parent)| (index, parent.without(&histogram)));
-            let requested = sibling
-                .into_iter()
-                .chain(candidates.nodes[index].is_requested().then_some((index, histogram)));
-            Ok(requested
-                .map(|(index, histogram)| {
-                    ((tree, index), candidates.find_split(&grower, index, histogram, &mut scratch))
-                })
-                .collect())
-        };
-        let evaluated: Vec<Vec<_>> = interrupt.map(reported.len(), rayon::current_num_threads(), evaluate)?;
-        interrupt.check()?;
-        Ok(evaluated.into_iter().flatten().collect())
-    }
-
-    /// Evaluates the nodes whose shortlists were requested. Returns `None` if the shortlists do not match the
-    /// requests.
-    fn evaluate_shortlists<S: BoostingStats>(
-        &mut self,
-        context: &RoundContext,
-        stats: &[S],
-        shortlists: &[Vec<Shortlist>],
-    ) -> Option<()> {
-        let min_leaf = limits(context.fit, context.objective).min_leaf;
-        let mut shortlists: Vec<_> = shortlists.iter().map(|lists| lists.iter()).collect();
-        for (tree, stats) in self.current.iter_mut().zip(stats) {
-            for index in tree.shortlist_requests().collect::<Vec<_>>() {
-                let node_shortlists =
-                    shortlists.iter_mut().map(Iterator::next).collect::<Option<Vec<_>>>()?;
-                let mut total = stats.zero();
-                total.as_mut().copy_from_slice(&tree.nodes[index].total);
-                let search = SplitSearch { stats, total: &total, min_leaf, allow_zero_gain: false };
-                tree.record_outcome(index, Shortlist::find_split(&node_shortlists, context.bins, &search)?);
-            }
-        }
-        shortlists.iter().all(|rest| rest.len() == 0).then_some(())
-    }
-
-    /// Records the validation loss of the trees so far, and returns true if the fit should stop early.
-    fn record_loss(
-        &self,
-        context: &RoundContext,
-        losses: &mut Vec<f64>,
-        reports: &[ShardReport],
-    ) -> Result<bool, WorkError> {
-        let shard_losses = reports.iter().filter_map(|report| report.validation_loss.as_ref());
-        let loss = shard_losses.cloned().reduce(|mut total, other| {
-            total.add(&other);
-            total
-        });
-        // With few rows or few groups, the validation set may be empty. The fit then never stops early.
-        let Some(loss) = loss.filter(ValidationLoss::has_rows) else { return Ok(false) };
-        if loss.has_no_training_rows() {
-            let why = "early stopping holds out every row for validation; reduce validation_fraction";
-            return Err(WorkError::Input(why.into()));
-        }
-        losses.push(loss.mean(context.objective, context.bounds));
-        Ok(should_stop(context.fit.params, losses))
-    }
-
-    /// Combines the shards' root totals and largest derivatives after the first round of an iteration.
-    fn set_roots<S: BoostingStats>(
-        &mut self,
-        objective: &BoostingObjective,
-        reports: &[ShardReport],
-    ) -> Result<(), WorkError> {
-        self.observed_bounds = vec![GradientBounds::default(); objective.outputs];
-        let mut totals = vec![vec![0; S::CHANNELS]; self.current.len()];
-        for report in reports {
-            if report.observed_bounds.len() != self.observed_bounds.len()
-                || report.totals.len() != totals.len()
-            {
-                return Err(mismatch());
-            }
-            self.observed_bounds
-                .iter_mut()
-                .zip(&report.observed_bounds)
-                .for_each(|(to, from)| *to = to.max(*from));
-            for (to, from) in totals.iter_mut().zip(&report.totals) {
-                add_all(to, from, 1);
-            }
-        }
-        for (tree, total) in self.current.iter_mut().zip(&totals) {
-            tree.set_root(total);
-        }
-        Ok(())
-    }
-}
-
-fn mismatch() -> WorkError {
-    WorkError::Corrupt { what: "a partial result", why: "it does not match the requested tree nodes".into() }
-}
-
-/// Returns the number of `i64` values in a node's histogram.
-fn histogram_size<S: BoostingStats>(bins: &Bins) -> usize {
-    (0..bins.width()).map(|feature| bins.missing_bin(feature) + 1).sum::<usize>() * S::CHANNELS
 }

@@ -145,6 +145,22 @@ impl Shortlist {
         Some(SplitOutcome::Resolved(best))
     }
 
+    /// Returns a node's histogram of the features that all shards have listed. The other features have no rows.
+    pub(super) fn common_histogram<S: BoostingStats>(
+        shortlists: &[&Self],
+        table: &BinnedTable,
+    ) -> Option<Histogram> {
+        let mut histogram = Histogram::empty(table, S::CHANNELS);
+        for feature in 0..table.width {
+            let with_rows = shortlists.iter().filter(|list| !list.score_bounds.is_empty());
+            let listed: Option<Vec<_>> = with_rows.map(|list| list.histogram(feature)).collect();
+            for packed in listed.unwrap_or_default() {
+                S::unpack(&packed.0, histogram.feature_mut(table, feature))?;
+            }
+        }
+        Some(histogram)
+    }
+
     /// Returns a feature's histogram if it is on the shortlist.
     fn histogram(&self, feature: usize) -> Option<&PackedHistograms> {
         let at = self.features.binary_search_by_key(&feature, |(feature, _)| *feature as usize).ok()?;

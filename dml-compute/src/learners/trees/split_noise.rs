@@ -18,6 +18,10 @@ use super::{
 /// The strength below which the noise is not worth its cost.
 const MIN_STRENGTH: f64 = 0.01;
 
+/// The number of limbs in a [`sum_of_squares`], and the bits of the lower one.
+pub(super) const SQUARE_LIMBS: usize = 2;
+const LIMB_BITS: u32 = 48;
+
 /// Returns the strength of the noise in an iteration. It fades once the learning rates add up to the logarithm of the
 /// number of rows, so that late trees can fit weak effects.
 pub(super) fn strength(params: &Params, rows: u64, iteration: u64) -> f64 {
@@ -32,14 +36,33 @@ pub(super) fn standard_deviation<S: SplitStats>(strength: f64, stats: &S, rows: 
     if strength == 0.0 {
         return 0.0;
     }
-    let mut squares = 0.0_f64;
     let mut total = stats.zero();
-    for &row in rows {
-        total.as_mut()[0] = 0;
-        S::add(stats.words()[row as usize], 1, total.as_mut());
-        let gradient = total.as_ref()[0] as f64;
-        squares += gradient * gradient;
-    }
+    rows.iter().for_each(|&row| S::add(stats.words()[row as usize], 1, total.as_mut()));
+    deviation_from_sums(strength, stats, total.as_ref(), sum_of_squares(stats, rows))
+}
+
+/// Returns the exact sum of the squared gradients of `rows`, as a high and a low limb. The limbs of several shards can
+/// be added without a carry.
+pub(super) fn sum_of_squares<S: SplitStats>(stats: &S, rows: &[u32]) -> [i64; SQUARE_LIMBS] {
+    let square = |&row: &u32| {
+        let mut cell = stats.zero();
+        S::add(stats.words()[row as usize], 1, cell.as_mut());
+        i128::from(cell.as_ref()[0]).pow(2)
+    };
+    let sum: i128 = rows.iter().map(square).sum();
+    [(sum >> LIMB_BITS) as i64, (sum % (1 << LIMB_BITS)) as i64]
+}
+
+/// Returns the [`standard_deviation`] for rows with these summed statistics and this [`sum_of_squares`].
+pub(super) fn deviation_from_sums<S: SplitStats>(
+    strength: f64,
+    stats: &S,
+    sums: &[i64],
+    [high, low]: [i64; SQUARE_LIMBS],
+) -> f64 {
+    let squares = ((i128::from(high) << LIMB_BITS) + i128::from(low)) as f64;
+    let mut total = stats.zero();
+    total.as_mut().copy_from_slice(sums);
     // The score of a unit gradient is the inverse of the Hessians' sum.
     total.as_mut()[0] = 1;
     let deviation = strength * (squares * stats.score(&total) * stats.gain_unit()).sqrt();

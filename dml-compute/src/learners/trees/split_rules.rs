@@ -17,7 +17,7 @@ pub(crate) struct SplitRules {
     pub(super) monotone: Vec<i8>,
     /// The maximum magnitude of a leaf's Newton step, before the learning rate is applied.
     pub(super) max_step: f64,
-    /// The standard deviation of the [noise](super::split_noise) on split scores. It is 0 in a sharded fit.
+    /// The standard deviation of the [noise](super::split_noise) on split scores.
     pub(super) noise: f64,
     pub(super) penalties: Option<Penalties>,
 }

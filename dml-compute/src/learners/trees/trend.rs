@@ -4,6 +4,8 @@
 //! Features are added by forward selection. A dense fit would spread the effect of a date over its calendar features,
 //! which wrap around.
 
+use std::ops::Range;
+
 use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
@@ -133,10 +135,15 @@ impl LinearTrend {
         sum
     }
 
-    /// Adds the trend to the raw score of every training row. It reads the rows again, because bins are too coarse.
-    pub(crate) fn add_to_scores(&self, rows: &dyn Rows, scores: &mut [f64]) -> Result<(), WorkError> {
+    /// Adds the trend to the raw score of every row of `chunks`. It reads the rows again, because bins are too coarse.
+    pub(crate) fn add_to_scores(
+        &self,
+        rows: &dyn Rows,
+        chunks: Range<usize>,
+        scores: &mut [f64],
+    ) -> Result<(), WorkError> {
         let mut scores = scores.iter_mut();
-        for chunk in 0..rows.chunks() {
+        for chunk in chunks {
             rows.parts(chunk, &mut |part| {
                 for (row, score) in part.x.rows().into_iter().zip(&mut scores) {
                     *score += self.predict(row);

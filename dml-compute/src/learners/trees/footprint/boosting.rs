@@ -8,9 +8,8 @@ use crate::{
         binned::reserved_rows,
         binned_tree::NODES_PER_PASS,
         boost::{MAX_STORED_PROBABILITIES, MIN_LEAF_CAP_DIVISOR, ROWS_PER_UPDATE, large_table_values},
-        distributed::max_requested_nodes,
         regression_loss::ObjectiveKind,
-        shard::MAX_CACHED_CELLS,
+        shard::{MAX_CACHED_CELLS, ShardSchedule},
         softmax::PROBABILITY_BLOCK_ROWS,
         tree::plain_bytes,
     },
@@ -27,7 +26,7 @@ pub(crate) struct BoostingSize<'a> {
     /// The number of trees per iteration.
     outputs: f64,
     trees: f64,
-    max_leaves: usize,
+    schedule: ShardSchedule<'a>,
     /// The maximum number of leaves per tree on this table.
     leaves: f64,
     /// The number of features that a split considers.
@@ -39,7 +38,7 @@ pub(crate) struct BoostingSize<'a> {
 }
 
 impl<'a> BoostingSize<'a> {
-    pub(crate) fn new(params: &Params, size: &'a FitSize) -> Self {
+    pub(crate) fn new(params: &'a Params, size: &'a FitSize) -> Self {
         let outputs = if size.shape.classes > 2 { size.shape.classes as f64 } else { 1.0 };
         let max_leaves = params.int("max_leaves").max(2) as usize;
         // The minimum leaf size is capped at a share of the rows, rounded down.
@@ -56,7 +55,7 @@ impl<'a> BoostingSize<'a> {
             size,
             outputs,
             trees: outputs * params.int("n_estimators") as f64,
-            max_leaves,
+            schedule: ShardSchedule::new(params, size.plan, outputs as usize, size.width),
             leaves: (max_leaves as u64).min(by_rows).min(by_depth) as f64,
             features: (fraction * size.width as f64).ceil() as usize,
             channels: if size.shape.classes == 0 && has_unit_hessians && !is_weighted(params) {
@@ -116,7 +115,7 @@ impl<'a> BoostingSize<'a> {
         with_table(size, rows, working + growth)
     }
 
-    /// Returns the larger of the memory of one shard's unit and that of the reduce step.
+    /// Returns the memory of a worker that alternates between a shard's unit and the reduce step.
     fn sharded(&self) -> f64 {
         let size = self.size;
         let chunks = size.shape.chunks.div_ceil(size.plan.units as usize);
@@ -130,23 +129,31 @@ impl<'a> BoostingSize<'a> {
         };
         let growth = self.growth(rows, size.threads);
         let histogram = growth.histogram();
-        let requested = self.outputs * (max_requested_nodes(self.max_leaves) as f64).min(self.leaves);
-        let open = self.outputs * self.leaves * histogram;
-        let histograms = open.min((MAX_CACHED_CELLS * size_of::<i64>()) as f64) + requested * histogram;
-        let report = requested * size.width as f64 * (rows.min(256.0) * REPORTED_BIN_BYTES + 64.0);
-        // The state has the candidate nodes of two iterations, and is cloned and serialized.
-        let candidates = self.outputs * (self.leaves + requested) * 4096.0;
+        let group = self.schedule.group_trees() as f64;
+        let nodes = group * self.schedule.max_tree_requests(self.leaves as usize) as f64;
+        let bins = size.width as f64 * 256.0;
+        // The budget counts bins, so in units of the largest histogram, it also holds for more and smaller ones.
+        let budget =
+            self.schedule.node_budget(bins as usize).map_or(f64::INFINITY, |nodes| nodes as f64 + 1.0);
+        let cached = (group * self.leaves * histogram).min((MAX_CACHED_CELLS * size_of::<i64>()) as f64);
+        // A shortlist takes half as much of the budget, but is made from a whole histogram.
+        let histograms = cached + nodes.min(2.0 * budget) * histogram;
+        let report = nodes.min(budget) * size.width as f64 * (rows.min(256.0) * REPORTED_BIN_BYTES + 64.0);
+        let reports = f64::from(size.plan.units) * report;
+        // The state has the candidate nodes of two groups, and is cloned and serialized.
+        let candidates = (group * self.leaves + nodes) * 4096.0;
 
-        // Each row has a raw score, a word and a slot per tree, and two buffer slots and a validation flag.
+        // Each row has its raw scores, a word and a slot per tree, three buffer slots and a validation flag. It also has
+        // probabilities, or the normalizers of two iterations.
         let probabilities = if self.outputs > 1.0 { 8.0 * self.outputs } else { 0.0 };
+        let softmax = if group < self.outputs { 32.0 } else { probabilities };
         let state = self.probability_padding()
-            + rows * (20.0 * self.outputs + probabilities + 9.0 + self.weight_bytes);
-        // The report grows by doubling.
-        let working = state + histograms + growth.histogram_building(histogram) + 3.0 * report;
+            + rows * (8.0 * self.outputs + 12.0 * group + softmax + 13.0 + self.weight_bytes);
+        // The report grows by doubling. The reduce step's cache of histograms stays between rounds.
+        let working = state + histograms + growth.histogram_building(histogram) + 3.0 * report + cached;
         let unit = with_table(size, table_rows, working.max(regrowth));
         // The reports are held both serialized and decoded. The shard's own data can be evicted.
-        let reports = 2.0 * f64::from(size.plan.units) * report;
         let scratch = size.threads as f64 * (histogram + 4.0 * FEATURE_BYTES);
-        candidates + unit.max(with_table(size, 0.0, reports + histograms + scratch))
+        candidates + unit.max(with_table(size, 0.0, 2.0 * reports + histograms + scratch))
     }
 }

@@ -6,13 +6,13 @@
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 
-use super::{MAX_CACHED_CELLS, RoundContext, ShardedIteration};
+use super::{MAX_CACHED_CELLS, RoundContext, ShardedIteration, SplitGuess};
 use crate::{
     error::WorkError,
     learners::trees::{
         Bins,
         binned::BinnedTable,
-        binned_tree::{add_trees, training_scores},
+        binned_tree::{add_trees, recompute_scores},
         boost::{add_tree_scores, sample_rows, split_rules, tree_seed},
         boosting_stats::{BoostingStats, Targets},
         distributed::{DistributedTree, NodeSplit},
@@ -20,7 +20,7 @@ use crate::{
         grow::GrownTree,
         histogram::Histogram,
         interrupt::Interrupt,
-        objective::GradientBounds,
+        objective::{GradientBounds, SoftmaxNormalizer},
         partition::partition_rows,
         split::BinSplit,
     },
@@ -34,6 +34,8 @@ pub(crate) struct ShardState<S> {
     pub(super) weights: Vec<f64>,
     /// The number of trees that `scores` includes.
     pub(super) trees: usize,
+    /// If an iteration has several groups: its index, and each row's normalizer from before its first tree.
+    normalizers: Option<(u64, Vec<SoftmaxNormalizer>)>,
     pub(super) growing: Vec<ShardTree<S>>,
     /// A partition buffer with one slot per row of the table.
     pub(super) buffer: Vec<u32>,
@@ -51,29 +53,47 @@ pub(super) struct ShardTree<S> {
     paths: Vec<u64>,
     /// The cached histograms of nodes that may be split.
     pub(super) histograms: BTreeMap<usize, Histogram>,
+    /// The guesses of the last round by node, each with the histogram of its smaller side.
+    pub(super) guessed: BTreeMap<usize, (SplitGuess, Histogram)>,
 }
 
 impl<S: BoostingStats> ShardState<S> {
     /// Returns the approximate memory usage.
     pub(crate) fn bytes(&self) -> usize {
         let growing = |growing: &ShardTree<S>| {
-            let histograms = growing.histograms.values().map(Histogram::size).sum::<usize>();
+            let guessed = growing.guessed.values().map(|(_, histogram)| histogram);
+            let histograms = growing.histograms.values().chain(guessed).map(Histogram::size).sum::<usize>();
             growing.rows.len() * 4 + (growing.stats.words().len() + histograms) * 8
         };
         (self.scores.len() + self.weights.len()) * 8
             + self.buffer.len() * 4
+            + self.normalizers.as_ref().map_or(0, |(_, rows)| size_of_val(&rows[..]))
             + self.growing.iter().map(growing).sum::<usize>()
     }
 
-    pub(super) fn new(context: &RoundContext, table: &BinnedTable) -> Result<Self, WorkError> {
-        let scores = training_scores(context.ensemble, context.bins, table, &context.interrupt)?;
+    pub(super) fn new(
+        context: &RoundContext,
+        table: &BinnedTable,
+        chunks: Range<usize>,
+    ) -> Result<Self, WorkError> {
+        let scores = recompute_scores(context.ensemble, context.bins, table, context.fit.rows, chunks)?;
         let trees = context.ensemble.trees().len();
         let weights = context.objective.row_weights(context.fit, &table.row_ids)?;
-        Ok(Self { scores, weights, trees, growing: Vec::new(), buffer: vec![0; table.rows()] })
+        Ok(Self {
+            scores,
+            weights,
+            trees,
+            normalizers: None,
+            growing: Vec::new(),
+            buffer: vec![0; table.rows()],
+        })
     }
 
     /// Brings the raw scores up to date with the job state, and discards growing trees that no longer match
     /// it. Another worker may have run this shard in the rounds in between.
+    ///
+    /// A group reads only its own classes' scores and the normalizers, so the trees of its iteration's earlier groups
+    /// may stay missing until the iteration ends.
     pub(super) fn catch_up(
         &mut self,
         context: &RoundContext,
@@ -82,9 +102,11 @@ impl<S: BoostingStats> ShardState<S> {
     ) -> Result<(), WorkError> {
         let trees = context.ensemble.trees().len();
         let ShardedIteration { previous, current, .. } = iteration;
-        if self.trees < trees && self.trees + previous.len() == trees && self.is_prefix_of(previous) {
-            // Exactly one iteration behind, with partitions that can be reused.
-            self.add_previous_trees(context, table, previous)?;
+        let is_one_behind =
+            !previous.is_empty() && self.trees + previous.len() == iteration.finished_trees(context);
+        if is_one_behind && self.is_prefix_of(previous) {
+            // Exactly one group behind, with partitions that can be reused.
+            self.add_previous_trees(context, table, iteration)?;
         } else if self.trees < trees {
             // Further behind, or without usable partitions: traverse the missing trees in order, which gives
             // bit-identical scores.
@@ -100,7 +122,7 @@ impl<S: BoostingStats> ShardState<S> {
         } else if iteration.is_new() || !self.is_prefix_of(current) {
             self.growing.clear();
         }
-        self.trees = trees;
+        self.trees = self.trees.max(trees);
         Ok(())
     }
 
@@ -113,51 +135,75 @@ impl<S: BoostingStats> ShardState<S> {
         self.growing.len() == trees.len() && self.growing.iter().zip(trees).all(is_prefix)
     }
 
-    /// Adds the previous iteration's trees to the raw scores, reusing the shard's row partitions.
+    /// Adds the previous group's trees to the raw scores, reusing the shard's row partitions.
     fn add_previous_trees(
         &mut self,
         context: &RoundContext,
         table: &BinnedTable,
-        previous: &[DistributedTree],
+        iteration: &ShardedIteration,
     ) -> Result<(), WorkError> {
-        let trees = &context.ensemble.trees()[self.trees..];
+        let trees = context.ensemble.trees().iter().chain(iteration.finished.iter()).skip(self.trees);
+        let outputs = context.objective.outputs;
         let growing = std::mem::take(&mut self.growing);
-        for (k, ((mut growing, candidates), tree)) in growing.into_iter().zip(previous).zip(trees).enumerate()
-        {
+        for ((mut growing, candidates), tree) in growing.into_iter().zip(&iteration.previous).zip(trees) {
             growing.sync_with(candidates, context, table, &mut self.buffer)?;
             let leaves = candidates.leaves.iter().map(|&index| growing.ranges[index as usize].clone());
             let leaves = leaves.collect();
             let grown = GrownTree { tree: tree.clone(), rows: growing.rows, leaves };
-            let column = (context.objective.outputs, k);
+            let column = (outputs, self.trees % outputs);
             add_tree_scores(&mut self.scores, column, context.bins, table, &[grown], &context.interrupt)?;
+            self.trees += 1;
         }
         Ok(())
     }
 
-    /// Samples the rows and computes the derivatives for a new iteration. Returns the largest derivatives of
-    /// each output.
-    pub(super) fn start_iteration(
+    /// Samples the rows and computes the derivatives for the trees of these outputs. Returns the largest
+    /// derivatives of each.
+    pub(super) fn start_group(
         &mut self,
         context: &RoundContext,
         table: &BinnedTable,
+        outputs: Range<usize>,
         validation: Option<&ValidationSet>,
     ) -> Result<Vec<GradientBounds>, WorkError> {
         let objective = context.objective;
         let rows = sample_rows(context.fit, table, validation, context.seed());
-        let predicted = objective.predictions(&self.scores, &context.interrupt)?;
+        let mut predicted = None;
+        if outputs.len() == objective.trees_per_iteration() {
+            predicted = objective.predictions(&self.scores, &context.interrupt)?;
+        } else if self.normalizers.as_ref().is_none_or(|(iteration, _)| *iteration != context.iteration()) {
+            // This is the shard's first group of the iteration, so the scores include none of the iteration's trees.
+            let normalizers = objective.normalizers(&self.scores, &context.interrupt)?;
+            self.normalizers = Some((context.iteration(), normalizers));
+        }
         let predicted = predicted.as_deref().unwrap_or(&self.scores);
         // Each shard takes an equal share of the L2 penalty, which the shortlist bounds rely on.
         let l2 = context.fit.params.float("l2_regularization") / f64::from(context.fit.plan.units);
         let targets = Targets { y: &table.y, weights: &self.weights };
         let start_tree = |(k, rows): (usize, Vec<u32>)| {
             context.interrupt.check()?;
-            let (stats, observed) = S::compute(objective, k, context.bounds[k], targets, predicted);
+            let (stats, observed) = match &self.normalizers {
+                None => S::compute(objective, k, context.bounds[k], targets, predicted),
+                Some((_, normalizers)) => S::compute_with(objective, k, context.bounds[k], targets, |row| {
+                    normalizers[row].probability(self.scores[row * objective.outputs + k])
+                }),
+            };
             let stats =
                 stats.configured(l2, 1.0, split_rules(context.fit, objective, tree_seed(context.seed(), k)));
             let ranges = std::iter::once(0..rows.len()).collect();
-            Ok((ShardTree { stats, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, observed))
+            Ok((
+                ShardTree {
+                    stats,
+                    rows,
+                    ranges,
+                    paths: Vec::new(),
+                    histograms: BTreeMap::new(),
+                    guessed: BTreeMap::new(),
+                },
+                observed,
+            ))
         };
-        let trees = std::iter::repeat_n(rows, objective.trees_per_iteration()).enumerate().map(start_tree);
+        let trees = outputs.clone().zip(std::iter::repeat_n(rows, outputs.len())).map(start_tree);
         let (growing, observed) = trees.collect::<Result<_, WorkError>>()?;
         self.growing = growing;
         Ok(observed)
@@ -175,7 +221,7 @@ impl<S: BoostingStats> ShardTree<S> {
         buffer: &mut [u32],
     ) -> Result<(), WorkError> {
         let RoundContext { bins, ref interrupt, .. } = *context;
-        let budget = MAX_CACHED_CELLS / context.objective.trees_per_iteration();
+        let budget = MAX_CACHED_CELLS / context.schedule().group_trees();
         if tree.is_new() {
             self.histograms.insert(0, self.build_histogram(0, table, interrupt)?);
         }
@@ -186,15 +232,21 @@ impl<S: BoostingStats> ShardTree<S> {
             .filter_map(|(index, node)| node.left.map(|left| (left as usize, index)))
             .filter(|(left, _)| *left >= self.ranges.len())
             .collect();
-        // `partition_node` appends the children's ranges, so splits must be applied in the order of the
-        // children.
+        // The children's ranges are appended, so splits must be applied in the order of the children.
         expansions.sort_unstable();
         for (left, index) in expansions {
             interrupt.check()?;
-            if let Some(split) = &tree.nodes[index].split {
-                self.partition_node(index, split, bins, table, buffer);
-            }
+            let Some(split) = &tree.nodes[index].split else { continue };
+            let range = self.ranges[index].clone();
+            let middle = range.start + partition(&mut self.rows[range.clone()], split, bins, table, buffer);
+            self.ranges.extend([range.start..middle, middle..range.end]);
             let parent = self.histograms.remove(&index);
+            if let (Some(parent), Some((guess, reported))) = (&parent, self.guessed.remove(&index))
+                && guess.is_confirmed::<S>(split, parent.feature(table, split.feature as usize))
+            {
+                self.histograms.extend((left..).zip(guess.children(parent, reported)));
+                continue;
+            }
             self.build_child_histograms(
                 left,
                 [left, left + 1].map(|child| tree.nodes[child].is_requested()),
@@ -203,6 +255,7 @@ impl<S: BoostingStats> ShardTree<S> {
                 interrupt,
             )?;
         }
+        self.guessed.clear();
         self.paths = tree.nodes.iter().map(|node| node.path).collect();
         self.histograms.retain(|&index, _| {
             let node = &tree.nodes[index];
@@ -218,27 +271,20 @@ impl<S: BoostingStats> ShardTree<S> {
         Ok(())
     }
 
-    /// Partitions a node's rows and appends the ranges of its two children.
-    fn partition_node(
-        &mut self,
-        index: usize,
-        split: &NodeSplit,
-        bins: &Bins,
+    /// Builds the histogram of [`SplitGuess::side`].
+    pub(super) fn guessed_side(
+        &self,
+        guess: &SplitGuess,
+        context: &RoundContext,
         table: &BinnedTable,
         buffer: &mut [u32],
-    ) {
-        let range = self.ranges[index].clone();
-        let bin_split = BinSplit {
-            feature: split.feature as usize,
-            bin: usize::from(split.bin),
-            missing_left: Some(split.missing_left),
-            gain: 0.0,
-        };
-        let rows = &mut self.rows[range.clone()];
-        let count =
-            partition_rows(table, rows, &bin_split, bins.missing_bin(bin_split.feature), buffer, true);
-        let middle = range.start + count;
-        self.ranges.extend([range.start..middle, middle..range.end]);
+    ) -> Result<Histogram, WorkError> {
+        // The guess may be wrong, so the node's own rows keep their order.
+        let mut rows = self.rows[self.ranges[guess.node].clone()].to_vec();
+        let middle = partition(&mut rows, &guess.split, context.bins, table, buffer);
+        let side = if guess.side == 0 { &rows[..middle] } else { &rows[middle..] };
+        let histogram = Histogram::build(table, &self.stats, side, true, &context.interrupt);
+        context.interrupt.check().map(|()| histogram)
     }
 
     /// Builds the histograms of those of two siblings that are requested. If the parent's histogram is
@@ -295,4 +341,21 @@ impl<S: BoostingStats> ShardTree<S> {
             None => self.build_histogram(index, table, interrupt).map(Cow::Owned),
         }
     }
+}
+
+/// Moves the rows that go left to the front, and returns their number.
+fn partition(
+    rows: &mut [u32],
+    split: &NodeSplit,
+    bins: &Bins,
+    table: &BinnedTable,
+    buffer: &mut [u32],
+) -> usize {
+    let bin_split = BinSplit {
+        feature: split.feature as usize,
+        bin: usize::from(split.bin),
+        missing_left: Some(split.missing_left),
+        gain: 0.0,
+    };
+    partition_rows(table, rows, &bin_split, bins.missing_bin(bin_split.feature), buffer, true)
 }
