@@ -217,7 +217,7 @@ async fn a_csv_file_that_outgrows_the_workers_disk_is_written_once() {
     let fixture = DiskCluster::start(1, Some(storage));
     // One chunk is stored before the last row is parsed. The spellings of `a` matter once it is a column of strings.
     let padding = "x".repeat(4000);
-    let rows = (0..5800).map(|n| format!("{}{n}.50,{n}{padding}\n", ["", "+"][n % 2]));
+    let rows = (0..5800).map(|n| format!("{n}.{},{n}{padding}\n", ["2500", "5e0"][n % 2]));
     let csv = format!("a,b\n{}", String::from_iter(rows));
 
     let ragged = format!("{csv}1,x,y,z\n{}", "1,x\n".repeat(100));

@@ -62,7 +62,7 @@ pub struct Distribution {
     held_out: Option<Vec<u64>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     importance: Option<f64>,
-    /// A bit for each bin whose rows differ significantly from all rows in some other feature.
+    /// A bit for each bin whose rows differ at least moderately from all rows in some other feature.
     #[serde(default, skip_serializing_if = "is_zero")]
     correlated_bins: u32,
     #[serde(skip)]

@@ -35,7 +35,8 @@ pub(super) fn mark_correlated_bins(
             }
             for (bin, counts) in joint.iter().enumerate() {
                 let rows = features[own].counts[bin];
-                if rows > 0 && features[other].test(counts, rows as f64, dependents.len()).is_alarm() {
+                let test = features[other].test(counts, rows.max(1) as f64, dependents.len());
+                if rows > 0 && test.differs() && test.psi >= MODERATE {
                     features[own].correlated_bins |= 1 << bin;
                 }
             }
