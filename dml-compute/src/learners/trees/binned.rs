@@ -14,6 +14,7 @@ use rayon::prelude::*;
 use super::{
     bins::{Bins, FeatureBinner},
     interrupt::Interrupt,
+    sparse_rows::SparseRows,
 };
 use crate::{
     error::WorkError,
@@ -39,6 +40,8 @@ pub(crate) struct BinnedTable {
     pub(crate) groups: Vec<[u8; FEATURE_GROUP]>,
     /// The bins in column-major order. Empty for a large table.
     pub(crate) columns: Vec<Vec<u8>>,
+    /// A compressed copy for building histograms, if the table is sparse.
+    pub(super) sparse: Option<SparseRows>,
     /// For each feature, the prefix sums of the row count of the fullest bin in each block of
     /// [`OCCUPANCY_BLOCK_ROWS`] rows.
     occupancy: Vec<Vec<u32>>,
@@ -150,6 +153,7 @@ impl BinnedTable {
             )));
         }
         table.compute_occupancy(&Interrupt::new(rows))?;
+        table.sparse = SparseRows::new(&table, &Interrupt::new(rows))?;
         Ok(table)
     }
 
@@ -167,6 +171,7 @@ impl BinnedTable {
             bin_offsets,
             groups: Vec::new(),
             columns: vec![Vec::new(); width],
+            sparse: None,
             occupancy: Vec::new(),
             y: Vec::new(),
             row_ids: Vec::new(),
@@ -274,7 +279,11 @@ impl BinnedTable {
     fn bytes(&self) -> usize {
         let occupancy = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
         let numbers = (self.y.len() + self.row_ids.len() + self.group_keys.len()) * size_of::<u64>();
-        self.rows() * (self.columns.len() + self.groups_per_row() * FEATURE_GROUP) + numbers + occupancy
+        let sparse = self.sparse.as_ref().map_or(0, SparseRows::bytes);
+        sparse
+            + self.rows() * (self.columns.len() + self.groups_per_row() * FEATURE_GROUP)
+            + numbers
+            + occupancy
     }
 }
 

@@ -38,6 +38,7 @@ use super::{
     grow::{GrowingNode, OpenNode, TreeGrower, TreeLimits, build_tree},
     histogram::Histogram,
     monotone::{Constraints, StepRange},
+    node_sums::NodeSums,
     split::BinSplit,
     split_finder::Scratch,
     split_queue::SplitPriority,
@@ -269,10 +270,12 @@ impl DistributedTree {
             depth: *depth as usize,
             range,
             total: node_total,
-            histogram: Some(histogram),
+            sums: NodeSums::Unpacked(histogram),
         };
         let split = grower.find_split(&open, &[], scratch);
-        let histogram = open.histogram.expect("the node was created with a histogram");
+        let NodeSums::Unpacked(histogram) = open.sums else {
+            unreachable!("the node was created with a histogram")
+        };
         let with_totals = |split: BinSplit| {
             NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
         };

@@ -9,10 +9,20 @@ use super::{
     accumulate::{Accumulator, PANEL_FEATURES, PackedBins, panels},
     grow::TreeGrower,
     histogram::is_sparse,
+    node_sums::NodeSums,
     split::{BinSplit, SplitSearch},
     split_finder::{SplitFinder, better},
     stats::{SplitStats, WORD_CAPACITY},
 };
+
+impl<S: SplitStats> TreeGrower<'_, S> {
+    /// Returns true if gain bounds apply to this tree.
+    pub(super) fn prunes_features(&self) -> bool {
+        // A bound costs more than a single random cut, and does not hold for a node whose step is clamped.
+        let is_exhaustive = !self.sampling.random_cuts && !self.stats.rules().random_splits;
+        S::HAS_SCORE_BOUND && is_exhaustive && self.stats.constraints().is_none()
+    }
+}
 
 impl<S: SplitStats> SplitFinder<'_, '_, S> {
     /// Returns an upper bound on the gain of each of `features`, or `None` if bounds would not save time.
@@ -24,19 +34,23 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         words: &[i64],
         accumulator: &mut Accumulator,
     ) -> Option<Vec<f64>> {
-        let TreeGrower { table, stats, sampling, parallel, .. } = *self.grower;
-        // A bound costs more than a single random cut, and does not hold for a node whose step is clamped.
-        let is_exhaustive = !sampling.random_cuts && !stats.rules().random_splits;
-        if !S::HAS_SCORE_BOUND || !is_exhaustive || stats.constraints().is_some() || features.len() < 2 {
+        let TreeGrower { table, stats, parallel, .. } = *self.grower;
+        if !self.grower.prunes_features() || features.len() < 2 {
             return None;
         }
         let parallel = parallel && features.len() > PANEL_FEATURES;
-        if let Some(histogram) = &self.node.histogram {
-            let bound = |&feature: &usize| search.gain_bound(histogram.feature(table, feature));
-            return Some(match parallel {
-                true => features.par_iter().with_min_len(PANEL_FEATURES / 2).map(bound).collect(),
-                false => features.iter().map(bound).collect(),
-            });
+        let each = |bound: &(dyn Fn(usize) -> f64 + Sync)| match parallel {
+            true => features.par_iter().copied().with_min_len(PANEL_FEATURES / 2).map(bound).collect(),
+            false => features.iter().copied().map(bound).collect(),
+        };
+        match &self.node.sums {
+            NodeSums::Unpacked(sums) => {
+                return Some(each(&|feature| search.gain_bound(sums.feature(table, feature))));
+            }
+            NodeSums::Packed(sums) => {
+                return Some(each(&|feature| search.packed_gain_bound(sums.feature(table, feature))));
+            }
+            NodeSums::None => {}
         }
 
         // The sums of a small node are scored while they are still packed and in the cache.
@@ -131,6 +145,7 @@ mod tests {
         histogram::{Histogram, tests::table},
         interrupt::Interrupt,
         monotone::StepRange,
+        packed_histogram::PackedHistogram,
         split_finder::occupied_bins,
         stats::GradientStats,
     };
@@ -179,8 +194,11 @@ mod tests {
             };
             let all: Vec<usize> = (0..width).rev().collect();
             for features in [&all[..], &all[..width / 2]] {
-                for histogram in [None, Some(histogram.clone())] {
-                    let node = &OpenNode { depth: 0, path: 0, range: StepRange::ANY, total, histogram };
+                let packed =
+                    PackedHistogram::build(&table, stats, &rows, parallel, &mut Accumulator::default());
+                for sums in [NodeSums::None, NodeSums::Packed(packed), NodeSums::Unpacked(histogram.clone())]
+                {
+                    let node = &OpenNode { depth: 0, path: 0, range: StepRange::ANY, total, sums };
                     let finder = SplitFinder { grower, node, rows: &rows };
                     let bounds = finder.gain_bounds(&search, features, &words, &mut Accumulator::default());
                     assert_eq!(bounds, Some(features.iter().map(best_gain).collect()));

@@ -9,6 +9,8 @@ use super::stats::{ROUNDING_BIAS, leaf_score};
 
 /// The number of cuts that are scored at once.
 const LANES: usize = 4;
+/// The number of prefix sums that are buffered. A longer buffer takes longer to clear than a few bins to score.
+const BLOCK_CUTS: usize = 64;
 
 /// A node's summed [`GradientStats`](super::stats::GradientStats), and the settings needed to score a cut.
 pub(super) struct NodeTotals {
@@ -24,6 +26,12 @@ pub(super) trait BinSum: Copy {
     const ZERO: Self;
 
     fn plus(self, other: Self) -> Self;
+
+    /// Returns the values that hold the gradient and the Hessian.
+    fn to_pair(self) -> [i64; 2];
+
+    /// Reverses [`Self::to_pair`], except that the row count may be lost.
+    fn from_pair(pair: [i64; 2]) -> Self;
 }
 
 impl BinSum for i64 {
@@ -32,6 +40,16 @@ impl BinSum for i64 {
     #[inline(always)]
     fn plus(self, other: Self) -> Self {
         self.wrapping_add(other)
+    }
+
+    #[inline(always)]
+    fn to_pair(self) -> [i64; 2] {
+        [self, 0]
+    }
+
+    #[inline(always)]
+    fn from_pair(pair: [i64; 2]) -> Self {
+        pair[0]
     }
 }
 
@@ -42,11 +60,21 @@ impl<const C: usize> BinSum for [i64; C] {
     fn plus(self, other: Self) -> Self {
         std::array::from_fn(|channel| self[channel].wrapping_add(other[channel]))
     }
+
+    #[inline(always)]
+    fn to_pair(self) -> [i64; 2] {
+        [self[0], self[1]]
+    }
+
+    #[inline(always)]
+    fn from_pair(pair: [i64; 2]) -> Self {
+        std::array::from_fn(|channel| pair.get(channel).copied().unwrap_or(0))
+    }
 }
 
 impl NodeTotals {
-    /// Returns the highest sum of both sides' scores over all cuts of a feature with at most 256 bins, the last
-    /// of which holds the missing values. `unpack` returns the gradient, Hessian and row count of a sum of bins.
+    /// Returns the highest sum of both sides' scores over all cuts of a feature, whose last bin
+    /// holds the missing values. `unpack` returns the gradient, Hessian and row count of a sum of bins.
     /// Returns infinity if the sums are too large for the fast conversion to floats.
     #[inline]
     pub(super) fn score_bound<B: BinSum>(&self, bins: &[B], unpack: impl Fn(B) -> [i64; 3] + Copy) -> f64 {
@@ -84,30 +112,31 @@ fn max_cut_score<B: BinSum, U: Fn(B) -> [i64; 3]>(
         bins = rest;
     }
 
-    let cuts = bins.len().min(256);
-    let mut gradients = [0; 256 + LANES];
-    let mut hessians = [0; 256 + LANES];
-    for cut in 0..cuts {
-        left = left.plus(bins[cut]);
-        [gradients[cut], hessians[cut], _] = unpack(left);
-    }
-    // Fill the last lanes with copies of the last cut.
-    gradients[cuts..][..LANES].fill(unpack(left)[0]);
-    hessians[cuts..][..LANES].fill(unpack(left)[1]);
-
     let mut magnitudes = [0; LANES];
     let mut max_scores = [0.0; LANES];
     let [total_gradient, total_hessian] = node.total.map(|sum| sum as f64);
     let side_score = |gradient, hessian: f64| leaf_score(gradient, hessian * node.hessian_unit + node.l2);
-    let batches = gradients.as_chunks::<LANES>().0.iter().zip(hessians.as_chunks::<LANES>().0);
-    for (gradients, hessians) in batches.take(cuts.div_ceil(LANES)) {
-        for lane in 0..LANES {
-            magnitudes[lane] |= magnitude(gradients[lane]) | magnitude(hessians[lane]);
-            let gradient = to_float(gradients[lane]);
-            let hessian = to_float(hessians[lane]);
-            let score = side_score(gradient, hessian)
-                + side_score(total_gradient - gradient, total_hessian - hessian);
-            max_scores[lane] = if score > max_scores[lane] { score } else { max_scores[lane] };
+    let mut firsts = [0; BLOCK_CUTS + LANES];
+    let mut seconds = [0; BLOCK_CUTS + LANES];
+    for block in bins.chunks(BLOCK_CUTS) {
+        for (cut, &bin) in block.iter().enumerate() {
+            left = left.plus(bin);
+            [firsts[cut], seconds[cut]] = left.to_pair();
+        }
+        // Fill the last lanes with copies of the last cut.
+        firsts[block.len()..][..LANES].fill(left.to_pair()[0]);
+        seconds[block.len()..][..LANES].fill(left.to_pair()[1]);
+        let batches = firsts.as_chunks::<LANES>().0.iter().zip(seconds.as_chunks::<LANES>().0);
+        for (firsts, seconds) in batches.take(block.len().div_ceil(LANES)) {
+            for lane in 0..LANES {
+                let [gradient, hessian, _] = unpack(B::from_pair([firsts[lane], seconds[lane]]));
+                magnitudes[lane] |= magnitude(gradient) | magnitude(hessian);
+                let gradient = to_float(gradient);
+                let hessian = to_float(hessian);
+                let score = side_score(gradient, hessian)
+                    + side_score(total_gradient - gradient, total_hessian - hessian);
+                max_scores[lane] = if score > max_scores[lane] { score } else { max_scores[lane] };
+            }
         }
     }
     let is_exact = magnitudes.into_iter().chain(node.total.map(magnitude)).all(|bits| bits >> 52 == 0);

@@ -16,29 +16,28 @@ use super::{
     binned::BinnedTable,
     bins::Bins,
     compact::leaf_bytes,
-    histogram::{Histogram, node_total},
+    histogram::node_total,
     interrupt::{Interrupt, TimeSlice},
     monotone::StepRange,
+    node_sums::{MIN_PACKED_ROWS, NodeSums},
     partition::partition_rows,
     split::BinSplit,
     split_finder::{Scratch, SplitFinder},
     split_queue::{PartitionJob, PartitionedLeaf, PendingLeaf, SplitQueue},
-    stats::{SplitStats, WORD_CAPACITY, add_all},
+    stats::{SplitStats, add_all},
     tree::{Tree, TreeWriter},
 };
 use crate::error::WorkError;
 
-/// The minimum number of rows for which a histogram of all features is built.
+/// The minimum number of rows for which an unpacked histogram of all features is built.
 pub(super) const MIN_HISTOGRAM_ROWS: usize = 512;
-/// The approximate number of bins from which a histogram no longer fits in the L2 cache.
-const CACHED_BINS: usize = 1 << 15;
 /// The maximum number of classes for which a histogram of all features is built.
 pub(super) const MAX_HISTOGRAM_CHANNELS: usize = 64;
 /// The budget for the histograms of open leaves, in `i64` values (64 MiB). Beyond it, statistics are
 /// recomputed from the rows.
 pub(super) const MAX_CACHED_CELLS: usize = 1 << 23;
 /// The histogram size from which two siblings are searched in parallel.
-const PARALLEL_CELLS: usize = 1 << 12;
+const PARALLEL_CELLS: usize = 1 << 13;
 const NOT_POISONED: &str = "no thread panics while holding the queue's lock";
 
 /// Limits on the size of a tree. For `max_leaves`, `max_depth` and `max_bytes`, 0 means no limit.
@@ -108,7 +107,7 @@ pub(super) struct OpenNode<S: SplitStats> {
     /// The steps that monotone constraints allow.
     pub(super) range: StepRange,
     pub(super) total: S::Total,
-    pub(super) histogram: Option<Histogram>,
+    pub(super) sums: NodeSums,
 }
 
 /// A node of a tree under construction.
@@ -122,10 +121,12 @@ impl<S: SplitStats> TreeGrower<'_, S> {
     pub(crate) fn grow(&self, mut rows: Vec<u32>, compact: bool) -> Result<GrownTree, WorkError> {
         self.interrupt.check()?;
         let mut buffer = vec![0; rows.len()];
-        let histogram = self.histogram(&rows, 0);
-        let total = node_total(self.table, self.stats, &rows, histogram.as_ref());
-        let open = OpenNode { depth: 0, path: self.sampling.seed, range: StepRange::ANY, total, histogram };
-        let split = self.find_split(&open, &rows, &mut Scratch::new(self.table, self.stats));
+        let mut scratch = Scratch::new(self.table, self.stats);
+        let sums = self.sums(&rows, 0, scratch.accumulator());
+        let total = node_total(self.table, self.stats, &rows, sums.unpacked());
+        let open = OpenNode { depth: 0, path: self.sampling.seed, range: StepRange::ANY, total, sums };
+        let split = self.find_split(&open, &rows, &mut scratch);
+        drop(scratch);
         let root = pending_leaf(open, split, &mut rows, &mut buffer);
         let mut queue = Mutex::new(SplitQueue::new(root, self.limits));
         loop {
@@ -219,12 +220,13 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let left_is_small = left_rows.len() <= right_rows.len();
         let (small_rows, large_rows) =
             if left_is_small { (&*left_rows, &*right_rows) } else { (&*right_rows, &*left_rows) };
-        let (small, large) = if is_last {
-            (None, None)
+        let is_final = is_last || open.depth + 1 == self.limits.max_depth;
+        let [small, large] = if is_final {
+            [NodeSums::None, NodeSums::None]
         } else {
-            self.child_histograms(open.histogram, small_rows, large_rows, cached_cells)
+            self.child_sums(open.sums, [small_rows, large_rows], cached_cells, scratch.accumulator())
         };
-        let small_total = node_total(self.table, self.stats, small_rows, small.as_ref());
+        let small_total = node_total(self.table, self.stats, small_rows, small.unpacked());
         add_all(large_total.as_mut(), small_total.as_ref(), -1);
         let ((left_total, left), (right_total, right)) = match left_is_small {
             true => ((small_total, small), (large_total, large)),
@@ -233,12 +235,12 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let ranges = self.stats.constraints().map_or([open.range; 2], |constraints| {
             constraints.child_ranges(open.range, split.feature, [left_total.as_ref(), right_total.as_ref()])
         });
-        let child = |side: usize, total, histogram| OpenNode {
+        let child = |side: usize, total, sums| OpenNode {
             depth: open.depth + 1,
             path: rng::draw(open.path, side as u64),
             range: ranges[side],
             total,
-            histogram,
+            sums,
         };
         let left = child(0, left_total, left);
         let right = child(1, right_total, right);
@@ -251,60 +253,6 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             pending_leaf(right, right_split, right_rows, right_buffer),
         ];
         PartitionedLeaf { split, missing_left, replaced_bytes: bytes, children }
-    }
-
-    /// Builds the histogram of `rows` if that is worthwhile. `cached_cells` is the size of the histograms in
-    /// memory.
-    fn histogram(&self, rows: &[u32], cached_cells: usize) -> Option<Histogram> {
-        // A histogram of all features pays off only if most features are searched.
-        let width = self.stats.rules().features.as_ref().map_or(self.table.width, Vec::len);
-        let uses_most_features = self.sampling.features * 2 > width && width > 0;
-        // With many classes, a histogram may have more values than the rows themselves.
-        let table = self.table;
-        let channels = self.stats.zero().as_ref().len();
-        let is_dense =
-            S::PACKED || table.bin_offsets[table.width] as usize * channels <= rows.len() * table.width;
-        let worthwhile = uses_most_features
-            && is_dense
-            && channels <= MAX_HISTOGRAM_CHANNELS
-            && rows.len() >= self.min_histogram_rows()
-            && cached_cells < MAX_CACHED_CELLS;
-        worthwhile.then(|| Histogram::build(self.table, self.stats, rows, self.parallel, self.interrupt))
-    }
-
-    /// Returns the minimum number of rows for which a node has a histogram.
-    fn min_histogram_rows(&self) -> usize {
-        // A pass over a histogram that does not fit in the cache costs more than one over a thousand rows, if
-        // their sums can be scored while they are packed.
-        let is_large = self.table.bin_offsets[self.table.width] as usize > CACHED_BINS;
-        if is_large && S::PACKED && S::HAS_SCORE_BOUND {
-            WORD_CAPACITY as usize + 1
-        } else {
-            MIN_HISTOGRAM_ROWS
-        }
-    }
-
-    /// Returns the histograms of the smaller and the larger child. The larger is the parent's minus the
-    /// smaller.
-    fn child_histograms(
-        &self,
-        parent: Option<Histogram>,
-        small: &[u32],
-        large: &[u32],
-        cached_cells: usize,
-    ) -> (Option<Histogram>, Option<Histogram>) {
-        let small_histogram = self.histogram(small, cached_cells);
-        let Some(mut histogram) = parent else {
-            return (small_histogram, self.histogram(large, cached_cells));
-        };
-        if large.len() < self.min_histogram_rows() {
-            return (small_histogram, None);
-        }
-        match &small_histogram {
-            Some(small) => histogram.subtract(small),
-            None => histogram.subtract_rows(self.table, self.stats, small, self.parallel),
-        }
-        (small_histogram, Some(histogram))
     }
 
     /// Returns the best split of a node, or `None` if it has none or the limits forbid splitting it.
@@ -327,7 +275,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         (right, right_rows): (&OpenNode<S>, &[u32]),
         scratch: &mut Scratch,
     ) -> (Option<BinSplit>, Option<BinSplit>) {
-        let large = |open: &OpenNode<S>| open.histogram.as_ref().is_some_and(|h| h.size() >= PARALLEL_CELLS);
+        let large = |open: &OpenNode<S>| open.sums.size() >= PARALLEL_CELLS;
         if self.parallel && large(left) && large(right) {
             let other = || self.find_split(right, right_rows, &mut Scratch::new(self.table, self.stats));
             rayon::join(|| self.find_split(left, left_rows, scratch), other)
@@ -346,6 +294,9 @@ fn pending_leaf<'r, S: SplitStats>(
 ) -> PendingLeaf<'r, S> {
     let bytes = leaf_bytes(S::leaf_len(&node.total));
     S::release(&mut node.total);
+    if rows.len() < MIN_PACKED_ROWS {
+        node.sums = NodeSums::None;
+    }
     PendingLeaf { node, split, bytes, rows, scratch }
 }
 

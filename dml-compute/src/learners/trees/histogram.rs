@@ -11,6 +11,7 @@ use super::{
     accumulate::{Accumulator, PANEL_FEATURES, panels},
     binned::BinnedTable,
     interrupt::Interrupt,
+    sparse_rows::SparseRows,
     stats::{SplitStats, WORD_CAPACITY, add_all},
 };
 
@@ -60,7 +61,8 @@ impl Histogram {
     ) -> Self {
         let threads = if parallel { rayon::current_num_threads() } else { 1 };
         // The threads divide a wide table by features, which needs only one histogram.
-        let is_wide = S::PACKED && table.width >= threads * PANEL_FEATURES;
+        let is_dense = SparseRows::for_tree(table, stats).is_none();
+        let is_wide = S::PACKED && is_dense && table.width >= threads * PANEL_FEATURES;
         let max_batches = if threads > 1 && !is_wide { threads * BATCHES_PER_THREAD } else { 1 };
         let batch_rows = min_batch_rows(stats.zero().as_ref().len());
         let build = |rows: &[u32]| {
@@ -113,6 +115,9 @@ impl Histogram {
         rows: &[u32],
         parallel: bool,
     ) {
+        if let Some(sparse) = SparseRows::for_tree(table, stats).filter(|_| !is_sparse(table, rows.len())) {
+            return sparse.add::<S, SIGN>(table, stats, rows, self.total(table, stats), &mut self.cells);
+        }
         if !S::PACKED || is_sparse(table, rows.len()) {
             return self.add_rows(table, stats, rows, SIGN);
         }

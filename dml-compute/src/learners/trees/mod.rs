@@ -5,7 +5,8 @@
 //! Tree"): one byte per value, leaf-wise growth and sibling histogram subtraction. Unlike in LightGBM, all
 //! statistics are integers. Their sums are exact, so they do not depend on the order of the rows, the number
 //! of threads or how the rows are sharded. `stats` defines the statistics for gradients, regression targets
-//! and classes.
+//! and classes. `node_sums` chooses the form of each node's histogram, and `sparse_rows` skips each feature's most
+//! frequent bin on sparse tables.
 //!
 //! `grow` builds a tree on one machine, and `split_queue` schedules its threads. `distributed` and `shard`
 //! build the same tree when each work unit has one shard of the rows, and `shortlist` lets the shards omit
@@ -36,8 +37,10 @@ pub(crate) mod interrupt;
 mod leaf_masks;
 pub(crate) mod logistic;
 mod monotone;
+mod node_sums;
 pub(crate) mod objective;
 mod onnx;
+mod packed_histogram;
 pub(crate) mod partition;
 mod quickscorer;
 pub(crate) mod regression_loss;
@@ -45,6 +48,7 @@ mod shap;
 pub(crate) mod shard;
 pub(crate) mod shortlist;
 mod softmax;
+mod sparse_rows;
 pub(crate) mod split;
 pub(crate) mod split_finder;
 mod split_noise;

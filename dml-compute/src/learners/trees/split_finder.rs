@@ -10,6 +10,8 @@ use super::{
     grow::{OpenNode, TreeGrower},
     histogram::{Histogram, add_column},
     monotone::ConstrainedSearch,
+    node_sums::NodeSums,
+    packed_histogram::unpack_into,
     split::{BinSplit, SplitSearch},
     split_rules::random_cut,
     stats::{SplitStats, WORD_CAPACITY},
@@ -56,6 +58,10 @@ impl Scratch {
             order: Vec::with_capacity(table.width),
         }
     }
+
+    pub(super) fn accumulator(&mut self) -> &mut Accumulator {
+        &mut self.column.accumulator
+    }
 }
 
 impl FeatureHistogram {
@@ -78,7 +84,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         let mut large = Vec::new();
         let words = if self.rows.len() > MAX_RETAINED_WORDS { &mut large } else { &mut scratch.words };
         words.clear();
-        if self.node.histogram.is_none() {
+        if self.node.sums.unpacked().is_none() {
             let all = self.grower.stats.words();
             words.extend(self.rows.iter().map(|&row| all[row as usize]));
             if S::is_pure(&self.node.total, words.iter().copied()) {
@@ -86,7 +92,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             }
         }
         let grower = self.grower;
-        let narrowed = match self.node.histogram {
+        let narrowed = match self.node.sums.unpacked() {
             None => grower.stats.narrow(&self.node.total, words),
             Some(_) => None,
         };
@@ -121,8 +127,8 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             best = better(best, self.best_among(&search, &order[searched..end], words, &mut scratch.column));
             searched = end;
         }
-        // A node without a histogram already passed the purity check above.
-        let is_impure = || self.node.histogram.is_none() || !self.is_pure();
+        // A node without an unpacked histogram already passed the purity check above.
+        let is_impure = || self.node.sums.unpacked().is_none() || !self.is_pure();
         if best.is_none() && grower.limits.max_leaves == 0 && is_impure() {
             best = self.best_among(
                 &SplitSearch { allow_zero_gain: true, ..search },
@@ -154,12 +160,15 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         column: &mut FeatureHistogram,
     ) -> Option<BinSplit> {
         let bounds = self.gain_bounds(search, features, words, &mut column.accumulator);
-        let evaluate = |feature: usize| match &self.node.histogram {
-            Some(_) if self.is_cancelled(search) => None,
-            Some(histogram) => self.split_from_histogram(search, histogram, feature),
-            None => self.split_from_rows(search, feature, words, column),
+        let evaluate = |feature: usize| match &self.node.sums {
+            NodeSums::None => self.split_from_rows(search, feature, words, column),
+            NodeSums::Packed(_) | NodeSums::Unpacked(_) if self.is_cancelled(search) => None,
+            NodeSums::Packed(packed) => {
+                self.split_from_packed(search, feature, packed.feature(self.grower.table, feature), column)
+            }
+            NodeSums::Unpacked(histogram) => self.split_from_histogram(search, histogram, feature),
         };
-        // A node with a histogram has no words.
+        // A node with an unpacked histogram has no words.
         let values = words.len() * features.len();
         if search.stats.rules().noise > 0.0 {
             self.noisy_split(search, features, words, bounds, evaluate)
@@ -185,6 +194,25 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
     ) -> Option<BinSplit> {
         let cells = histogram.feature(self.grower.table, feature);
         self.search(search, feature, cells, occupied_bins::<S>(cells, search.total.as_ref().len()))
+    }
+
+    /// Returns the best split on a feature that has one of `sums` per bin.
+    fn split_from_packed(
+        &self,
+        search: &SplitSearch<S>,
+        feature: usize,
+        sums: &[i64],
+        column: &mut FeatureHistogram,
+    ) -> Option<BinSplit> {
+        let cells = &mut column.cells[..sums.len() * search.total.as_ref().len()];
+        unpack_into::<S, 1>(search.stats, sums, cells);
+        let mut occupied = [0u64; 4];
+        for (bits, sums) in occupied.iter_mut().zip(sums.chunks(64)) {
+            *bits = sums.iter().rfold(0, |bits, &sum| bits << 1 | u64::from(sum != 0));
+        }
+        let split = self.search(search, feature, cells, set_bits(occupied));
+        cells.fill(0);
+        split
     }
 
     /// Returns the best split on one feature, building its histogram from the node's rows.
@@ -330,7 +358,7 @@ mod tests {
         let mut total = stats.zero();
         rows.iter().for_each(|&row| S::add(stats.words()[row as usize], 1, total.as_mut()));
         let node =
-            OpenNode { path: 0, depth: 0, range: StepRange::ANY, total: total.clone(), histogram: None };
+            OpenNode { path: 0, depth: 0, range: StepRange::ANY, total: total.clone(), sums: NodeSums::None };
         let finder = SplitFinder { grower: &grower, node: &node, rows: &rows };
         let search = SplitSearch { stats, total: &total, min_leaf: 7, allow_zero_gain: false };
         let histogram = Histogram::build(&table, stats, &rows, false, &Default::default());
@@ -367,8 +395,8 @@ mod tests {
         let histogram = Histogram::build(&table, stats, &rows, false, interrupt);
         let total = histogram.total(&table, stats);
         assert_eq!(stats.narrow(&total, &mut []).unwrap().1.len(), 30);
-        let [narrowed, full] = [None, Some(histogram)].map(|histogram| {
-            let node = OpenNode { path: 0, depth: 0, range: StepRange::ANY, total: total.clone(), histogram };
+        let [narrowed, full] = [NodeSums::None, NodeSums::Unpacked(histogram)].map(|sums| {
+            let node = OpenNode { path: 0, depth: 0, range: StepRange::ANY, total: total.clone(), sums };
             grower.find_split(&node, &rows, &mut Scratch::new(&table, stats)).unwrap()
         });
         assert_eq!(narrowed, full);

@@ -95,7 +95,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             return Some(split);
         }
         let table = self.grower.table;
-        let redrawn = match &self.node.histogram {
+        let redrawn = match self.node.sums.unpacked() {
             Some(histogram) => self.noisy_cut(search, split, histogram.feature(table, split.feature)),
             None => {
                 let channels = search.total.as_ref().len();

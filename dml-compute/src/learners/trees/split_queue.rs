@@ -9,7 +9,6 @@ use std::{cmp::Reverse, collections::BinaryHeap, ops::Range};
 
 use super::{
     grow::{GrowingNode, OpenNode, TreeLimits},
-    histogram::Histogram,
     split::BinSplit,
     stats::SplitStats,
 };
@@ -21,6 +20,9 @@ const LOOKAHEAD_DIVISOR: usize = 3;
 const MAX_LOOKAHEAD: usize = 64;
 /// The minimum number of rows for speculative partitioning, which must outweigh its scheduling overhead.
 const MIN_SPECULATIVE_ROWS: usize = 512;
+/// The leaf limit from which leaves of any size are partitioned speculatively. Such a tree spends most of its time
+/// on small leaves, whose cost depends more on the number of bins than on the number of rows.
+const MANY_LEAVES: usize = 64;
 
 /// A node's position in the split order: the highest priority first, and on a tie the node that was created
 /// first.
@@ -129,7 +131,7 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
             let priority = if has_limit { split.gain } else { -(leaf.rows.len() as f64) };
             self.queue.push(SplitPriority::new(priority, at));
             self.histogram_cells += leaf.histogram_cells();
-            self.large_waiting += usize::from(leaf.is_large());
+            self.large_waiting += usize::from(leaf.is_large(&self.limits));
             self.waiting[at] = Some(Box::new(leaf));
         }
     }
@@ -183,7 +185,7 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
         };
         let leaf = *self.waiting[at].take()?;
         self.histogram_cells -= leaf.histogram_cells();
-        self.large_waiting -= usize::from(leaf.is_large());
+        self.large_waiting -= usize::from(leaf.is_large(&self.limits));
         Some(PartitionJob {
             node: at,
             leaf,
@@ -204,7 +206,10 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
             && let Some(entry) = self.queue.pop()
         {
             popped.push(entry);
-            found = self.waiting[entry.node.0].as_ref().filter(|leaf| leaf.is_large()).map(|_| entry.node.0);
+            found = self.waiting[entry.node.0]
+                .as_ref()
+                .filter(|leaf| leaf.is_large(&self.limits))
+                .map(|_| entry.node.0);
         }
         self.queue.extend(popped);
         found
@@ -223,12 +228,12 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
 
 impl<S: SplitStats> PendingLeaf<'_, S> {
     /// Returns true if the leaf is large enough to partition speculatively.
-    fn is_large(&self) -> bool {
-        self.rows.len() >= MIN_SPECULATIVE_ROWS
+    fn is_large(&self, limits: &TreeLimits) -> bool {
+        self.rows.len() >= MIN_SPECULATIVE_ROWS || limits.max_leaves >= MANY_LEAVES
     }
 
     fn histogram_cells(&self) -> usize {
-        self.node.histogram.as_ref().map_or(0, Histogram::size)
+        self.node.sums.size()
     }
 }
 

@@ -11,7 +11,9 @@ use super::{
     binned::{FEATURE_GROUP, LARGE_TABLE_VALUES},
     grow::{MAX_CACHED_CELLS, MAX_HISTOGRAM_CHANNELS, MIN_HISTOGRAM_ROWS},
     histogram::{BATCHES_PER_THREAD, min_batch_rows},
+    node_sums::MIN_PACKED_ROWS,
     quickscorer::MAX_LEAVES,
+    sparse_rows::SparseRows,
     split_finder::MAX_RETAINED_WORDS,
 };
 use crate::{learner::PART_ROWS, memory::FitSize};
@@ -38,6 +40,8 @@ fn with_table(size: &FitSize, rows: f64, working: f64) -> f64 {
     let sample = sample_rows * ((width + 3.0) * 8.0 + size.threads as f64 * 72.0);
     // The cut points are held, serialized and hashed as JSON.
     let bins = width * FEATURE_BYTES * 12.0;
+    // The sparse copy is made once all chunks are read.
+    let working = working + SparseRows::max_bytes(rows, size.width);
     bins + (table + working.max(chunks)).max(sample)
 }
 
@@ -87,11 +91,26 @@ impl GrowthSize {
         let scratch = 3.0 * (self.channels + 1) as f64 * FEATURE_BYTES + 16.0 * self.width as f64 + words;
         // A small node is summed by an accumulator, and has two copies of its features' gain bounds.
         let pruning = self.accumulator() + 16.0 * self.width as f64;
-        rows + nodes + waiting + self.threads as f64 * (scratch + pruning) + self.histograms()
+        rows + nodes
+            + waiting
+            + self.threads as f64 * (scratch + pruning)
+            + self.histograms()
+            + self.packed_histograms()
     }
 
     fn accumulator(&self) -> f64 {
         Accumulator::max_bytes(self.rows as usize, self.width) as f64
+    }
+
+    /// Returns the bytes of the packed histograms of the siblings that are being searched. Waiting ones take the
+    /// place of unpacked ones, except for one on a table that is too small for those.
+    fn packed_histograms(&self) -> f64 {
+        if self.features * 2 <= self.width || self.channels > 3 {
+            return 0.0;
+        }
+        let pairs = (self.threads as f64).min(self.leaves / 2.0).min(self.rows / 2.0);
+        let waiting = if self.rows >= MIN_PACKED_ROWS as f64 { 1.0 } else { 0.0 };
+        (2.0 * pairs + waiting) * self.width as f64 * FEATURE_BYTES.min(8.0 * (self.rows + 2.0))
     }
 
     /// Returns the bytes of the histograms of open nodes and of those being built.
