@@ -14,6 +14,7 @@ use bytes::Bytes;
 use dml_compute::{
     Algorithm, Encoding, Engine, Inputs, MemoryInputs, Model, Registry, WorkError,
     engine::{check_problem, shape},
+    plan::TrainingRequest,
     table::{Limits, read_table},
 };
 use dml_core::{
@@ -21,6 +22,7 @@ use dml_core::{
     StudySpec, Task, TrainingSpec, Validation, Value, Work, recipe::Stage, rng,
 };
 use peak_alloc::PeakAlloc;
+use serde_json::json;
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
@@ -315,6 +317,34 @@ impl Harness {
         }
     }
 
+    /// Checks a boosted fit in three shards.
+    fn check_sharded(&mut self, table: &Table, target: &str) {
+        let dataset = self.put_csv(table.csv(), table.chunk_rows);
+        let engine = Engine::new(Registry::default());
+        let estimator = engine.memory_estimator(&dataset, rayon::current_num_threads());
+        let params = json!({"shards": 3, "n_estimators": 2, "max_leaves": 4, "early_stopping": true});
+        let features = Vec::from_iter((0..table.numbers).map(|column| format!("x{column}")));
+        let request = json!({
+            "dataset": "table", "target": target, "features": features, "models": [{"kind": "gradient_boosting", "params": params}],
+        });
+        let request: TrainingRequest = serde_json::from_value(request).expect("the request is valid");
+        let training = request.plan(&engine, &dataset).expect("the training is valid");
+        let model = &training.models[0];
+        assert_eq!(model.plan.units, 3);
+        let split = training.validation_splits()[0];
+        let work = Work::Prepare { problem: training.problem.clone(), split, seed: 1 };
+        let prepare = JobSpec { parent: None, role: String::new(), work, plan: training.prepare };
+        let profile = engine.run(&prepare, &self.store).expect("the table is valid");
+        let work = training.fit(split, self.store.put(profile), &model.kind, &model.params);
+        self.requires_tight = false;
+        self.check(
+            &format!("{}, {target}, sharded fit", table.name),
+            estimator.fit(&training, model),
+            model.plan,
+            work,
+        );
+    }
+
     /// Reads a table into chunks of `chunk_rows` rows.
     fn put_csv(&mut self, csv: String, chunk_rows: usize) -> Arc<Dataset> {
         let (chunks, columns) = read_table(Cursor::new(csv), Limits::default()).expect("the CSV is valid");
@@ -377,17 +407,6 @@ impl Harness {
             let work = training.fit(prepared[0].1, prepared[0].0, kind, &weighted.params);
             self.check(&format!("{what}, weighted fit"), estimator.fit(training, &weighted), plan, work);
         }
-        if kind == "gradient_boosting" && dataset.chunks.len() > 1 {
-            let mut given = Recipe::current(dml_core::Effort::Default).apply(&params);
-            given.0.insert("shards".into(), Value::Int(3));
-            let plan = engine.plan_fit(kind, &given, &shape).expect("the algorithm exists");
-            assert!(plan.has_shards(), "{what}");
-            // Every round reads its shard again, because the cache is disabled.
-            given.0.insert("n_estimators".into(), Value::Int(2));
-            let sharded = ModelSpec { kind: kind.into(), params: given, plan };
-            let work = training.fit(prepared[0].1, prepared[0].0, kind, &sharded.params);
-            self.check(&format!("{what}, sharded fit"), estimator.fit(training, &sharded), plan, work);
-        }
         let file = self.store.blob(models[0].0).expect("the model is stored");
         let fitted = Model::from_bytes(&file).expect("the model is valid");
         let plan = engine.plan_prediction(dataset, &fitted);
@@ -446,6 +465,11 @@ fn estimates_bound_the_measured_peaks() {
             harness.check_task(table, &dataset, Task::Regression);
         }
     }
+    // With small chunks, the shard's rows outweigh the buffers that read them.
+    let long = Table { name: "long", rows: 150_000, chunk_rows: 5000, numbers: 3, ..TALL };
+    harness.check_sharded(&long, "y");
+    harness.check_sharded(&long, "label");
+    harness.check_sharded(&Table { name: "40 classes", rows: 45_000, classes: 40, ..long }, "label");
     let dataset = harness.put_csv(derived_csv(), 10_000);
     harness.check_derived(Task::Regression, "y", &dataset);
     harness.check_derived(Task::Classification, "label", &dataset);
