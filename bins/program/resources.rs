@@ -10,6 +10,9 @@ use crate::{onnx::OnnxArgs, steps::StepArgs, storage::StorageArgs};
 /// The smallest memory limit that leaves any memory for work units.
 const MIN_MEMORY: u64 = 128 << 20;
 
+/// The smallest limit on a temporary file. Its overflow is stored in blocks of a fraction of this size.
+const MIN_SPOOL: u64 = 1 << 20;
+
 /// The resources that workers advertise.
 #[derive(Debug, clap::Args)]
 pub struct ResourceArgs {
@@ -24,6 +27,9 @@ pub struct ResourceArgs {
     audit_retention: Option<Duration>,
     #[command(flatten)]
     storage: StorageArgs,
+    /// With --storage: keep at most this much of each temporary file of an upload in $TMPDIR [default: as much as the disk can spare]
+    #[arg(long, value_name = "SIZE", env = "DML_SPOOL_LIMIT", hide_env_values = true, value_parser = parse_spool_limit)]
+    spool_limit: Option<u64>,
     #[command(flatten)]
     onnx: OnnxArgs,
     #[command(flatten)]
@@ -41,6 +47,9 @@ impl ResourceArgs {
         resources.onnx = self.onnx.options(self.memory);
         resources.workflows = self.steps.options()?;
         resources.storage = self.storage.storage()?;
+        if let Some((storage, limit)) = resources.storage.as_mut().zip(self.spool_limit) {
+            storage.local_spool_bytes = limit;
+        }
         match resources.labels.len() {
             count if count > MAX_LABELS => {
                 Err(format!("a worker can have at most {MAX_LABELS} labels, not {count}"))
@@ -60,6 +69,15 @@ fn parse_limit(text: &str) -> Result<u64, String> {
     match parse_size(text)? {
         bytes if bytes < MIN_MEMORY => {
             Err(format!("a worker needs at least {}MiB; is the unit missing?", MIN_MEMORY >> 20))
+        }
+        bytes => Ok(bytes),
+    }
+}
+
+fn parse_spool_limit(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        bytes if bytes < MIN_SPOOL => {
+            Err(format!("expected at least {}MiB; is the unit missing?", MIN_SPOOL >> 20))
         }
         bytes => Ok(bytes),
     }
@@ -89,5 +107,6 @@ mod tests {
     fn sizes_have_decimal_or_binary_units() {
         assert_eq!(["400MB", "1.5GiB", "2g"].map(parse_limit), [400_000_000, 3 << 29, 2_000_000_000].map(Ok));
         assert!(["", "0", "-1GB", "much", "400"].iter().all(|bad| parse_limit(bad).is_err()));
+        assert_eq!(["256MiB", "256"].map(|text| parse_spool_limit(text).ok()), [Some(256 << 20), None]);
     }
 }

@@ -46,7 +46,7 @@ spec:
             - {name: spool, mountPath: /var/lib/dml}
             - {name: key, mountPath: /run/secrets/dml, readOnly: true}
       volumes:
-        # Temporary storage for dataset uploads in progress.
+        # Temporary storage for dataset uploads in progress. With a sizeLimit or an ephemeral-storage limit, also set DML_SPOOL_LIMIT.
         - {name: spool, emptyDir: {}}
         - {name: key, secret: {secretName: cluster, defaultMode: 0440}}
 ---

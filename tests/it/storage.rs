@@ -244,9 +244,9 @@ async fn a_csv_file_that_outgrows_the_workers_disk_is_written_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_that_outgrows_the_workers_disk_is_spooled_to_the_bucket() {
+async fn an_upload_is_spooled_to_the_bucket_only_beyond_the_limit_or_the_spare_disk_space() {
     let local = DiskCluster::start(1, None);
-    let mut tables = Vec::new();
+    let mut tables: Vec<Vec<u8>> = Vec::new();
     upload_whole(&local.client, "small", repeated_houses(20)).await;
     let numbers = (0..60_000_u64).map(|n| format!("{n},{}\n", dml::core::rng::below(1, n, u64::MAX >> 12)));
     upload_whole(&local.client, "numbers", format!("a,b\n{}", String::from_iter(numbers)).into()).await;
@@ -264,19 +264,42 @@ async fn an_upload_that_outgrows_the_workers_disk_is_spooled_to_the_bucket() {
         tables.push(zip);
     }
     tables.extend([parquet.into(), json.into()]);
+    let mut expected = Vec::new();
+    for table in &tables {
+        expected.push(upload_whole(&local.client, "table", table.clone()).await);
+    }
 
-    let store = MockStore::start().await;
-    let mut storage = store.storage("dml");
-    storage.local_spool_bytes = 256 << 10;
-    let fixture = DiskCluster::start(1, Some(storage));
-    let mut stored_bytes = 0;
-    for (n, table) in tables.into_iter().enumerate() {
-        let expected = upload_whole(&local.client, "table", table.clone()).await;
-        store.state().written.clear();
-        assert_eq!(upload_whole(&fixture.client, "table", table).await.id, expected.id, "table {n}");
-        assert!(store.state().written.len() > 10, "table {n} was not spooled");
-        stored_bytes += expected.bytes;
-        until("only the tables remain", async || (store.chunk_bytes() == stored_bytes).then_some(())).await;
+    let ample: fn() -> u64 = || 1 << 40;
+    let full: fn() -> u64 = || 0;
+    for (limit, spare_bytes, is_spooled) in
+        [(None, ample, false), (Some(288 << 10), ample, true), (None, full, true)]
+    {
+        let store = MockStore::start().await;
+        let mut storage = store.storage("dml");
+        storage.spool_cache_bytes = 256 << 10;
+        storage.spare_disk_bytes = Some(spare_bytes);
+        if let Some(limit) = limit {
+            storage.local_spool_bytes = limit;
+        }
+        let fixture = DiskCluster::start(1, Some(storage));
+        let mut stored_bytes = 0;
+        for (n, (table, expected)) in tables.iter().zip(&expected).enumerate() {
+            store.state().written_bytes = 0;
+            assert_eq!(
+                upload_whole(&fixture.client, "table", table.clone()).await.id,
+                expected.id,
+                "table {n}"
+            );
+            let surplus = store.state().written_bytes - expected.bytes;
+            let allowed = if is_spooled { (80 << 10)..u64::MAX } else { 0..1024 };
+            assert!(
+                allowed.contains(&surplus),
+                "table {n}, limit {limit:?}: {surplus} is outside {allowed:?}"
+            );
+            stored_bytes += expected.bytes;
+            until("only the tables remain", async || (store.chunk_bytes() == stored_bytes).then_some(()))
+                .await;
+        }
     }
 }
 

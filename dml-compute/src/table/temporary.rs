@@ -19,9 +19,9 @@ pub trait TemporaryStorage: Debug + Send + Sync + RefUnwindSafe {
     /// Returns an empty file. Any error is reported when the file is used.
     fn create(&self) -> Box<dyn TemporaryFile>;
 
-    /// Returns the size beyond which a file overflows into remote storage.
+    /// Returns the size beyond which a file that has reached a length would overflow into remote storage.
     #[doc(hidden)]
-    fn local_bytes(&self) -> u64 {
+    fn local_bytes(&self, _length: u64) -> u64 {
         u64::MAX
     }
 }

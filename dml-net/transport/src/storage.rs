@@ -73,9 +73,15 @@ pub struct Storage {
     /// The time after its last write at which db nodes remove an unfinished upload. An upload that pauses for half as
     /// long fails. The default is a day.
     pub abandon_after: Duration,
-    /// The local disk space for each temporary file of an upload, of which the rest is kept in the bucket. The default
-    /// is 256 MiB.
+    /// The most local disk space for each temporary file of an upload, of which the rest is kept in the bucket. The
+    /// default is `u64::MAX`. A file exceeds 256 MiB only while `TMPDIR` is on a disk with ample free space.
     pub local_spool_bytes: u64,
+    /// The part of `local_spool_bytes` that does not depend on free space.
+    #[doc(hidden)]
+    pub spool_cache_bytes: u64,
+    /// Replaces the measurement of the spare space in `TMPDIR`, for tests.
+    #[doc(hidden)]
+    pub spare_disk_bytes: Option<fn() -> u64>,
 }
 
 /// The fallback for a store that lacks `DeleteObjects`.
@@ -126,7 +132,9 @@ impl Storage {
             retry_timeout: Duration::from_secs(30),
             collect_interval: Duration::from_secs(60),
             abandon_after: Duration::from_secs(24 * 3600),
-            local_spool_bytes: 256 << 20,
+            local_spool_bytes: u64::MAX,
+            spool_cache_bytes: 256 << 20,
+            spare_disk_bytes: None,
         })
     }
 

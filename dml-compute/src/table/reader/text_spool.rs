@@ -28,10 +28,11 @@ enum Segment {
 }
 
 /// Text that is written once, and then read from its start after each [`Self::rewind`].
-pub(super) struct TextSpool {
+pub(super) struct TextSpool<'a> {
+    storage: &'a dyn TemporaryStorage,
     file: Box<dyn TemporaryFile>,
     codec: DeltaCodec,
-    /// The offset in the text from which deltas are worth their time.
+    /// The offset in the text from which deltas are worth their time. It falls if other files fill the disk.
     deltas_from: u64,
     segments: Vec<Segment>,
     /// The length of the text that the segments stand for.
@@ -49,12 +50,13 @@ struct ReadPosition {
     decoded: Cursor<Vec<u8>>,
 }
 
-impl TextSpool {
-    pub(super) fn new(storage: &dyn TemporaryStorage, delimiter: u8) -> Self {
+impl<'a> TextSpool<'a> {
+    pub(super) fn new(storage: &'a dyn TemporaryStorage, delimiter: u8) -> Self {
         Self {
+            storage,
             file: storage.create(),
             codec: DeltaCodec { delimiter, sources: Vec::new() },
-            deltas_from: storage.local_bytes().saturating_sub(RESERVED_BYTES),
+            deltas_from: u64::MAX,
             segments: Vec::new(),
             stored_bytes: 0,
             pending: Cursor::default(),
@@ -105,8 +107,10 @@ impl TextSpool {
     }
 }
 
-impl Write for TextSpool {
+impl Write for TextSpool<'_> {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
+        let local_bytes = self.storage.local_bytes(self.stored_bytes);
+        self.deltas_from = self.deltas_from.min(local_bytes.saturating_sub(RESERVED_BYTES));
         let pending = self.pending.get_ref().len();
         if self.stored_bytes < self.deltas_from || pending + text.len() > MAX_PENDING_BYTES {
             self.store_pending(pending)?;
@@ -124,7 +128,7 @@ impl Write for TextSpool {
     }
 }
 
-impl Read for TextSpool {
+impl Read for TextSpool<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let position = &mut self.position;
         loop {

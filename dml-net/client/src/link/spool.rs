@@ -1,7 +1,9 @@
 //! Temporary files that overflow into the bucket, so that a worker can parse a table that is larger than its disk.
 //!
-//! A file is divided into blocks. A local file of fixed size is a direct-mapped, write-back cache of them, so a file that
-//! fits in it never reaches the bucket.
+//! A file is divided into blocks, which stay in a local file for as long as that may grow. From then on, its last slots are
+//! a direct-mapped, write-back cache of the remaining blocks.
+
+mod disk;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,12 +21,10 @@ use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{LinkError, upload::Upload};
 
-/// The number of blocks in the local file.
-const SLOTS: usize = 32;
+/// The number of slots that serve as a cache. The local file has at least these.
+const CACHE_SLOTS: usize = 32;
 
-/// The bounds of the size of a block.
 const MIN_BLOCK_BYTES: u64 = 4 << 10;
-const MAX_BLOCK_BYTES: u64 = 64 << 20;
 
 /// The number of evicted blocks that may be on their way to the bucket.
 const MAX_BLOCKS_IN_FLIGHT: usize = 2;
@@ -33,11 +33,13 @@ impl Upload {
     /// Lets `reader` keep its temporary files where this upload goes. It must then run outside of `runtime`.
     pub fn spooling(&self, reader: TableReader, runtime: &Handle) -> TableReader {
         let Some(storage) = self.storage() else { return reader };
-        let block_bytes = (storage.local_spool_bytes / SLOTS as u64).clamp(MIN_BLOCK_BYTES, MAX_BLOCK_BYTES);
+        let cache_bytes = storage.spool_cache_bytes.min(storage.local_spool_bytes);
         reader.with_temporary_storage(Arc::new(Spool {
             upload: self.sibling(),
             runtime: runtime.clone(),
-            block_bytes,
+            block_bytes: (cache_bytes / CACHE_SLOTS as u64).max(MIN_BLOCK_BYTES),
+            max_local_bytes: storage.local_spool_bytes,
+            spare_bytes: storage.spare_disk_bytes.unwrap_or(disk::spare_bytes),
         }))
     }
 }
@@ -47,6 +49,8 @@ struct Spool {
     upload: Upload,
     runtime: Handle,
     block_bytes: u64,
+    max_local_bytes: u64,
+    spare_bytes: fn() -> u64,
 }
 
 // A spool serves one table, and a panic abandons that.
@@ -62,13 +66,9 @@ impl fmt::Debug for Spool {
 impl TemporaryStorage for Spool {
     fn create(&self) -> Box<dyn TemporaryFile> {
         Box::new(SpoolFile {
-            spool: Self {
-                upload: self.upload.sibling(),
-                runtime: self.runtime.clone(),
-                block_bytes: self.block_bytes,
-            },
+            spool: Self { upload: self.upload.sibling(), runtime: self.runtime.clone(), ..*self },
             cache: None,
-            slots: [None; SLOTS],
+            slots: vec![None; CACHE_SLOTS],
             in_flight: VecDeque::new(),
             stored: BTreeMap::new(),
             position: 0,
@@ -76,8 +76,9 @@ impl TemporaryStorage for Spool {
         })
     }
 
-    fn local_bytes(&self) -> u64 {
-        SLOTS as u64 * self.block_bytes
+    fn local_bytes(&self, length: u64) -> u64 {
+        let allowed = length.saturating_add((self.spare_bytes)()).min(self.max_local_bytes);
+        allowed.max(CACHE_SLOTS as u64 * self.block_bytes)
     }
 }
 
@@ -86,7 +87,7 @@ struct SpoolFile {
     spool: Spool,
     /// The local file, which is created on first use.
     cache: Option<File>,
-    slots: [Option<CachedBlock>; SLOTS],
+    slots: Vec<Option<CachedBlock>>,
     in_flight: VecDeque<(u64, JoinHandle<Result<Chunk, LinkError>>)>,
     /// The digest of each block in the bucket, by number.
     stored: BTreeMap<u64, Digest>,
@@ -100,35 +101,48 @@ struct CachedBlock {
     is_dirty: bool,
 }
 
-fn slot_of(block: u64) -> usize {
-    (block % SLOTS as u64) as usize
-}
-
 fn to_io(error: LinkError) -> io::Error {
     io::Error::other(Problem::from(error))
 }
 
 impl SpoolFile {
+    fn slot_of(&self, block: u64) -> usize {
+        let pinned = (self.slots.len() - CACHE_SLOTS) as u64;
+        block.checked_sub(pinned).map_or(block, |cached| pinned + cached % CACHE_SLOTS as u64) as usize
+    }
+
+    /// Adds a slot for the next block if the local file is exactly full. No block has been evicted then, so none moves.
+    fn grow(&mut self) {
+        let capacity = self.slots.len() as u64 * self.spool.block_bytes;
+        let is_full = self.length == capacity && self.position == capacity;
+        // Other uploads and processes share the disk, so it is measured again for each block.
+        if is_full && self.spool.local_bytes(capacity) >= capacity + self.spool.block_bytes {
+            self.slots.push(None);
+        }
+    }
+
     /// Returns the local file, positioned at `offset` within the slot of a block.
     fn cache_at(&mut self, block: u64, offset: u64) -> io::Result<&mut File> {
+        let start = self.slot_of(block) as u64 * self.spool.block_bytes;
         let cache = match self.cache.take() {
             Some(cache) => cache,
             None => tempfile::tempfile()?,
         };
         let cache = self.cache.insert(cache);
-        cache.seek(SeekFrom::Start(slot_of(block) as u64 * self.spool.block_bytes + offset))?;
+        cache.seek(SeekFrom::Start(start + offset))?;
         Ok(cache)
     }
 
     /// Brings the block at the current position into the cache. Returns its number and the position within it.
     fn load(&mut self) -> io::Result<(u64, u64)> {
         let number = self.position / self.spool.block_bytes;
-        let cached = self.slots[slot_of(number)];
+        let slot = self.slot_of(number);
+        let cached = self.slots[slot];
         if cached.is_none_or(|cached| cached.number != number) {
             if let Some(dirty) = cached.filter(|cached| cached.is_dirty) {
                 self.write_back(dirty.number)?;
             }
-            self.slots[slot_of(number)] = None;
+            self.slots[slot] = None;
             if number * self.spool.block_bytes < self.length {
                 self.wait_until_in_flight(0)?;
                 let digest =
@@ -136,7 +150,7 @@ impl SpoolFile {
                 let bytes = self.spool.runtime.block_on(self.spool.upload.get(*digest)).map_err(to_io)?;
                 self.cache_at(number, 0)?.write_all(&bytes)?;
             }
-            self.slots[slot_of(number)] = Some(CachedBlock { number, is_dirty: false });
+            self.slots[slot] = Some(CachedBlock { number, is_dirty: false });
         }
         Ok((number, self.position % self.spool.block_bytes))
     }
@@ -183,10 +197,15 @@ impl Write for SpoolFile {
         if self.position > self.length {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a temporary file cannot have holes"));
         }
+        if bytes.is_empty() {
+            return Ok(0);
+        }
+        self.grow();
         let (number, offset) = self.load()?;
+        let slot = self.slot_of(number);
         let count = bytes.len().min((self.spool.block_bytes - offset) as usize);
         self.cache_at(number, offset)?.write_all(&bytes[..count])?;
-        self.slots[slot_of(number)] = Some(CachedBlock { number, is_dirty: true });
+        self.slots[slot] = Some(CachedBlock { number, is_dirty: true });
         self.position += count as u64;
         self.length = self.length.max(self.position);
         Ok(count)
