@@ -11,7 +11,7 @@ use dml::{
 };
 
 use crate::{
-    common::{cluster, training, upload_whole},
+    common::{call, cluster, training, upload_whole},
     deployments::{WAIT, deploy, until},
     files::refusal,
 };
@@ -79,11 +79,15 @@ async fn a_changed_mix_is_provisional_online_and_raises_an_alarm_in_a_task() {
     client.query_file("d", "text/csv", subset.clone()).await.unwrap();
     let view = client.drift("d").await.unwrap().remove(0);
     assert!(!view.alarm && view.features[0].note.as_ref().unwrap().contains("provisional"), "{view:?}");
+    assert!(view.provisional);
+    let page = call(&cluster.api, "GET", "/deployments/d/drift", &[], "").await;
+    assert!(String::from_utf8_lossy(page.body()).contains("provisional drift"));
 
     upload_whole(client, "subset", subset.into()).await;
     let task = client.submit_task("d", &NewTask::dataset("subset")).await.unwrap();
     client.task(&task.id, WAIT).await.unwrap();
-    assert!(client.drift("d").await.unwrap()[0].alarm);
+    let view = client.drift("d").await.unwrap().remove(0);
+    assert!(view.alarm && !view.provisional, "{view:?}");
 }
 
 async fn apply(client: &Client, name: &str, trigger: &str) -> Vec<Note> {

@@ -78,16 +78,22 @@ fn describe(console: &Console, version: &DriftView, with_distributions: bool) ->
     let latest = version.until_ms.map(|time| format!(", the last {}", ago(time))).unwrap_or_default();
     let mut parts =
         vec![format!("{}: a sample of {}{latest}", version.model, counted(version.queries, "recent query"))];
+    if version.provisional {
+        parts.push(
+            "Provisional drift: the queries have changed, but may be part of a sorted table.\n\
+                    An alarm follows if the change lasts."
+                .into(),
+        );
+    }
     if with_distributions {
         parts.extend(version.columns().map(|column| distributions(console, column)));
     } else {
         let mut table = console.table(&["column", "psi", "drift", "noise", "importance"]);
         for column in version.columns() {
-            let note = column.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
             table.add_row([
                 Cell::new(&column.name),
                 right_aligned(format!("{:.3}", column.psi)),
-                Cell::new(format!("{}{note}", column.level())),
+                Cell::new(format!("{}{}", column.level(), note_suffix(column))),
                 right_aligned(format!("{:.3}", column.noise)),
                 right_aligned(
                     column.importance.map(|share| format!("{:.0}%", 100.0 * share)).unwrap_or_default(),
@@ -97,6 +103,10 @@ fn describe(console: &Console, version: &DriftView, with_distributions: bool) ->
         parts.push(table.trim_fmt());
     }
     parts.join("\n\n")
+}
+
+fn note_suffix(column: &ColumnDrift) -> String {
+    column.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default()
 }
 
 fn distributions(console: &Console, column: &ColumnDrift) -> String {
@@ -109,5 +119,5 @@ fn distributions(console: &Console, column: &ColumnDrift) -> String {
         table
             .add_row([Cell::new(&bin.label)].into_iter().chain(cells(bin.training)).chain(cells(bin.recent)));
     }
-    format!("{}\n\nPSI {:.3}: {} drift", table.trim_fmt(), column.psi, column.level())
+    format!("{}\n\nPSI {:.3}: {} drift{}", table.trim_fmt(), column.psi, column.level(), note_suffix(column))
 }

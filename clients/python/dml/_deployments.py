@@ -167,7 +167,7 @@ class Deployment(Resource, Annotated):
             rows += [
                 {"model": version["model"], **column, "level": drift_level(column)} for column in columns
             ]
-        return Listing(rows, ("model", "name", "level", "psi", "importance"))
+        return Listing(rows, ("model", "name", "level", "psi", "importance", "note"))
 
     def drift_history(self, days: int = 7) -> Listing[View]:
         """Returns each version's hourly drift during the last 1 to 30 ``days``, oldest first."""

@@ -10,7 +10,7 @@ pub const WINDOW_QUERIES: u64 = 1000;
 
 /// The conventional indices from which drift is moderate and significant.
 pub(super) const MODERATE: f64 = 0.1;
-const SIGNIFICANT: f64 = 0.25;
+pub(super) const SIGNIFICANT: f64 = 0.25;
 
 /// A bound on the probability that any column exceeds its noise by chance. The true probability is several times lower.
 const FALSE_ALARM_BOUND: f64 = 0.05;

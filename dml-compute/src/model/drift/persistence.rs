@@ -1,13 +1,22 @@
 //! Defers the alarm for a changed mix of rows until the change has lasted. The rest of a sorted table cancels it sooner.
 
 use super::{
-    Baseline, ColumnTest, Comparison, Sample, WINDOW_QUERIES, comparison::MODERATE, mix::explained_by_mix,
+    Baseline, ColumnTest, Comparison, Sample, WINDOW_QUERIES,
+    comparison::{MODERATE, SIGNIFICANT},
+    mix::explained_by_mix,
 };
 
 /// The time within which a table must arrive for its order not to matter.
 pub const ARRIVAL_MS: i64 = 3_600_000;
 
 const PROVISIONAL: &str = "provisional: may be part of a sorted table";
+
+impl ColumnTest<'_> {
+    /// Returns `true` if the drift will raise an alarm if it lasts.
+    pub fn is_provisional(&self) -> bool {
+        self.exemption == Some(PROVISIONAL) && self.psi >= SIGNIFICANT
+    }
+}
 
 impl Baseline {
     /// Tests the latest window of `samples`, which are ordered newest first and have the ages `ages_ms`.
@@ -52,10 +61,14 @@ impl Baseline {
         latest
     }
 
-    /// Tests the period that ends with the first of `samples`, or a window if that is longer.
+    /// Tests the period that ends with the first of `samples`. If it has less than a window, the period before the window
+    /// counts too, or else a few later queries would cut the end off a sorted table.
     fn compare_period(&self, samples: &[Sample], ages_ms: &[i64]) -> Comparison<'_> {
-        let in_period = ages_ms.iter().take_while(|age| **age - ages_ms[0] < ARRIVAL_MS).count();
+        let end_of_period =
+            |first: usize| ages_ms.iter().take_while(|age| **age - ages_ms[first] < ARRIVAL_MS).count();
+        let in_period = end_of_period(0);
         let in_window = Sample::prefix(samples, WINDOW_QUERIES).len();
-        self.compare(&Sample::sum(&samples[..in_period.max(in_window)]))
+        let end = if in_window > in_period { end_of_period(in_window - 1).max(in_window) } else { in_period };
+        self.compare(&Sample::sum(&samples[..end]))
     }
 }

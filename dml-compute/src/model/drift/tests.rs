@@ -243,6 +243,35 @@ fn a_changed_mix_raises_an_alarm_once_it_has_lasted() {
 }
 
 #[test]
+fn a_changed_mix_raises_an_alarm_in_sparse_traffic() {
+    let mut rows = related_rows(3000..5500);
+    rows.retain(|row| row[0] > 0.0);
+    for pause in [10, 90, 1440] {
+        let mut traffic = Traffic::new();
+        traffic.send(&related_rows(2000..3000), 500);
+        let mut is_alarm = false;
+        for part in rows.chunks(10) {
+            traffic.wait(pause);
+            is_alarm = traffic.send(part, 10);
+        }
+        assert!(is_alarm, "{pause}");
+    }
+}
+
+#[test]
+fn sparse_traffic_after_a_sorted_table_raises_no_alarm() {
+    let mut rows = related_rows(2000..7000);
+    rows.sort_by(|a, b| a[0].total_cmp(&b[0]));
+    let mut traffic = Traffic::new();
+    // Other queries come between the halves, so that the drifted windows are not adjacent.
+    rows.splice(2500..2500, related_rows(8000..10_000));
+    traffic.send(&rows, 250);
+    for row in related_rows(7000..7010) {
+        assert!(!traffic.wait(45) && !traffic.send(&[row], 1));
+    }
+}
+
+#[test]
 fn a_fault_in_one_feature_raises_an_alarm_within_a_window() {
     let faults: [fn(&mut [f64; 5]); 3] = [|row| row[1] += 1.4, |row| row[1] /= 2.2, |row| row[3] = 0.0];
     for (at, fault) in faults.into_iter().enumerate() {

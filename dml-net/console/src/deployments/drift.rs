@@ -120,6 +120,10 @@ fn sections(versions: &[DriftView], max_features: usize) -> Markup {
                         " These are the first " (max_features) " of " (version.features.len()) " features, by level of drift and then by importance."
                     }
                 }
+                @if version.provisional {
+                    p { (format::badge("provisional drift", "busy"))
+                        " The queries have changed, but may be part of a sorted table. An alarm follows if the change lasts." }
+                }
                 div.panels.small {
                     @for column in version.prediction.iter().chain(version.features.iter().take(max_features)) { (panel(column)) }
                     @for column in version.probabilities.iter().take(max_features) { (panel(column)) }

@@ -27,6 +27,9 @@ pub struct DriftView {
     /// True if any column raises an alarm.
     #[serde(default)]
     pub alarm: bool,
+    /// True if there is no alarm yet, but a change that will raise one if it lasts. It may be part of a sorted table.
+    #[serde(default)]
+    pub provisional: bool,
     /// The time of the last query, in milliseconds since the Unix epoch.
     pub until_ms: Option<u64>,
 }

@@ -135,6 +135,7 @@ pub(crate) async fn measure(
         features: Vec::new(),
         probabilities: Vec::new(),
         alarm: false,
+        provisional: false,
         until_ms: None,
     });
     let Some(baseline) = &version.slot.details().await?.baseline else {
@@ -144,9 +145,9 @@ pub(crate) async fn measure(
         return Ok(view);
     };
     let comparison = match drift::recent(worker, &version, baseline.fingerprint()).await {
-        Ok((records, is_truncated)) => {
+        Ok((records, truncated_at_ms)) => {
             view.until_ms = records.first().map(|record| record.time_ms as u64);
-            compare_recent(baseline, records, is_truncated)
+            compare_recent(baseline, records, truncated_at_ms)
         }
         Err(problem) => {
             worker.link.node_without(Feature::Streams).await.ok_or(problem)?;
@@ -159,6 +160,8 @@ pub(crate) async fn measure(
         return Ok(view);
     }
     view.alarm = comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_alarm);
+    view.provisional =
+        !view.alarm && comparison.outputs.iter().chain(&comparison.features).any(ColumnTest::is_provisional);
     let mut outputs = comparison.outputs.iter().map(describe);
     view.prediction = outputs.next();
     view.probabilities = outputs.collect();
@@ -169,14 +172,18 @@ pub(crate) async fn measure(
 }
 
 /// Tests the latest window of the result of [`drift::recent`].
-fn compare_recent(baseline: &Baseline, records: Vec<DriftRecord>, is_truncated: bool) -> Comparison<'_> {
+fn compare_recent(
+    baseline: &Baseline,
+    records: Vec<DriftRecord>,
+    truncated_at_ms: Option<i64>,
+) -> Comparison<'_> {
     let tasks = records.iter().take_while(|record| record.is_task());
     let task_queries: u64 = tasks.map(|record| record.sample.queries).sum();
     let is_complete = task_queries >= WINDOW_QUERIES || records.iter().all(DriftRecord::is_task);
     let now_ms = now_ms();
     let mut ages_ms: Vec<i64> = records.iter().map(|record| now_ms - record.time_ms).collect();
     // The records that were read then stand for both periods, or else no change would ever count as lasting.
-    if is_truncated && let Some(&oldest) = ages_ms.last() {
+    if let Some(oldest) = truncated_at_ms {
         ages_ms.iter_mut().for_each(|age| *age = age.saturating_mul(2 * ARRIVAL_MS) / oldest.max(1));
     }
     let samples: Vec<Sample> = records.into_iter().map(|record| record.sample).collect();

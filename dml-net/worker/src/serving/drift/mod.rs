@@ -3,20 +3,21 @@
 //! Every worker appends its samples to one stream. Any worker adds up past hours into a second one, so that reading days
 //! of history is cheap. An hour that several workers have added up counts once.
 
+mod lookback;
 mod sampler;
 mod scan;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arrow_array::{ArrayRef, RecordBatch, StringArray, cast::AsArray};
-use dml_compute::model::drift::{ARRIVAL_MS, Sample, WINDOW_QUERIES};
+use dml_compute::model::drift::Sample;
 use dml_core::ledger::Key;
 use dml_net_protocol::{problem::Problem, random::random};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
 pub(super) use self::sampler::Sampler;
-use self::scan::Scan;
+use self::{lookback::Lookback, scan::Scan};
 use super::routes::ServedVersion;
 use crate::{
     WorkerState,
@@ -42,10 +43,6 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time after the end of an hour for which its records may still arrive.
 const GRACE_MS: i64 = HOUR_MS / 4;
-
-/// The number of records that are searched for the latest windows: at least, and at most.
-const MIN_RECENT_RECORDS: usize = 512;
-const MAX_RECENT_RECORDS: usize = 8192;
 
 /// A sample of one version's queries.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -170,34 +167,25 @@ async fn read(
     Ok(scan.finish())
 }
 
-/// Returns the latest records of a version whose baseline has this fingerprint, newest first, and whether there were
-/// too many to cover two periods of [`ARRIVAL_MS`].
+/// Returns the latest records of a version whose baseline has this fingerprint, newest first. If there were too many to
+/// cover two periods of `ARRIVAL_MS`, also returns the time span that they cover.
 pub async fn recent(
     worker: &WorkerState,
     version: &ServedVersion,
     baseline: u64,
-) -> Result<(Vec<DriftRecord>, bool), Problem> {
+) -> Result<(Vec<DriftRecord>, Option<i64>), Problem> {
     let model = version.slot.file.version.to_string();
     let is_own = |record: &DriftRecord| record.baseline == baseline && record.model == model;
-    let since_ms = now_ms() - 2 * ARRIVAL_MS;
-    let mut is_truncated = false;
-    let mut scanned = 0;
-    let mut queries = 0;
+    let mut lookback = Lookback::default();
+    let now_ms = now_ms();
     let mut is_requested = |record: &DriftRecord| {
-        let is_recent = record.time_ms > since_ms;
-        let limit =
-            if is_recent || queries < WINDOW_QUERIES { MAX_RECENT_RECORDS } else { MIN_RECENT_RECORDS };
         // A task may turn out to be incomplete.
-        if is_own(record) && record.task.is_none() {
-            queries += record.sample.queries;
-        }
-        scanned += 1;
-        is_truncated |= is_recent && scanned > limit;
-        scanned <= limit
+        let queries = if is_own(record) && !record.is_task() { record.sample.queries } else { 0 };
+        lookback.includes(now_ms - record.time_ms, queries)
     };
     let mut records = read(worker, &version.deployment, SAMPLES, &mut is_requested).await?;
     records.retain(is_own);
-    Ok((records, is_truncated))
+    Ok((records, lookback.truncated_at_ms))
 }
 
 /// Returns one record for each hour and version, oldest first.

@@ -24,7 +24,7 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Adds the next older record. Returns `false` if no more are needed.
-    pub(super) fn add(&mut self, mut record: DriftRecord, is_requested: bool) -> bool {
+    pub(super) fn add(&mut self, record: DriftRecord, is_requested: bool) -> bool {
         let time_ms = record.time_ms;
         self.end_ms = self.end_ms.or((!is_requested).then_some(time_ms));
         match record.task.clone() {
