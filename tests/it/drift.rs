@@ -11,7 +11,9 @@ use dml::{
 };
 
 use crate::{
-    common::{call, cluster, training, upload_whole},
+    common::{cluster, training, upload_whole},
+    console::Browser,
+    console_names::assert_shows,
     deployments::{WAIT, deploy, until},
     files::refusal,
 };
@@ -80,8 +82,7 @@ async fn a_changed_mix_is_provisional_online_and_raises_an_alarm_in_a_task() {
     let view = client.drift("d").await.unwrap().remove(0);
     assert!(!view.alarm && view.features[0].note.as_ref().unwrap().contains("provisional"), "{view:?}");
     assert!(view.provisional);
-    let page = call(&cluster.api, "GET", "/deployments/d/drift", &[], "").await;
-    assert!(String::from_utf8_lossy(page.body()).contains("provisional drift"));
+    assert_shows(&Browser(cluster.api.clone()).get("/deployments/d/drift").await, &["provisional drift"]);
 
     upload_whole(client, "subset", subset.into()).await;
     let task = client.submit_task("d", &NewTask::dataset("subset")).await.unwrap();

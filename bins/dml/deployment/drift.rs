@@ -81,7 +81,7 @@ fn describe(console: &Console, version: &DriftView, with_distributions: bool) ->
     if version.provisional {
         parts.push(
             "Provisional drift: the queries have changed, but may be part of a sorted table.\n\
-                    An alarm follows if the change lasts."
+             An alarm follows if the change lasts."
                 .into(),
         );
     }
