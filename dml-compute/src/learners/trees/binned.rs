@@ -13,6 +13,7 @@ use rayon::prelude::*;
 
 use super::{
     bins::{Bins, FeatureBinner},
+    column_cache::ColumnCache,
     interrupt::Interrupt,
     sparse_rows::SparseRows,
 };
@@ -23,8 +24,7 @@ use crate::{
 
 /// The number of features whose histograms are accumulated together.
 pub(crate) const FEATURE_GROUP: usize = 4;
-/// The number of values above which a table is stored in row-major layout only. At that size, memory matters
-/// more than the cost of strided column reads.
+/// The maximum number of values in column-major layout. A larger table has only a [`ColumnCache`].
 pub(super) const LARGE_TABLE_VALUES: u64 = 1 << 27;
 /// The number of consecutive rows per block in the bin occupancy bounds.
 pub(crate) const OCCUPANCY_BLOCK_ROWS: usize = 1024;
@@ -45,6 +45,8 @@ pub(crate) struct BinnedTable {
     /// For each feature, the prefix sums of the row count of the fullest bin in each block of
     /// [`OCCUPANCY_BLOCK_ROWS`] rows.
     occupancy: Vec<Vec<u32>>,
+    /// The columns of a large table on which large nodes were split.
+    pub(super) split_columns: ColumnCache,
     /// The targets.
     pub(crate) y: Vec<f64>,
     /// The index of each row in the dataset.
@@ -97,7 +99,12 @@ impl BinnedTable {
         let rows = fit.rows.target().map_or_else(|| fit.rows.class_rows().iter().sum(), |all| all.count);
         let capacity = reserved_rows(rows, chunks.len(), fit.rows.chunks());
         let is_large = capacity.saturating_mul(bins.width() as u64) > LARGE_TABLE_VALUES;
-        let table = Arc::new(Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?);
+        let mut table = Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?;
+        if is_large {
+            table.split_columns =
+                ColumnCache::new(table.width, LARGE_TABLE_VALUES as usize / table.rows().max(1));
+        }
+        let table = Arc::new(table);
         fit.rows.keep(key, table.bytes(), table.clone());
         Ok(table)
     }
@@ -173,6 +180,7 @@ impl BinnedTable {
             columns: vec![Vec::new(); width],
             sparse: None,
             occupancy: Vec::new(),
+            split_columns: ColumnCache::default(),
             y: Vec::new(),
             row_ids: Vec::new(),
             group_keys: Vec::new(),
@@ -248,6 +256,18 @@ impl BinnedTable {
         self.width.div_ceil(FEATURE_GROUP)
     }
 
+    /// Returns a feature's bins, if they are stored in column-major layout.
+    #[inline]
+    pub(super) fn column(&self, feature: usize) -> Option<&[u8]> {
+        self.columns.get(feature).map(Vec::as_slice).or_else(|| self.split_columns.get(feature))
+    }
+
+    /// Makes a large table's feature available as a [column](Self::column), if the cache has space.
+    pub(super) fn cache_column(&self, feature: usize) {
+        let rows = self.groups.chunks_exact(self.groups_per_row());
+        self.split_columns.request(feature, || rows.map(|row| row.as_flattened()[feature]).collect());
+    }
+
     /// Calls `visit` with each row's bin for `feature` and the corresponding element of `words`.
     #[inline]
     pub(crate) fn for_each_bin(
@@ -258,7 +278,7 @@ impl BinnedTable {
         mut visit: impl FnMut(u8, i64),
     ) {
         let rows = rows.iter().zip(words);
-        match self.columns.get(feature).map(Vec::as_slice) {
+        match self.column(feature) {
             Some(column) => rows.for_each(|(&row, &word)| visit(column[row as usize], word)),
             None => rows.for_each(|(&row, &word)| visit(self.row(row)[feature], word)),
         }
@@ -280,10 +300,8 @@ impl BinnedTable {
         let occupancy = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
         let numbers = (self.y.len() + self.row_ids.len() + self.group_keys.len()) * size_of::<u64>();
         let sparse = self.sparse.as_ref().map_or(0, SparseRows::bytes);
-        sparse
-            + self.rows() * (self.columns.len() + self.groups_per_row() * FEATURE_GROUP)
-            + numbers
-            + occupancy
+        let columns = self.columns.len() + self.split_columns.capacity();
+        sparse + self.rows() * (columns + self.groups_per_row() * FEATURE_GROUP) + numbers + occupancy
     }
 }
 

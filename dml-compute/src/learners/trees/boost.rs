@@ -1,20 +1,19 @@
 //! The boosting loop on one machine, and the helpers that it shares with sharded boosting.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-
 use dml_core::rng;
 use rayon::prelude::*;
 
 use super::{
     Bins, Tree,
     binned::BinnedTable,
-    binned_tree::BinnedTree,
     boosting_stats::{BoostingStats, Targets},
     early_stopping::{ValidationSet, should_stop},
     grow::{GrownTree, SplitSampling, TreeGrower, TreeLimits},
     interrupt::Interrupt,
-    objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH, StatsLayout},
+    objective::{BoostingObjective, GradientBounds, StatsLayout},
     regression_loss::{RegressionLoss, percentage_step, quantile, weighted_quantile},
+    score_update::add_tree_scores,
+    softmax::class_probabilities,
     split_noise,
     split_rules::{Penalties, SplitRules, features_per_tree, sample_features},
     stats::GradientStats,
@@ -28,10 +27,8 @@ pub(super) const MIN_LEAF_CAP_DIVISOR: u64 = 16;
 pub(super) const ROWS_PER_UPDATE: usize = 1 << 21;
 /// The number of class probabilities above which they are recomputed for each tree instead of stored.
 pub(super) const MAX_STORED_PROBABILITIES: usize = 1 << 22;
-/// The number of rows that get a tree's predictions between two interrupt checks.
-const ROWS_PER_CHECK: usize = 1 << 21;
-/// The leaf index of a row that the tree was not trained on.
-const NO_LEAF: u32 = u32::MAX;
+/// The number of rows that one thread samples at a time.
+const SAMPLING_ROWS: usize = 1 << 16;
 /// The default `max_delta_step` of a deviance, where a Newton step overshoots if the prediction is far too low.
 const DEVIANCE_MAX_STEP: f64 = 1.0;
 
@@ -213,9 +210,12 @@ impl<'a> Booster<'a> {
                 let k = first + nth;
                 let (stats, observed) = match &stored {
                     Some(stored) => S::compute(objective, k, self.bounds[k], self.targets(), stored),
-                    None => S::compute_with(objective, k, self.bounds[k], self.targets(), |row| {
-                        normalizers[row].probability(self.scores[row * classes + k])
-                    }),
+                    None => {
+                        let probabilities = class_probabilities(&normalizers, &self.scores, k);
+                        S::compute_with(objective, k, self.bounds[k], self.targets(), |row| {
+                            probabilities[row]
+                        })
+                    }
                 };
                 Ok((self.grow(stats, rows.clone(), tree_seed(seed, k), is_large)?, observed))
             };
@@ -272,16 +272,31 @@ pub(crate) fn sample_rows(
     validation: Option<&ValidationSet>,
     seed: u64,
 ) -> Vec<u32> {
-    let all = 0..table.rows() as u32;
     let fraction = fit.params.float("subsample");
     if fraction >= 1.0 && validation.is_none() {
-        return all.collect();
+        return (0..table.rows() as u32).into_par_iter().with_min_len(SAMPLING_ROWS).collect();
     }
     let seed = rng::draw(seed, 0);
     let is_held_out = |row: u32| validation.is_some_and(|set| set.is_held_out[row as usize]);
     let is_drawn = |row: u32| fraction >= 1.0 || rng::uniform(seed, table.row_ids[row as usize]) < fraction;
-    let mut rows = Vec::with_capacity(table.rows());
-    rows.extend(all.filter(|&row| !is_held_out(row) && is_drawn(row)));
+    let mut rows = vec![0; table.rows()];
+    let sample_batch = |(batch, slots): (usize, &mut [u32])| {
+        let first = batch * SAMPLING_ROWS;
+        let mut count = 0;
+        for row in first as u32..(first + slots.len()) as u32 {
+            // Writing every row avoids an unpredictable branch.
+            slots[count] = row;
+            count += usize::from(!is_held_out(row) & is_drawn(row));
+        }
+        first..first + count
+    };
+    let samples: Vec<_> = rows.par_chunks_mut(SAMPLING_ROWS).enumerate().map(sample_batch).collect();
+    let mut len = 0;
+    for sample in samples {
+        rows.copy_within(sample.clone(), len);
+        len += sample.len();
+    }
+    rows.truncate(len);
     rows
 }
 
@@ -339,50 +354,4 @@ pub(super) fn configured<S: BoostingStats>(
 /// Returns the largest absolute leaf value of the trees.
 pub(crate) fn max_leaf_magnitude(trees: &[Tree]) -> f64 {
     trees.iter().flat_map(Tree::values).fold(0.0, |max, value| f64::max(max, value.abs()))
-}
-
-/// Adds the predictions of trees to consecutive columns of the raw scores, from `first_output` on. The scores have
-/// `outputs` columns. The leaves of a tree's training rows are already known, so only the other rows traverse
-/// it. After an error, the scores are partly updated and must be discarded.
-pub(crate) fn add_tree_scores(
-    scores: &mut [f64],
-    (outputs, first_output): (usize, usize),
-    bins: &Bins,
-    table: &BinnedTable,
-    grown: &[GrownTree],
-    interrupt: &Interrupt,
-) -> Result<(), WorkError> {
-    interrupt.check()?;
-    let prepare = |grown| (leaf_of_each_row(grown, table.rows()), BinnedTree::new(&grown.tree, bins));
-    let prepared: Vec<_> = grown.par_iter().map(prepare).collect();
-    for (slice, scores) in scores.chunks_mut(ROWS_PER_CHECK * outputs).enumerate() {
-        interrupt.check()?;
-        // A block of scores stays in the cache while all trees are added to it.
-        scores.par_chunks_mut(ROWS_PER_BATCH * outputs).enumerate().for_each(|(block, scores)| {
-            let first_row = slice * ROWS_PER_CHECK + block * ROWS_PER_BATCH;
-            for (nth, (leaf_of, binned_tree)) in prepared.iter().enumerate() {
-                let values = grown[nth].tree.values();
-                let column = scores.iter_mut().skip(first_output + nth).step_by(outputs);
-                for (i, (score, leaf)) in column.zip(&leaf_of[first_row..]).enumerate() {
-                    *score += match leaf.load(Ordering::Relaxed) {
-                        NO_LEAF => binned_tree.leaf(table.row((first_row + i) as u32))[0],
-                        leaf => values[leaf as usize],
-                    };
-                }
-            }
-        });
-    }
-    Ok(())
-}
-
-/// Returns the leaf index of each of a table's `rows` rows, or [`NO_LEAF`].
-fn leaf_of_each_row(grown: &GrownTree, rows: usize) -> Vec<AtomicU32> {
-    let leaf_of = (0..rows).map(|_| AtomicU32::new(NO_LEAF)).collect::<Vec<_>>();
-    // Relaxed ordering is enough: each row has one writer, and all writers finish before any read.
-    grown.leaves.par_iter().enumerate().for_each(|(leaf, rows)| {
-        grown.rows[rows.clone()].par_chunks(1 << 15).for_each(|rows| {
-            rows.iter().for_each(|&row| leaf_of[row as usize].store(leaf as u32, Ordering::Relaxed));
-        });
-    });
-    leaf_of
 }

@@ -1,5 +1,6 @@
 //! The conversion of a boosting objective's derivatives to the quantized statistics that a tree is grown on.
 
+use multiversion::multiversion;
 use rayon::prelude::*;
 
 use super::{
@@ -15,6 +16,8 @@ use super::{
 
 /// The number of rows whose predictions are gathered at once.
 const GATHER_ROWS: usize = 512;
+/// The minimum number of words that one thread zeroes.
+const ZEROED_ROWS: usize = 1 << 17;
 
 /// The targets of a table and its [sample weights](BoostingObjective::row_weights).
 #[derive(Clone, Copy, Default)]
@@ -139,7 +142,7 @@ impl QuantizedDerivatives for GradientStats<3> {
     ) -> (Self, GradientBounds) {
         let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
         let weights = [0, 1].map(|class| objective.weight(class));
-        let mut words = vec![0; targets.y.len()];
+        let mut words = zeroed_words(targets.y.len());
         let inputs = targets
             .y
             .par_chunks(ROWS_PER_BATCH)
@@ -177,6 +180,11 @@ impl QuantizedDerivatives for GradientStats<3, true> {
     }
 }
 
+/// Allocates the words of a tree. On a large table, the other threads would idle while one zeroes them.
+fn zeroed_words(rows: usize) -> Vec<i64> {
+    (0..rows).into_par_iter().with_min_len(ZEROED_ROWS).map(|_| 0).collect()
+}
+
 /// Returns the packed derivatives of all rows (see [`SplitStats`]) and their largest magnitudes.
 fn words(
     rows: usize,
@@ -184,20 +192,44 @@ fn words(
     derivatives: impl Fn(usize, f64) -> (f64, f64) + Sync,
     word: impl Fn(usize, (f64, f64)) -> i64 + Sync,
 ) -> (Vec<i64>, GradientBounds) {
-    let mut words = vec![0; rows];
+    let mut words = zeroed_words(rows);
     let blocks = words.par_chunks_mut(GATHER_ROWS).with_min_len(ROWS_PER_BATCH / GATHER_ROWS).enumerate();
-    let block_bounds = blocks.map(|(block, words)| {
-        let first = block * GATHER_ROWS;
-        let mut predicted = [0.0; GATHER_ROWS];
-        predicted[..words.len()].iter_mut().zip(first..).for_each(|(to, row)| *to = predict(row));
-        let mut bounds = GradientBounds::default();
-        for (i, (slot, predicted)) in words.iter_mut().zip(predicted).enumerate() {
-            let pair = derivatives(first + i, predicted);
-            bounds = bounds.max(GradientBounds::of(pair));
-            *slot = word(first + i, pair);
-        }
-        bounds
-    });
+    let block_bounds =
+        blocks.map(|(block, words)| block_words(block * GATHER_ROWS, words, &predict, &derivatives, &word));
     let bounds = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
     (words, bounds)
+}
+
+/// Does the work of [`words`] for at most [`GATHER_ROWS`] rows, from row `first` on. Each step has its own loop, so
+/// that one that cannot use SIMD does not hold back the others.
+#[multiversion(targets("x86_64+avx2"))]
+fn block_words(
+    first: usize,
+    words: &mut [i64],
+    predict: &impl Fn(usize) -> f64,
+    derivatives: &impl Fn(usize, f64) -> (f64, f64),
+    word: &impl Fn(usize, (f64, f64)) -> i64,
+) -> GradientBounds {
+    let rows = words.len().min(GATHER_ROWS);
+    let mut predicted = [0.0; GATHER_ROWS];
+    let mut gradients = [0.0; GATHER_ROWS];
+    let mut hessians = [0.0; GATHER_ROWS];
+    for (i, predicted) in predicted[..rows].iter_mut().enumerate() {
+        *predicted = predict(first + i);
+    }
+    for i in 0..rows {
+        (gradients[i], hessians[i]) = derivatives(first + i, predicted[i]);
+    }
+    for i in 0..rows {
+        words[i] = word(first + i, (gradients[i], hessians[i]));
+    }
+    // The bits of non-negative floats have the same order, and unlike floats can be compared in any sequence.
+    let mut max_gradient = 0;
+    let mut max_hessian = 0;
+    for i in 0..rows {
+        let bounds = GradientBounds::of((gradients[i], hessians[i]));
+        max_gradient = max_gradient.max(bounds.gradient.to_bits());
+        max_hessian = max_hessian.max(bounds.hessian.to_bits());
+    }
+    GradientBounds { gradient: f64::from_bits(max_gradient), hessian: f64::from_bits(max_hessian) }
 }

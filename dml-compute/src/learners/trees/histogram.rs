@@ -12,7 +12,7 @@ use super::{
     binned::BinnedTable,
     interrupt::Interrupt,
     sparse_rows::SparseRows,
-    stats::{SplitStats, WORD_CAPACITY, add_all},
+    stats::{SplitStats, WORD_CAPACITY, add_all, unpack_pair},
 };
 
 /// The minimum number of rows per parallel batch.
@@ -20,6 +20,8 @@ const PARALLEL_ROWS: usize = 1 << 12;
 /// The number of batches per thread. If other programs delay a thread, the other threads steal its remaining
 /// batches.
 pub(super) const BATCHES_PER_THREAD: usize = 4;
+/// The minimum number of rows per batch if a thread has several, which makes merging them negligible.
+const STEALABLE_ROWS: usize = 1 << 15;
 /// The number of values that each thread adds between two interrupt checks.
 const VALUES_PER_CHECK: usize = 1 << 25;
 /// The number of consecutive bins that take as long to visit as one row's bin at a random position.
@@ -62,11 +64,13 @@ impl Histogram {
         let threads = if parallel { rayon::current_num_threads() } else { 1 };
         // The threads divide a wide table by features, which needs only one histogram.
         let is_dense = SparseRows::for_tree(table, stats).is_none();
-        let is_wide = S::PACKED && is_dense && table.width >= threads * PANEL_FEATURES;
+        let is_wide = (S::PACKED || S::PAIRED) && is_dense && table.width >= threads * PANEL_FEATURES;
         let max_batches = if threads > 1 && !is_wide { threads * BATCHES_PER_THREAD } else { 1 };
         let batch_rows = min_batch_rows(stats.zero().as_ref().len());
         let build = |rows: &[u32]| {
-            Self::build_in_batches(table, stats, rows, max_batches.min(rows.len() / batch_rows), parallel)
+            let batches = threads * (rows.len() / (threads * STEALABLE_ROWS)).max(1);
+            let batches = batches.min(max_batches).min(rows.len() / batch_rows);
+            Self::build_in_batches(table, stats, rows, batches, parallel)
         };
         let mut slices = rows.chunks(threads * (VALUES_PER_CHECK / table.width.max(1)).max(PARALLEL_ROWS));
         let mut histogram = build(slices.next().unwrap_or_default());
@@ -118,7 +122,7 @@ impl Histogram {
         if let Some(sparse) = SparseRows::for_tree(table, stats).filter(|_| !is_sparse(table, rows.len())) {
             return sparse.add::<S, SIGN>(table, stats, rows, self.total(table, stats), &mut self.cells);
         }
-        if !S::PACKED || is_sparse(table, rows.len()) {
+        if !(S::PACKED || S::PAIRED) || is_sparse(table, rows.len()) {
             return self.add_rows(table, stats, rows, SIGN);
         }
         let channels = self.channels;
@@ -133,14 +137,20 @@ impl Histogram {
             let start = offset(panel.start);
             accumulator.sum_panel(table, stats, panel, rows, &mut |feature, sums| {
                 let cells = cells[offset(feature) - start..].chunks_exact_mut(stats.zero().as_ref().len());
-                cells.zip(sums).for_each(|(cell, &sum)| S::add(sum, SIGN, cell));
+                if S::PAIRED {
+                    cells
+                        .zip(sums.as_chunks().0)
+                        .for_each(|(cell, &sum)| add_all(cell, &unpack_pair(sum), SIGN));
+                } else {
+                    cells.zip(sums).for_each(|(cell, &sum)| S::add(sum, SIGN, cell));
+                }
             });
         };
+        let add_part = |part| Accumulator::with_local(|accumulator| add_panel(accumulator, part));
         if parallel && parts.len() > 1 {
-            parts.into_par_iter().for_each_init(Accumulator::default, add_panel);
+            parts.into_par_iter().for_each(add_part);
         } else {
-            let mut accumulator = Accumulator::default();
-            parts.into_iter().for_each(|part| add_panel(&mut accumulator, part));
+            parts.into_iter().for_each(add_part);
         }
     }
 

@@ -11,8 +11,8 @@ use super::{
     stats::{Quantizer, ROUNDING_BIAS},
 };
 
-/// The number of rows that are processed at once.
-const LANES: usize = 8;
+/// The number of rows that are processed at once. The compiler does not vectorize much shorter loops.
+const LANES: usize = 128;
 /// ln 2 split into two terms. The first has few enough significant bits that its products with integers are
 /// exact.
 const LN_2: (f64, f64) = (0.693_147_180_369_123_8, 1.908_214_929_270_587_7e-10);
@@ -81,15 +81,18 @@ pub(crate) fn packed_derivatives(
 #[inline(always)]
 fn derive_lanes(
     quantizer: Quantizer<3>,
-    weights: [f64; 2],
+    [first_weight, second_weight]: [f64; 2],
     classes: &[f64; LANES],
     log_odds: &[f64; LANES],
     words: &mut [i64; LANES],
     bounds: &mut [[f64; LANES]; 2],
 ) {
+    // In separate loops, the dependency chains are short enough for the CPU to overlap many rows.
+    let mut powers = *log_odds;
+    powers.iter_mut().for_each(|power| *power = exponential(-*power));
     for i in 0..LANES {
-        let p = probability(log_odds[i]);
-        let (weight, label) = if classes[i] < 1.0 { (weights[0], 0.0) } else { (weights[1], 1.0) };
+        let p = 1.0 / (1.0 + powers[i]);
+        let (weight, label) = if classes[i] < 1.0 { (first_weight, 0.0) } else { (second_weight, 1.0) };
         let (gradient, hessian) = derivatives(weight, label, p);
         let max_gradient = bounds[0][i];
         let max_hessian = bounds[1][i];
@@ -122,7 +125,7 @@ mod tests {
         let quantizer = Quantizer::<3>::new(3.0, 0.75);
         let weights = [0.5, 3.0];
         let class = |row: usize| if row.is_multiple_of(3) { 1.0 } else { 0.0 };
-        for rows in 0..30 {
+        for rows in (0..30).chain([LANES, 2 * LANES + 3]) {
             let (classes, log_odds): (Vec<f64>, Vec<f64>) =
                 (0..rows).map(|row| (class(row), row as f64 / 7.0 - 2.0)).unzip();
             let mut words = vec![0; rows];

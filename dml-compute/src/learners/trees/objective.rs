@@ -47,21 +47,10 @@ impl GradientBounds {
 }
 
 /// The terms that the softmax probabilities of one row share.
+#[derive(Clone, Copy, Default)]
 pub(super) struct SoftmaxNormalizer {
-    max: f64,
-    total: f64,
-}
-
-impl SoftmaxNormalizer {
-    fn new(scores: &[f64]) -> Self {
-        let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-        Self { max, total: scores.iter().map(|score| libm::exp(score - max)).sum() }
-    }
-
-    /// Returns the probability for one of the row's raw scores, bit-identical to that of [`softmax`].
-    pub(super) fn probability(&self, score: f64) -> f64 {
-        libm::exp(score - self.max) / self.total
-    }
+    pub(super) max: f64,
+    pub(super) total: f64,
 }
 
 /// The [`GradientStats`](super::stats::GradientStats) that an objective needs.
@@ -356,7 +345,7 @@ impl BoostingObjective {
             let blocks = scores.par_chunks(block_len).zip(probabilities.par_chunks_mut(block_len));
             blocks
                 .with_min_len(ROWS_PER_BATCH / block_len + 1)
-                .for_each(|(scores, block)| softmax_block(scores, block));
+                .for_each(|(scores, block)| _ = softmax_block(scores, block));
         }
         Ok(Some(probabilities))
     }
@@ -370,7 +359,18 @@ impl BoostingObjective {
         let mut normalizers = Vec::with_capacity(scores.len() / self.outputs);
         for scores in scores.chunks(self.rows_per_check() * self.outputs) {
             interrupt.check()?;
-            normalizers.par_extend(scores.par_chunks(self.outputs).map(SoftmaxNormalizer::new));
+            let done = normalizers.len();
+            normalizers.resize(done + scores.len() / self.outputs, SoftmaxNormalizer::default());
+            let block_len = PROBABILITY_BLOCK_ROWS * self.outputs;
+            let blocks =
+                normalizers[done..].par_chunks_mut(PROBABILITY_BLOCK_ROWS).zip(scores.par_chunks(block_len));
+            let new_block = || vec![0.0; block_len];
+            blocks.for_each_init(new_block, |block, (normalizers, scores)| {
+                let (maxima, totals) = softmax_block(scores, block);
+                for (lane, normalizer) in normalizers.iter_mut().enumerate() {
+                    *normalizer = SoftmaxNormalizer { max: maxima[lane], total: totals[lane] };
+                }
+            });
         }
         Ok(normalizers)
     }

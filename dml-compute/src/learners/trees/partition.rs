@@ -1,9 +1,20 @@
 //! Stable partitioning of a node's rows between its two children.
 
-use super::{binned::BinnedTable, split::BinSplit};
+#[cfg(all(target_arch = "x86_64", not(target_feature = "avx2")))]
+mod avx2;
+
+use multiversion::multiversion;
+
+use super::{
+    binned::{BinnedTable, FEATURE_GROUP},
+    intrinsics::if_avx2,
+    split::BinSplit,
+};
 
 /// The number of rows from which partitioning uses several threads.
 const PARALLEL_ROWS: usize = 1 << 15;
+/// A node with at least the table's rows divided by this has its split feature cached.
+const LARGE_NODE_DIVISOR: usize = 8;
 
 /// Partitions `rows` in place, preserving the order on each side, and returns the number of rows that go
 /// left. `missing` is the bin for missing values. `buffer` must be at least as long as `rows`.
@@ -15,34 +26,50 @@ pub(super) fn partition_rows(
     buffer: &mut [u32],
     parallel: bool,
 ) -> usize {
-    let mut goes_left = [false; 256];
-    let feature = split.feature;
-    goes_left[..=split.bin].fill(true);
-    goes_left[missing] |= split.missing_left == Some(true);
-    let buffer = &mut buffer[..rows.len()];
-    let batches = if parallel { rayon::current_num_threads() } else { 1 };
-    match table.columns.get(feature).map(Vec::as_slice) {
-        Some(column) => {
-            RowRouter { bin_of: move |row| column[row as usize], goes_left }.partition(rows, buffer, batches)
-        }
-        None => {
-            RowRouter { bin_of: |row| table.row(row)[feature], goes_left }.partition(rows, buffer, batches)
-        }
+    if rows.len() >= table.rows() / LARGE_NODE_DIVISOR {
+        table.cache_column(split.feature);
     }
+    let (bins, stride) = match table.column(split.feature) {
+        Some(column) => (column, 1),
+        None => {
+            let bins = table.groups.as_flattened().get(split.feature..).unwrap_or_default();
+            (bins, table.groups_per_row() * FEATURE_GROUP)
+        }
+    };
+    let extra_left_bin = if split.missing_left == Some(true) { missing } else { split.bin };
+    let router =
+        RowRouter { bins, stride, last_left_bin: split.bin as u8, extra_left_bin: extra_left_bin as u8 };
+    let buffer = &mut buffer[..rows.len()];
+    router.partition(rows, buffer, if parallel { rayon::current_num_threads() } else { 1 })
 }
 
 /// A split, prepared for routing rows to the left or right.
-struct RowRouter<F> {
-    /// A function that returns a row's bin.
-    bin_of: F,
-    /// The direction of each bin.
-    goes_left: [bool; 256],
+#[derive(Clone, Copy)]
+struct RowRouter<'a> {
+    /// The split feature's bin of each row, `stride` bytes apart.
+    bins: &'a [u8],
+    stride: usize,
+    last_left_bin: u8,
+    /// The bin for missing values if they go left, or else `last_left_bin`.
+    extra_left_bin: u8,
 }
 
-impl<F: Fn(u32) -> u8 + Sync> RowRouter<F> {
+/// The number of rows that were routed to each side.
+#[derive(Default)]
+struct SideCounts {
+    left: usize,
+    right: usize,
+}
+
+impl RowRouter<'_> {
+    #[inline(always)]
+    fn bin(&self, row: u32) -> u8 {
+        self.bins[row as usize * self.stride]
+    }
+
     fn partition(&self, rows: &mut [u32], buffer: &mut [u32], batches: usize) -> usize {
         if batches < 2 || rows.len() < PARALLEL_ROWS {
-            return self.partition_serial(rows, buffer);
+            return partition_serial(*self, rows, buffer);
         }
         let first = batches / 2;
         let middle = rows.len() * first / batches;
@@ -55,40 +82,57 @@ impl<F: Fn(u32) -> u8 + Sync> RowRouter<F> {
         rows[low..middle + high].rotate_left(middle - low);
         low + high
     }
+}
 
-    fn partition_serial(&self, rows: &mut [u32], buffer: &mut [u32]) -> usize {
-        let mut left = 0;
-        let mut right = 0;
-        // Process 255 rows at a time into arrays indexed by a byte, which needs no bounds checks.
-        let mut lefts = [0; 256];
-        let mut rights = [0; 256];
-        for first in (0..rows.len()).step_by(255) {
-            let mut l = 0_u8;
-            let mut r = 0_u8;
-            for &row in &rows[first..rows.len().min(first + 255)] {
-                let goes_left = self.goes_left[usize::from((self.bin_of)(row))];
-                // Write the row to both sides but advance only one, which avoids an unpredictable branch.
-                lefts[usize::from(l)] = row;
-                rights[usize::from(r)] = row;
-                l += u8::from(goes_left);
-                r += u8::from(!goes_left);
-            }
-            let l = usize::from(l);
-            let r = usize::from(r);
-            rows[left..left + l].copy_from_slice(&lefts[..l]);
-            buffer[right..right + r].copy_from_slice(&rights[..r]);
-            left += l;
-            right += r;
-        }
-        rows[left..].copy_from_slice(&buffer[..right]);
-        left
+#[multiversion(targets("x86_64+avx2+popcnt"))]
+fn partition_serial(router: RowRouter, rows: &mut [u32], buffer: &mut [u32]) -> usize {
+    let mut counts = SideCounts::default();
+    if_avx2! {
+        avx2::route_blocks(router, rows, buffer, &mut counts);
     }
+    for index in counts.left + counts.right..rows.len() {
+        let row = rows[index];
+        let bin = router.bin(row);
+        let goes_left = (bin <= router.last_left_bin) | (bin == router.extra_left_bin);
+        // Write the row to both sides but advance only one, which avoids an unpredictable branch.
+        rows[counts.left] = row;
+        buffer[counts.right] = row;
+        counts.left += usize::from(goes_left);
+        counts.right += usize::from(!goes_left);
+    }
+    rows[counts.left..].copy_from_slice(&buffer[..counts.right]);
+    counts.left
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::learners::trees::histogram::tests::table;
+    use crate::learners::trees::{column_cache::ColumnCache, histogram::tests::table};
+
+    #[test]
+    fn every_length_and_cut_matches_a_filter() {
+        let (bins, mut table) = table(400, 2);
+        let columns = std::mem::take(&mut table.columns);
+        table.split_columns = ColumnCache::new(2, 1);
+        for feature in [1, 0] {
+            let missing = bins.missing_bin(feature);
+            for len in 0..400 {
+                let split =
+                    BinSplit { feature, bin: len % missing, missing_left: Some(len % 2 == 0), gain: 1.0 };
+                let mut rows = Vec::from_iter(0..len as u32);
+                let (left, right) = rows.iter().partition::<Vec<u32>, _>(|&&row| {
+                    let bin = usize::from(columns[feature][row as usize]);
+                    if bin == missing { len % 2 == 0 } else { bin <= split.bin }
+                });
+                assert_eq!(
+                    partition_rows(&table, &mut rows, &split, missing, &mut [0; 400], false),
+                    left.len()
+                );
+                assert_eq!(rows, [left, right].concat());
+            }
+        }
+        assert_eq!([table.column(0), table.column(1)], [None, Some(&columns[1][..])]);
+    }
 
     #[test]
     fn each_side_keeps_its_order_on_any_number_of_threads() {

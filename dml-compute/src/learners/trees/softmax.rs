@@ -4,15 +4,19 @@
 //! allows SIMD across rows.
 
 use multiversion::multiversion;
+use rayon::prelude::*;
 
 use super::{
     cart::class_index,
-    objective::{BoostingObjective, GradientBounds},
+    intrinsics::prefetch,
+    objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH, SoftmaxNormalizer},
     stats::{Quantizer, ROUNDING_BIAS},
 };
 
 /// The number of rows per block.
 pub(super) const PROBABILITY_BLOCK_ROWS: usize = 64;
+/// The prefetch distance when the probabilities of one class are read.
+const PREFETCH_BLOCKS: usize = 3;
 
 /// One number for each row of a block.
 type Lanes = [f64; PROBABILITY_BLOCK_ROWS];
@@ -26,8 +30,10 @@ pub(super) fn stored_index(row: usize, k: usize, outputs: usize) -> usize {
 
 /// Fills a block with the probabilities of the rows whose raw scores are `scores`, in row-major order. They are
 /// bit-identical to those of [`softmax`](super::ensemble::softmax). The last block may have fewer rows.
+///
+/// Returns the maximum score and the sum of exponentials of each row.
 #[multiversion(targets("x86_64+avx2"))]
-pub(super) fn softmax_block(scores: &[f64], block: &mut [f64]) {
+pub(super) fn softmax_block(scores: &[f64], block: &mut [f64]) -> (Lanes, Lanes) {
     let classes: &mut [Lanes] = block.as_chunks_mut().0;
     for (lane, row) in (0..PROBABILITY_BLOCK_ROWS).zip(scores.chunks(classes.len())) {
         classes.iter_mut().zip(row).for_each(|(class, &score)| class[lane] = score);
@@ -39,16 +45,40 @@ pub(super) fn softmax_block(scores: &[f64], block: &mut [f64]) {
     let mut totals: Lanes = [0.0; _];
     for class in &mut *classes {
         class.iter_mut().zip(&maxima).for_each(|(score, max)| *score -= max);
-        if class.iter().fold(true, |all, &exponent| all & (exponent >= MIN_EXPONENT)) {
-            class.iter_mut().for_each(|exponent| *exponent = exp_non_positive(*exponent));
-        } else {
-            class.iter_mut().for_each(|exponent| *exponent = libm::exp(*exponent));
-        }
+        exponentiate(class);
         totals.iter_mut().zip(&*class).for_each(|(total, power)| *total += power);
     }
     for class in classes {
         class.iter_mut().zip(&totals).for_each(|(power, total)| *power /= total);
     }
+    (maxima, totals)
+}
+
+/// Replaces non-positive numbers by their exponentials.
+#[inline(always)]
+fn exponentiate(exponents: &mut [f64]) {
+    if exponents.iter().fold(true, |all, &exponent| all & (exponent >= MIN_EXPONENT)) {
+        exponents.iter_mut().for_each(|exponent| *exponent = exp_non_positive(*exponent));
+    } else {
+        exponents.iter_mut().for_each(|exponent| *exponent = libm::exp(*exponent));
+    }
+}
+
+/// Returns each row's probability of class `k`, bit-identical to that of [`softmax_block`].
+pub(super) fn class_probabilities(normalizers: &[SoftmaxNormalizer], scores: &[f64], k: usize) -> Vec<f64> {
+    let Some(classes) = scores.len().checked_div(normalizers.len()) else { return Vec::new() };
+    let mut column: Vec<f64> = scores.par_chunks(classes).map(|scores| scores[k]).collect();
+    let batches = column.par_chunks_mut(ROWS_PER_BATCH).zip(normalizers.par_chunks(ROWS_PER_BATCH));
+    batches.for_each(|(scores, normalizers)| normalize(scores, normalizers));
+    column
+}
+
+/// Replaces one raw score of each row by its probability.
+#[multiversion(targets("x86_64+avx2"))]
+fn normalize(scores: &mut [f64], normalizers: &[SoftmaxNormalizer]) {
+    scores.iter_mut().zip(normalizers).for_each(|(score, row)| *score -= row.max);
+    exponentiate(scores);
+    scores.iter_mut().zip(normalizers).for_each(|(power, row)| *power /= row.total);
 }
 
 /// Writes the packed derivatives of class `k` for consecutive rows, and returns their largest magnitudes. `y` has
@@ -70,6 +100,9 @@ pub(super) fn packed_class_derivatives(
     let blocks = blocks.as_chunks::<PROBABILITY_BLOCK_ROWS>().0[k..].iter().step_by(objective.outputs);
     let rows = y.chunks(PROBABILITY_BLOCK_ROWS).zip(words.chunks_mut(PROBABILITY_BLOCK_ROWS));
     for ((y, words), probabilities) in rows.zip(blocks) {
+        // The hardware does not foresee the jump to the class's probabilities in a later block.
+        let ahead = PREFETCH_BLOCKS * objective.outputs * PROBABILITY_BLOCK_ROWS;
+        (0..PROBABILITY_BLOCK_ROWS).step_by(8).for_each(|lane| prefetch!(probabilities, ahead + lane));
         if objective.has_class_weights() {
             let weight = |y: f64| objective.weight(class_index(y, objective.outputs) as usize);
             weights.iter_mut().zip(y).for_each(|(slot, &y)| *slot = weight(y));
@@ -159,10 +192,14 @@ mod tests {
             let mut scores: Vec<f64> =
                 (0..rows * classes).map(|i| rng::uniform(3, i as u64) * spread).collect();
             let mut block = vec![0.0; PROBABILITY_BLOCK_ROWS * classes];
-            softmax_block(&scores, &mut block);
+            let (maxima, totals) = softmax_block(&scores, &mut block);
+            let normalizer = |row: usize| SoftmaxNormalizer { max: maxima[row], total: totals[row] };
+            let normalizers = Vec::from_iter((0..rows).map(normalizer));
+            let columns = Vec::from_iter((0..classes).map(|k| class_probabilities(&normalizers, &scores, k)));
             scores.chunks_mut(classes).for_each(softmax);
             for (i, expected) in scores.into_iter().enumerate() {
                 assert_eq!(block[stored_index(i / classes, i % classes, classes)], expected);
+                assert_eq!(columns[i % classes][i / classes], expected);
             }
         }
     }

@@ -31,6 +31,9 @@ pub(crate) trait SplitStats: Sync + Sized {
     /// separately.
     const PACKED: bool;
 
+    /// True if the words are those of wide [`GradientStats`], which can be summed as [pairs](word_pair).
+    const PAIRED: bool = false;
+
     /// True if [`Self::score_bound`] and [`Self::packed_score_bound`] are implemented.
     const HAS_SCORE_BOUND: bool = false;
 
@@ -105,7 +108,7 @@ pub(crate) fn add_all(to: &mut [i64], from: &[i64], sign: i64) {
 /// the weight also serves as the Hessian. They are the gradient, the Hessian and the row count if `C` is 3.
 ///
 /// `WIDE` statistics have three channels of up to twice the precision, for derivatives that span several orders
-/// of magnitude. Their words cannot be summed, so their histograms take longer to build.
+/// of magnitude. Their words must be expanded to [pairs](word_pair) before they are summed.
 pub(crate) struct GradientStats<const C: usize, const WIDE: bool = false> {
     words: Vec<i64>,
     /// The value of one quantization step of the gradient.
@@ -139,6 +142,19 @@ const COUNT_BITS: u32 = 11;
 const HESSIAN_SUM_BITS: u32 = DERIVATIVE_BITS as u32 + COUNT_BITS;
 /// Wide statistics: the maximum precision of a gradient or Hessian. Each has half of a word.
 const WIDE_BITS: i32 = 30;
+
+/// Expands a word of wide statistics to its gradient, and its Hessian packed with a row count. Up to
+/// [`WORD_CAPACITY`] pairs can be summed.
+#[inline(always)]
+pub(super) fn word_pair(word: i64) -> [i64; 2] {
+    [word >> 32, ((word & 0xffff_ffff) << COUNT_BITS) + 1]
+}
+
+/// Returns the cell of a sum of [pairs](word_pair).
+#[inline(always)]
+pub(super) fn unpack_pair([gradient, rest]: [i64; 2]) -> [i64; 3] {
+    [gradient, rest >> COUNT_BITS, rest & ((1 << COUNT_BITS) - 1)]
+}
 
 /// Returns the power of two that scales values of at most this magnitude to at most `2^bits`.
 pub(crate) fn quantization_scale(magnitude: f64, bits: i32) -> f64 {
@@ -199,7 +215,8 @@ impl Quantizer<2> {
     pub(crate) fn word(self, number: f64, weight: u32) -> i64 {
         let limit = (1i64 << RESIDUAL_BITS) as f64;
         let weight = i64::from(weight.min(MAX_WEIGHT));
-        let gradient = (number.clamp(f64::MIN, f64::MAX) * self.gradient).clamp(-limit, limit).round() as i64;
+        let gradient = (number.clamp(f64::MIN, f64::MAX) * self.gradient).clamp(-limit, limit).round();
+        let gradient = if gradient.is_nan() { 0 } else { round_to_integer(gradient) };
         ((gradient * weight) << WEIGHT_SUM_BITS) + weight
     }
 }
@@ -316,6 +333,7 @@ impl<const C: usize, const WIDE: bool> SplitStats for GradientStats<C, WIDE> {
     type Total = [i64; C];
 
     const PACKED: bool = !WIDE;
+    const PAIRED: bool = WIDE;
     const HAS_SCORE_BOUND: bool = true;
 
     fn zero(&self) -> [i64; C] {

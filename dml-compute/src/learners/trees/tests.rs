@@ -232,15 +232,17 @@ fn recomputed_probabilities_equal_stored_ones() {
     let scores: Vec<f64> = (0..1050).map(|at| noise(at, 0) * 30.0).collect();
     let stored = objective.predictions(&scores, &Interrupt::default()).unwrap().unwrap();
     let normalizers = objective.normalizers(&scores, &Interrupt::default()).unwrap();
-    for (at, &score) in scores.iter().enumerate() {
-        assert_eq!(normalizers[at / 7].probability(score), stored[stored_index(at / 7, at % 7, 7)]);
+    let columns =
+        Vec::from_iter((0..7).map(|k| super::softmax::class_probabilities(&normalizers, &scores, k)));
+    for at in 0..scores.len() {
+        assert_eq!(columns[at % 7][at / 7], stored[stored_index(at / 7, at % 7, 7)]);
     }
 
     // The vectorized derivatives of stored probabilities equal the scalar ones of recomputed probabilities.
     let targets = Targets { y: table.y.as_slice().unwrap(), weights: &[] };
     let bounds = GradientBounds { gradient: 2.0, hessian: 1.0 };
-    for k in 0..7 {
-        let recompute = |row: usize| normalizers[row].probability(scores[row * 7 + k]);
+    for (k, column) in columns.iter().enumerate() {
+        let recompute = |row: usize| column[row];
         let scalar = GradientStats::<3>::compute_with(&objective, k, bounds, targets, recompute);
         let vectorized = GradientStats::<3>::compute(&objective, k, bounds, targets, &stored);
         assert_eq!((vectorized.0.words(), vectorized.1), (scalar.0.words(), scalar.1));

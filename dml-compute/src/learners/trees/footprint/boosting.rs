@@ -88,9 +88,10 @@ impl<'a> BoostingSize<'a> {
         GrowthSize { rows, width: size.width, features, channels, leaves, by_gain: true, threads }
     }
 
-    /// Returns the bytes that fill up the last block of stored probabilities.
+    /// Returns the bytes that fill up the last block of stored probabilities, or else those of the blocks from
+    /// which the threads compute normalizers.
     fn probability_padding(&self) -> f64 {
-        8.0 * self.outputs * PROBABILITY_BLOCK_ROWS as f64
+        8.0 * self.outputs * (self.size.threads * PROBABILITY_BLOCK_ROWS) as f64
     }
 
     fn unsharded(&self) -> f64 {
@@ -144,9 +145,9 @@ impl<'a> BoostingSize<'a> {
         let candidates = (group * self.leaves + nodes) * 4096.0;
 
         // Each row has its raw scores, a word and a slot per tree, three buffer slots and a validation flag. It also has
-        // probabilities, or the normalizers of two iterations.
+        // probabilities, or the normalizers of two iterations and one probability.
         let probabilities = if self.outputs > 1.0 { 8.0 * self.outputs } else { 0.0 };
-        let softmax = if group < self.outputs { 32.0 } else { probabilities };
+        let softmax = if group < self.outputs { 40.0 } else { probabilities };
         let state = self.probability_padding()
             + rows * (8.0 * self.outputs + 12.0 * group + softmax + 13.0 + self.weight_bytes);
         // The report grows by doubling. The reduce step's cache of histograms stays between rounds.

@@ -13,7 +13,7 @@ use crate::{
         Bins,
         binned::BinnedTable,
         binned_tree::{add_trees, recompute_scores},
-        boost::{add_tree_scores, sample_rows, split_rules, tree_seed},
+        boost::{sample_rows, split_rules, tree_seed},
         boosting_stats::{BoostingStats, Targets},
         distributed::{DistributedTree, NodeSplit},
         early_stopping::ValidationSet,
@@ -22,6 +22,8 @@ use crate::{
         interrupt::Interrupt,
         objective::{GradientBounds, SoftmaxNormalizer},
         partition::partition_rows,
+        score_update::add_tree_scores,
+        softmax::class_probabilities,
         split::BinSplit,
     },
 };
@@ -184,9 +186,10 @@ impl<S: BoostingStats> ShardState<S> {
             context.interrupt.check()?;
             let (stats, observed) = match &self.normalizers {
                 None => S::compute(objective, k, context.bounds[k], targets, predicted),
-                Some((_, normalizers)) => S::compute_with(objective, k, context.bounds[k], targets, |row| {
-                    normalizers[row].probability(self.scores[row * objective.outputs + k])
-                }),
+                Some((_, normalizers)) => {
+                    let probabilities = class_probabilities(normalizers, &self.scores, k);
+                    S::compute_with(objective, k, context.bounds[k], targets, |row| probabilities[row])
+                }
             };
             let stats =
                 stats.configured(l2, 1.0, split_rules(context.fit, objective, tree_seed(context.seed(), k)));
