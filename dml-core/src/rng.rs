@@ -6,6 +6,7 @@
 pub use crate::compat::rng::*;
 
 /// Mixes 64 bits so that each output bit depends on each input bit.
+#[inline]
 pub const fn mix(mut z: u64) -> u64 {
     z = z.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -14,16 +15,19 @@ pub const fn mix(mut z: u64) -> u64 {
 }
 
 /// Returns the random number at `index` in the stream of `seed`.
+#[inline]
 pub const fn draw(seed: u64, index: u64) -> u64 {
     mix(mix(seed) ^ index)
 }
 
 /// Returns a uniform random number in [0, 1).
+#[inline]
 pub const fn uniform(seed: u64, index: u64) -> f64 {
     (draw(seed, index) >> 11) as f64 / (1u64 << 53) as f64
 }
 
 /// Returns a random integer in `0..n`, or 0 if `n` is 0. Uses multiply-and-shift (Lemire 2019).
+#[inline]
 pub const fn below(seed: u64, index: u64, n: u64) -> u64 {
     ((draw(seed, index) as u128 * n as u128) >> 64) as u64
 }
