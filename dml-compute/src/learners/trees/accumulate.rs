@@ -37,7 +37,37 @@ pub(super) fn panels(width: usize) -> impl Iterator<Item = Range<usize>> {
     (0..width).step_by(PANEL_FEATURES).map(move |first| first..width.min(first + PANEL_FEATURES))
 }
 
-/// Reusable buffers for summing words by bin.
+/// Sums the words of `rows`, which must be in ascending order, by bin. It does so for each feature that is
+/// in `panel`, one of the [`panels`], and that the tree may use.
+///
+/// `flush` receives a feature and its sums, one word or pair per bin. It is called for every feature at the
+/// end, and earlier whenever a sum could overflow, which takes more than [`WORD_CAPACITY`] rows.
+pub(super) fn sum_panel<S: SplitStats>(
+    table: &BinnedTable,
+    stats: &S,
+    panel: Range<usize>,
+    rows: &[u32],
+    flush: &mut dyn FnMut(usize, &[i64]),
+) {
+    // Zeroing new buffers takes as long as summing a small node. After a panic, unfinished sums are dropped.
+    thread_local!(static LOCAL: Cell<Accumulator> = Cell::default());
+    let mut accumulator = LOCAL.take();
+    accumulator.features.clear();
+    match &stats.rules().features {
+        Some(sampled) => {
+            let position = |limit: usize| sampled.partition_point(|&feature| feature < limit);
+            accumulator.features.extend(&sampled[position(panel.start)..position(panel.end)]);
+        }
+        None => accumulator.features.extend(panel.clone()),
+    }
+    match S::PAIRED {
+        true => accumulator.sum_features::<2>(table, stats.words(), panel, rows, flush),
+        false => accumulator.sum_features::<1>(table, stats.words(), panel, rows, flush),
+    }
+    LOCAL.set(accumulator);
+}
+
+/// A thread's buffers for summing words by bin.
 #[derive(Default)]
 pub(super) struct Accumulator {
     /// The features of the current panel that the tree may use.
@@ -51,16 +81,6 @@ pub(super) struct Accumulator {
 }
 
 impl Accumulator {
-    /// Calls `work` with this thread's accumulator. Zeroing a new one takes as long as summing a small node.
-    pub(super) fn with_local<T>(work: impl FnOnce(&mut Self) -> T) -> T {
-        thread_local!(static LOCAL: Cell<Accumulator> = Cell::default());
-        // If `work` panics, its unfinished sums are dropped.
-        let mut accumulator = LOCAL.take();
-        let result = work(&mut accumulator);
-        LOCAL.set(accumulator);
-        result
-    }
-
     /// Returns the maximum size of the buffers for a table with this many rows and features.
     pub(super) fn max_bytes(rows: usize, width: usize) -> usize {
         let features = width.min(PANEL_FEATURES);
@@ -68,37 +88,7 @@ impl Accumulator {
         features * (size_of::<BinSums<2>>() + 2 * size_of::<usize>()) + rows.min(TILE_ROWS) * row_bytes
     }
 
-    /// Sums the words of `rows`, which must be in ascending order, by bin. It does so for each feature that is
-    /// in `panel`, one of the [`panels`], and that the tree may use.
-    ///
-    /// `flush` receives a feature and its sums, one word or pair per bin. It is called for every feature at the
-    /// end, and earlier whenever a sum could overflow, which takes more than [`WORD_CAPACITY`] rows.
-    pub(super) fn sum_panel<S: SplitStats>(
-        &mut self,
-        table: &BinnedTable,
-        stats: &S,
-        panel: Range<usize>,
-        rows: &[u32],
-        flush: &mut dyn FnMut(usize, &[i64]),
-    ) {
-        self.features.clear();
-        match &stats.rules().features {
-            Some(sampled) => {
-                let position = |limit: usize| sampled.partition_point(|&feature| feature < limit);
-                self.features.extend(&sampled[position(panel.start)..position(panel.end)]);
-            }
-            None => self.features.extend(panel.clone()),
-        }
-        if self.features.is_empty() {
-            return;
-        }
-        match S::PAIRED {
-            true => self.sum_features::<2>(table, stats.words(), panel, rows, flush),
-            false => self.sum_features::<1>(table, stats.words(), panel, rows, flush),
-        }
-    }
-
-    /// The part of [`Self::sum_panel`] that does not depend on the type of the statistics.
+    /// The part of [`sum_panel`] that does not depend on the type of the statistics.
     fn sum_features<const L: usize>(
         &mut self,
         table: &BinnedTable,
@@ -108,6 +98,9 @@ impl Accumulator {
         flush: &mut dyn FnMut(usize, &[i64]),
     ) {
         let Self { features, sums, tile, words } = self;
+        if features.is_empty() {
+            return;
+        }
         let sums = first_n(sums, features.len() * 256 * L, 0).as_chunks_mut::<L>().0.as_chunks_mut::<256>().0;
         let tile = first_n(tile, rows.len().min(TILE_ROWS), [0; TILE_FEATURES]);
         let words = first_n(words, tile.len() * L, 0).as_chunks_mut::<L>().0;

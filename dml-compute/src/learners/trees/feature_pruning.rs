@@ -6,7 +6,7 @@ use std::ops::Range;
 use rayon::prelude::*;
 
 use super::{
-    accumulate::{Accumulator, PANEL_FEATURES, PackedBins, panels},
+    accumulate::{PANEL_FEATURES, PackedBins, panels, sum_panel},
     grow::TreeGrower,
     histogram::is_sparse,
     node_sums::NodeSums,
@@ -32,7 +32,6 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         search: &SplitSearch<S>,
         features: &[usize],
         words: &[i64],
-        accumulator: &mut Accumulator,
     ) -> Option<Vec<f64>> {
         let TreeGrower { table, stats, parallel, .. } = *self.grower;
         if !self.grower.prunes_features() || features.len() < 2 {
@@ -59,33 +58,25 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         }
         let tree_features = stats.rules().features.as_ref().map_or(table.width, Vec::len);
         Some(match features.len() * 2 > tree_features {
-            true => self.bounds_from_rows(search, features, accumulator, parallel),
+            true => self.bounds_from_rows(search, features, parallel),
             false => self.bounds_from_columns(search, features, words, parallel),
         })
     }
 
     /// Sums all features of the tree in one pass over the rows, and returns the bounds of `features`.
-    fn bounds_from_rows(
-        &self,
-        search: &SplitSearch<S>,
-        features: &[usize],
-        accumulator: &mut Accumulator,
-        parallel: bool,
-    ) -> Vec<f64> {
+    fn bounds_from_rows(&self, search: &SplitSearch<S>, features: &[usize], parallel: bool) -> Vec<f64> {
         let TreeGrower { table, stats, .. } = *self.grower;
-        let panel_bounds = |accumulator: &mut Accumulator, panel: Range<usize>| {
+        let panel_bounds = |panel: Range<usize>| {
             let mut bounds = [f64::INFINITY; PANEL_FEATURES];
-            accumulator.sum_panel(table, stats, panel, self.rows, &mut |feature, sums| {
+            sum_panel(table, stats, panel, self.rows, &mut |feature, sums| {
                 bounds[feature % PANEL_FEATURES] = search.packed_gain_bound(sums);
             });
             bounds
         };
         let panels = panels(table.width);
         let by_panel: Vec<_> = match parallel {
-            true => {
-                Vec::from_iter(panels).into_par_iter().map_init(Accumulator::default, panel_bounds).collect()
-            }
-            false => panels.map(|panel| panel_bounds(accumulator, panel)).collect(),
+            true => Vec::from_iter(panels).into_par_iter().map(panel_bounds).collect(),
+            false => panels.map(panel_bounds).collect(),
         };
         features.iter().map(|&feature| by_panel.as_flattened()[feature]).collect()
     }
@@ -194,13 +185,12 @@ mod tests {
             };
             let all: Vec<usize> = (0..width).rev().collect();
             for features in [&all[..], &all[..width / 2]] {
-                let packed =
-                    PackedHistogram::build(&table, stats, &rows, parallel, &mut Accumulator::default());
+                let packed = PackedHistogram::build(&table, stats, &rows, parallel);
                 for sums in [NodeSums::None, NodeSums::Packed(packed), NodeSums::Unpacked(histogram.clone())]
                 {
                     let node = &OpenNode { depth: 0, path: 0, range: StepRange::ANY, total, sums };
                     let finder = SplitFinder { grower, node, rows: &rows };
-                    let bounds = finder.gain_bounds(&search, features, &words, &mut Accumulator::default());
+                    let bounds = finder.gain_bounds(&search, features, &words);
                     assert_eq!(bounds, Some(features.iter().map(best_gain).collect()));
                 }
             }

@@ -121,12 +121,10 @@ impl<S: SplitStats> TreeGrower<'_, S> {
     pub(crate) fn grow(&self, mut rows: Vec<u32>, compact: bool) -> Result<GrownTree, WorkError> {
         self.interrupt.check()?;
         let mut buffer = vec![0; rows.len()];
-        let mut scratch = Scratch::new(self.table, self.stats);
-        let sums = self.sums(&rows, 0, scratch.accumulator());
+        let sums = self.sums(&rows, 0);
         let total = node_total(self.table, self.stats, &rows, sums.unpacked());
         let open = OpenNode { depth: 0, path: self.sampling.seed, range: StepRange::ANY, total, sums };
-        let split = self.find_split(&open, &rows, &mut scratch);
-        drop(scratch);
+        let split = self.find_split(&open, &rows, &mut Scratch::new(self.table, self.stats));
         let root = pending_leaf(open, split, &mut rows, &mut buffer);
         let mut queue = Mutex::new(SplitQueue::new(root, self.limits));
         loop {
@@ -224,7 +222,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let [small, large] = if is_final {
             [NodeSums::None, NodeSums::None]
         } else {
-            self.child_sums(open.sums, [small_rows, large_rows], cached_cells, scratch.accumulator())
+            self.child_sums(open.sums, [small_rows, large_rows], cached_cells)
         };
         let small_total = node_total(self.table, self.stats, small_rows, small.unpacked());
         add_all(large_total.as_mut(), small_total.as_ref(), -1);

@@ -8,7 +8,7 @@ use std::ops::Range;
 use rayon::prelude::*;
 
 use super::{
-    accumulate::{Accumulator, PANEL_FEATURES, panels},
+    accumulate::{PANEL_FEATURES, panels, sum_panel},
     binned::BinnedTable,
     interrupt::Interrupt,
     sparse_rows::SparseRows,
@@ -133,9 +133,9 @@ impl Histogram {
             (panel, cells.expect("the panels partition the histogram"))
         };
         let parts = panels(table.width).map(with_cells).collect::<Vec<_>>();
-        let add_panel = |accumulator: &mut Accumulator, (panel, cells): (Range<usize>, &mut [i64])| {
+        let add_panel = |(panel, cells): (Range<usize>, &mut [i64])| {
             let start = offset(panel.start);
-            accumulator.sum_panel(table, stats, panel, rows, &mut |feature, sums| {
+            sum_panel(table, stats, panel, rows, &mut |feature, sums| {
                 let cells = cells[offset(feature) - start..].chunks_exact_mut(stats.zero().as_ref().len());
                 if S::PAIRED {
                     cells
@@ -146,11 +146,10 @@ impl Histogram {
                 }
             });
         };
-        let add_part = |part| Accumulator::with_local(|accumulator| add_panel(accumulator, part));
         if parallel && parts.len() > 1 {
-            parts.into_par_iter().for_each(add_part);
+            parts.into_par_iter().for_each(add_panel);
         } else {
-            parts.into_iter().for_each(add_part);
+            parts.into_iter().for_each(add_panel);
         }
     }
 

@@ -1,7 +1,6 @@
 //! The choice of how each node's statistics are summed by bin. It affects only speed and memory.
 
 use super::{
-    accumulate::Accumulator,
     grow::{MAX_CACHED_CELLS, MAX_HISTOGRAM_CHANNELS, MIN_HISTOGRAM_ROWS, TreeGrower},
     histogram::{Histogram, is_sparse},
     packed_histogram::{PackedHistogram, unpack_into},
@@ -43,7 +42,7 @@ impl NodeSums {
 
 impl<S: SplitStats> TreeGrower<'_, S> {
     /// Sums `rows` if that is worthwhile. `cached_cells` is the size of the histograms in memory.
-    pub(super) fn sums(&self, rows: &[u32], cached_cells: usize, accumulator: &mut Accumulator) -> NodeSums {
+    pub(super) fn sums(&self, rows: &[u32], cached_cells: usize) -> NodeSums {
         let Self { table, stats, parallel, .. } = *self;
         // A histogram of all features pays off only if most features are searched.
         let width = stats.rules().features.as_ref().map_or(table.width, Vec::len);
@@ -53,7 +52,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         if self.packs(rows.len()) {
             let is_cheap = SparseRows::for_tree(table, stats).is_some() && !is_sparse(table, rows.len());
             return match is_cheap || rows.len() >= self.min_packed_rows() {
-                true => NodeSums::Packed(PackedHistogram::build(table, stats, rows, parallel, accumulator)),
+                true => NodeSums::Packed(PackedHistogram::build(table, stats, rows, parallel)),
                 false => NodeSums::None,
             };
         }
@@ -73,18 +72,17 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         parent: NodeSums,
         [small, large]: [&[u32]; 2],
         cached_cells: usize,
-        accumulator: &mut Accumulator,
     ) -> [NodeSums; 2] {
         let Self { table, stats, parallel, .. } = *self;
         match parent {
             NodeSums::Packed(mut rest) if small.len() + large.len() >= self.min_packed_rows() => {
-                let packed = PackedHistogram::build(table, stats, small, parallel, accumulator);
+                let packed = PackedHistogram::build(table, stats, small, parallel);
                 rest.subtract(&packed);
                 let keeps_small = cached_cells < MAX_CACHED_CELLS && !is_sparse(table, small.len());
                 [if keeps_small { NodeSums::Packed(packed) } else { NodeSums::None }, NodeSums::Packed(rest)]
             }
             NodeSums::Unpacked(mut rest) if large.len() >= self.min_unpacked_rows() => {
-                let sums = self.sums(small, cached_cells, accumulator);
+                let sums = self.sums(small, cached_cells);
                 match &sums {
                     NodeSums::None => rest.subtract_rows(table, stats, small, parallel),
                     NodeSums::Packed(packed) => unpack_into::<S, -1>(stats, packed.words(), rest.cells_mut()),
@@ -94,7 +92,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             }
             NodeSums::None | NodeSums::Packed(_) | NodeSums::Unpacked(_) => {
                 drop(parent);
-                [small, large].map(|rows| self.sums(rows, cached_cells, accumulator))
+                [small, large].map(|rows| self.sums(rows, cached_cells))
             }
         }
     }

@@ -9,7 +9,7 @@ use multiversion::multiversion;
 use rayon::prelude::*;
 
 use super::{
-    accumulate::{Accumulator, PANEL_FEATURES, panels},
+    accumulate::{PANEL_FEATURES, panels, sum_panel},
     binned::BinnedTable,
     sparse_rows::SparseRows,
     stats::{SplitStats, WORD_CAPACITY},
@@ -24,13 +24,7 @@ pub(super) struct PackedHistogram(Vec<i64>);
 impl PackedHistogram {
     /// Builds the histogram of `rows`, which must be in ascending order. Uses several threads if `parallel` is
     /// set and the table is wide.
-    pub(super) fn build<S: SplitStats>(
-        table: &BinnedTable,
-        stats: &S,
-        rows: &[u32],
-        parallel: bool,
-        accumulator: &mut Accumulator,
-    ) -> Self {
+    pub(super) fn build<S: SplitStats>(table: &BinnedTable, stats: &S, rows: &[u32], parallel: bool) -> Self {
         debug_assert!(S::PACKED && rows.len() <= WORD_CAPACITY as usize);
         let offset = |feature: usize| table.bin_offsets[feature] as usize;
         let mut words = vec![0; offset(table.width)];
@@ -53,16 +47,16 @@ impl PackedHistogram {
             (panel, words.expect("the panels partition the histogram"))
         };
         let parts = panels(table.width).map(with_words).collect::<Vec<_>>();
-        let sum_panel = |accumulator: &mut Accumulator, (panel, words): (Range<usize>, &mut [i64])| {
+        let fill_panel = |(panel, words): (Range<usize>, &mut [i64])| {
             let start = offset(panel.start);
-            accumulator.sum_panel(table, stats, panel, rows, &mut |feature, sums| {
+            sum_panel(table, stats, panel, rows, &mut |feature, sums| {
                 words[offset(feature) - start..][..sums.len()].copy_from_slice(sums);
             });
         };
         if parallel && parts.len() > 1 {
-            parts.into_par_iter().for_each_init(Accumulator::default, sum_panel);
+            parts.into_par_iter().for_each(fill_panel);
         } else {
-            parts.into_iter().for_each(|part| sum_panel(accumulator, part));
+            parts.into_iter().for_each(fill_panel);
         }
         Self(words)
     }

@@ -4,7 +4,7 @@ use dml_core::rng;
 use rayon::prelude::*;
 
 use super::{
-    accumulate::{Accumulator, PackedBins},
+    accumulate::PackedBins,
     binned::BinnedTable,
     feature_pruning::best_within_bounds,
     grow::{OpenNode, TreeGrower},
@@ -47,7 +47,6 @@ struct FeatureHistogram {
     cells: Vec<i64>,
     /// The packed accumulators. All zero between uses.
     words: Box<PackedBins>,
-    accumulator: Accumulator,
 }
 
 impl Scratch {
@@ -58,19 +57,11 @@ impl Scratch {
             order: Vec::with_capacity(table.width),
         }
     }
-
-    pub(super) fn accumulator(&mut self) -> &mut Accumulator {
-        &mut self.column.accumulator
-    }
 }
 
 impl FeatureHistogram {
     fn new(channels: usize) -> Self {
-        Self {
-            cells: vec![0; 256 * channels],
-            words: Box::new([0; 256]),
-            accumulator: Accumulator::default(),
-        }
+        Self { cells: vec![0; 256 * channels], words: Box::new([0; 256]) }
     }
 }
 
@@ -159,7 +150,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         words: &[i64],
         column: &mut FeatureHistogram,
     ) -> Option<BinSplit> {
-        let bounds = self.gain_bounds(search, features, words, &mut column.accumulator);
+        let bounds = self.gain_bounds(search, features, words);
         let evaluate = |feature: usize| match &self.node.sums {
             NodeSums::None => self.split_from_rows(search, feature, words, column),
             NodeSums::Packed(_) | NodeSums::Unpacked(_) if self.is_cancelled(search) => None,

@@ -59,7 +59,6 @@ fn grower<'a, S: SplitStats>(
 fn check_sums<S: SplitStats>(data: &(Bins, BinnedTable), stats: &S) {
     let interrupt = Interrupt::default();
     let grower = grower(data, stats, &interrupt);
-    let accumulator = &mut Accumulator::default();
     let check = |sums: &NodeSums, rows: &[u32]| {
         let mut actual = Histogram::empty(grower.table, stats.zero().as_ref().len());
         let mut expected = actual.clone();
@@ -72,11 +71,11 @@ fn check_sums<S: SplitStats>(data: &(Bins, BinnedTable), stats: &S) {
         assert!(actual == expected, "{} rows", rows.len());
     };
     let mut rows = Vec::from_iter(0..ROWS as u32);
-    let mut sums = grower.sums(&rows, 0, accumulator);
+    let mut sums = grower.sums(&rows, 0);
     for (seed, divisor) in (0..).zip([2, 30, 2, 30, 400, 2, 2, 2, 2]) {
         let is_small = |row: &u32| rng::below(seed, u64::from(*row), divisor) == 0;
         let (small, large): (Vec<_>, Vec<_>) = rows.into_iter().partition(is_small);
-        let [small_sums, large_sums] = grower.child_sums(sums, [&small, &large], 0, accumulator);
+        let [small_sums, large_sums] = grower.child_sums(sums, [&small, &large], 0);
         check(&small_sums, &small);
         check(&large_sums, &large);
         rows = large;
