@@ -273,10 +273,11 @@ impl MemoryEstimator<'_> {
         let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
         let entries_of = |rows: f64| match Recipe::from_params(&model.params) {
             Some(recipe) => assessment_entries(&recipe, classes, folds, rows * test_share),
-            None => folds * tally_entries(classes, rows * test_share),
+            None => (folds * tally_entries(classes, rows * test_share), 0.0),
         };
-        let unit_entries = entries_of(unit_rows);
-        let entries = entries_of(self.dataset.rows as f64);
+        let (unit_entries, _) = entries_of(unit_rows);
+        let (tallied, merged) = entries_of(self.dataset.rows as f64);
+        let entries = tallied + merged;
         let per_fold = FOLD_BYTES + 256.0 * (table.shape.columns + classes) as f64;
 
         let tallies = unit_entries * (TALLY_ENTRY_BYTES + GROWTH * SERIALIZED_TALLY_ENTRY_BYTES);
@@ -308,11 +309,11 @@ impl MemoryEstimator<'_> {
         let trials = f64::from(study.trials);
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
-        let entries = match study.recipe() {
+        let (tallied, merged) = match study.recipe() {
             Some(recipe) => assessment_entries(&recipe, classes, folds, test_rows),
-            None => tally_entries(classes, test_rows),
+            None => (tally_entries(classes, test_rows), 0.0),
         };
-        let tally = entries * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
+        let tally = (tallied + merged) * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
         let is_halving = study.strategy == Strategy::Halving;
 
         let trial = |kind: &str, params: &Params| {
@@ -502,12 +503,13 @@ fn training_share(training: &TrainingSpec) -> f64 {
     training.splits().first().map_or(1.0, |split| split.training_share())
 }
 
-/// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows.
-fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) -> f64 {
+/// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows. Also returns the
+/// entries that only the final summary needs.
+fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) -> (f64, f64) {
     /// Typical upper bound on the buckets of the baseline's targets. Each takes as much as four entries.
     const TARGET_BUCKETS: f64 = 4096.0;
     if classes == 0 {
-        return folds * 4.0 * rows.min(TARGET_BUCKETS);
+        return (folds * 4.0 * rows.min(TARGET_BUCKETS), 0.0);
     }
     let parts = if folds > 1.0 { folds } else { HOLDOUT_PARTS as f64 };
     let blocks = blocks_per_part(&recipe.apply(&Params::default()), folds as usize) as f64;
@@ -519,7 +521,7 @@ fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) ->
     };
     // The jackknife holds a merged tally at each level of its recursion.
     let merged = if recipe.is_v3() { 4.0 * entries(rows * folds) } else { 0.0 };
-    tallies * entries(rows * folds / tallies) + merged
+    (tallies * entries(rows * folds / tallies), merged)
 }
 
 /// Returns the number of confusion counts and score levels in a tally of `rows` rows.
