@@ -250,8 +250,7 @@ mod tests {
         let mut tree = DistributedTree::new(0, NodeState::NeedsHistogram);
         tree.set_root(&total);
         let (exact, _) = tree.find_split(&grower, 0, histogram, &mut Scratch::new(table, &global));
-        tree.record_outcome(0, exact);
-        (outcome, tree.nodes.remove(0).split)
+        (outcome, exact)
     }
 
     fn assign_rows(count: u64, shard: impl Fn(u32) -> u64) -> Vec<Vec<u32>> {
