@@ -6,6 +6,7 @@
 
 mod cluster;
 mod network;
+mod stall;
 mod users;
 
 use std::{
