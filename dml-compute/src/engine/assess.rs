@@ -148,20 +148,16 @@ impl<'a> Assessor<'a> {
         parts: &mut [PartTally],
         mut diagnostics: Option<&mut Diagnostics>,
     ) -> Result<(), WorkError> {
-        scorer.score(
-            rows,
-            |_, _| (),
-            |rows, scores, truth| {
-                for (at, row) in rows.iter().enumerate() {
-                    let weight = self.weight(scorer, *row);
-                    let index = self.part(scorer, *row) * self.blocks + self.block(scorer, *row);
-                    parts[index].record(&self.scoring, &scores, at, truth[at], weight);
-                }
-                if let Some(diagnostics) = &mut diagnostics {
-                    diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
-                }
-            },
-        )
+        scorer.score(rows, |rows, scores, truth| {
+            for (at, row) in rows.iter().enumerate() {
+                let weight = self.weight(scorer, *row);
+                let index = self.part(scorer, *row) * self.blocks + self.block(scorer, *row);
+                parts[index].record(&self.scoring, &scores, at, truth[at], weight);
+            }
+            if let Some(diagnostics) = &mut diagnostics {
+                diagnostics.sample(self.evaluator.content, scorer.chunk, rows, &scores);
+            }
+        })
     }
 
     /// Returns the metrics and curves of models whose decision weights are tuned, or `None` for any others. Unlike a

@@ -182,15 +182,11 @@ impl<'a> ValidationSample<'a> {
                         split_key: chunk.splitter.split_key(row),
                     });
                 }
-                scorer.score(
-                    &sampled,
-                    |_, _| (),
-                    |_, scores, _| {
-                        if let Scores::Values(values) = scores {
-                            predictions.extend(values);
-                        }
-                    },
-                )
+                scorer.score(&sampled, |_, scores, _| {
+                    if let Scores::Values(values) = scores {
+                        predictions.extend(values);
+                    }
+                })
             })?;
         }
         if predictions.len() != self.rows.len() {

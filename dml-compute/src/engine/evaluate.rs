@@ -144,7 +144,7 @@ impl<'a> Evaluator<'a> {
             let mut tally = Tally::new(self.problem.task, self.classes.len());
             self.scan(model, 0..self.dataset.chunks.len(), |scorer| {
                 let rows = self.evaluated_rows(scorer, 0..scorer.chunk.truth.len());
-                scorer.score(&rows, |_, _| (), |_, scores, truth| tally.record(&scores, truth))
+                scorer.score(&rows, |_, scores, truth| tally.record(&scores, truth))
             })?;
             metrics.push(tally.metrics());
         }
@@ -234,7 +234,7 @@ impl<'a> Evaluator<'a> {
                     partial.tally.record(&scores, truth);
                     partial.diagnostics.sample(self.content, scorer.chunk, rows, &scores);
                 };
-                scorer.score(&self.evaluated_rows(scorer, slice.clone()), |_, _| (), record)?;
+                scorer.score(&self.evaluated_rows(scorer, slice.clone()), record)?;
                 if let Some(permuter) = &permuter {
                     permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
                 }
@@ -381,19 +381,32 @@ impl ChunkScorer<'_> {
         self.chunk.sample(rows, is_test, seed, fraction)
     }
 
-    /// Predicts `rows` in batches, and passes each batch's rows, scores and targets to `take` in order. `modify`
-    /// may first change the features of a batch, given its range within `rows`.
+    /// Predicts `rows` in batches, and passes each batch's rows, scores and targets to `take` in order.
     pub(super) fn score(
         &self,
         rows: &[usize],
-        modify: impl Fn(Range<usize>, &mut Array2<f64>) + Sync,
+        take: impl FnMut(&[usize], Scores, ArrayView1<f64>),
+    ) -> Result<(), WorkError> {
+        self.score_encoded(rows, |batch| self.encode(&rows[batch]), take)
+    }
+
+    /// Returns the encoded features of `rows`.
+    pub(super) fn encode(&self, rows: &[usize]) -> Array2<f64> {
+        self.predictor.model().pipeline.encode_values(&self.columns, rows)
+    }
+
+    /// Returns the maximum number of rows in a batch.
+    pub(super) fn batch_rows(&self) -> usize {
+        self.predictor.batch_rows()
+    }
+
+    /// Like [`Self::score`]. `encode` returns the features of a batch, given its range within `rows`.
+    pub(super) fn score_encoded(
+        &self,
+        rows: &[usize],
+        encode: impl Fn(Range<usize>) -> Array2<f64> + Sync,
         mut take: impl FnMut(&[usize], Scores, ArrayView1<f64>),
     ) -> Result<(), WorkError> {
-        let encode = |batch: Range<usize>| {
-            let mut x = self.predictor.model().pipeline.encode_values(&self.columns, &rows[batch.clone()]);
-            modify(batch, &mut x);
-            x
-        };
         let take = |batch: Range<usize>, scores| {
             let rows = &rows[batch];
             take(rows, self.align_classes(scores), aview1(&self.truth(rows)));

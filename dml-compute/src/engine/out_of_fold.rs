@@ -88,7 +88,7 @@ impl Evaluator<'_> {
                         });
                     }
                 };
-                scorer.score(&sampled, |_, _| (), |rows, scores, _| record(rows, scores))
+                scorer.score(&sampled, |rows, scores, _| record(rows, scores))
             })?;
             buffers.extend(parts);
         }

@@ -41,9 +41,16 @@ impl Permuter {
         if chosen.is_empty() {
             return Ok(());
         }
+        // The sample of a large or wide table is a single batch per chunk, which is encoded once for all features.
+        let only_batch = (chosen.len() <= scorer.batch_rows()).then(|| scorer.encode(&chosen));
         let loss = |modify: &(dyn Fn(Range<usize>, &mut Array2<f64>) + Sync)| {
+            let encode = |batch: Range<usize>| {
+                let mut x = only_batch.clone().unwrap_or_else(|| scorer.encode(&chosen[batch.clone()]));
+                modify(batch, &mut x);
+                x
+            };
             let mut sum = 0.0;
-            scorer.score(&chosen, modify, |rows, scores, truth| match self.loss {
+            scorer.score_encoded(&chosen, encode, |rows, scores, truth| match self.loss {
                 Some(loss) => {
                     for (at, row) in rows.iter().enumerate() {
                         sum += chunk.splitter.weight(*row) * loss.of_row(&scores, at, truth[at]);

@@ -57,7 +57,7 @@ impl TrainingSample {
                 *row.predictions.entry(split).or_default() += weight * value;
             }
         };
-        scorer.score(rows, |_, _| (), |rows, scores, _| record(rows, scores))
+        scorer.score(rows, |rows, scores, _| record(rows, scores))
     }
 
     pub(super) fn set_validation_error(&mut self, rows: &[ValidationRow]) {

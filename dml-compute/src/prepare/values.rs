@@ -91,7 +91,15 @@ impl<'a> ColumnValues<'a> {
     }
 
     /// Returns a row's category or class label, or `None` if it is missing.
+    #[inline]
     pub(crate) fn text(&self, row: usize) -> Option<Cow<'a, str>> {
+        if let Self::Column(ColumnView::Text(array)) = *self {
+            return array.is_valid(row).then(|| array.value(row).into());
+        }
+        self.any_text(row)
+    }
+
+    fn any_text(&self, row: usize) -> Option<Cow<'a, str>> {
         match *self {
             Self::Column(view) => match view.cell(row) {
                 table::Cell::Integer(value) => Some(value.to_string().into()),

@@ -17,6 +17,9 @@ use super::{
     structural_index::{StructuralIndex, build_index},
 };
 
+/// Number of fields at the start of a batch that show whether its integers are mostly single digits.
+const SAMPLED_FIELDS: usize = 4;
+
 /// The fields of a block, indexed by row and column.
 pub(super) struct CsvBlock<'a> {
     /// Each field with its quotes, if any, followed by one separator byte. A carriage return at the end of a
@@ -222,11 +225,11 @@ impl<'a> CsvBlock<'a> {
             // Equivalent to `raw_span`, but without a bounds check per row.
             let starts = &self.starts[rows.start * self.width..=rows.end * self.width];
             let rows = starts.chunks_exact(self.width).zip(starts[1..].chunks_exact(self.width));
-            parser.parse(
-                text,
-                rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1),
-                integers_only,
-            )
+            let spans = rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1);
+            match integers_only && spans.clone().take(SAMPLED_FIELDS).all(|span| span.len() == 1) {
+                true => parser.parse_digits(text, spans),
+                false => parser.parse(text, spans, integers_only),
+            }
         } else {
             parser.parse(text, rows.map(|row| self.span(row, column).0), integers_only)
         }

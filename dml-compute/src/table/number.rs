@@ -90,6 +90,24 @@ impl NumberParser {
         &self.low.value[..self.count]
     }
 
+    /// Parses integers like [`Self::parse`], but one at a time, which is faster if most have a single digit.
+    #[inline]
+    pub(super) fn parse_digits(
+        &mut self,
+        text: &[u8],
+        spans: impl ExactSizeIterator<Item = Range<usize>>,
+    ) -> &[f64] {
+        let values = &mut self.low.value[..spans.len().min(BATCH_SIZE)];
+        for (value, span) in values.iter_mut().zip(spans) {
+            *value = match &text[span] {
+                [digit @ b'0'..=b'9'] => f64::from(digit - b'0'),
+                [b'-', digits @ ..] => -parse_unsigned(digits),
+                digits => parse_unsigned(digits),
+            };
+        }
+        values
+    }
+
     #[inline]
     fn load(&mut self, text: &[u8], spans: impl ExactSizeIterator<Item = Range<usize>>) {
         self.count = spans.len().min(BATCH_SIZE);
@@ -155,6 +173,15 @@ impl NumberParser {
         }
         lengths
     }
+}
+
+/// Returns the value of a plain integer without a sign, or NaN.
+fn parse_unsigned(digits: &[u8]) -> f64 {
+    let is_plain = matches!(digits, [b'0'] | [b'1'..=b'9', ..]) && digits.len() <= MAX_LENGTH as usize;
+    let append = |value: f64, byte: &u8| {
+        if byte.is_ascii_digit() { 10.0 * value + f64::from(byte - b'0') } else { f64::NAN }
+    };
+    if is_plain { digits.iter().fold(0.0, append) } else { f64::NAN }
 }
 
 #[multiversion(targets("x86_64+avx2"))]
@@ -273,6 +300,16 @@ mod tests {
         parser.convert(integers_only);
         assert_eq!(wide, bits(&parser.low.value[..values.len()]));
         wide
+    }
+
+    #[test]
+    fn both_parsers_accept_the_same_integers() {
+        for text in
+            ",-,0,-0,7,-7,10,007,-01,1.0,1e3,+1,--1,1-, 1,x,999999999999999,1000000000000000".split(',')
+        {
+            let found = NumberParser::new().parse_digits(text.as_bytes(), std::iter::once(0..text.len()))[0];
+            assert_eq!(read(&[text], true), [(!found.is_nan()).then(|| found.to_bits())], "{text:?}");
+        }
     }
 
     #[test]

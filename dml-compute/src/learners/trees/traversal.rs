@@ -6,6 +6,9 @@ use super::{
     tree::{Tree, TreeNode},
 };
 
+/// The number of values per row and tree up to which rows are searched for missing values.
+const MAX_SEARCHED_PER_TREE: usize = 4;
+
 /// The trees of a model, prepared for traversal.
 #[derive(Debug)]
 pub(super) struct FlatTrees {
@@ -40,7 +43,9 @@ impl FlatTrees {
     /// Adds the trees' predictions, in order, to the raw scores of rows with `width` values each.
     pub(super) fn add_scores(&self, values: &[f64], width: usize, scores: &mut [f64]) {
         let rows = scores.len() / self.outputs;
-        let has_missing = values[..rows * width].iter().any(|value| value.is_nan());
+        // A few trees, as in one step of a learning curve, save less than the search for a missing value costs.
+        let has_missing = width > MAX_SEARCHED_PER_TREE * self.trees.len()
+            || values[..rows * width].iter().any(|value| value.is_nan());
         match (has_missing || width == 0, self.has_compact_trees) {
             (true, true) => self.add_rows::<true, true>(values, width, scores),
             (true, false) => self.add_rows::<true, false>(values, width, scores),
