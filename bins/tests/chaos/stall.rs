@@ -40,7 +40,7 @@ fn a_pause_of_the_db_nodes_costs_only_a_dead_workers_lease() {
             slots: 1,
             capacity: 1,
             have: Vec::new(),
-            wait_ms: 4000,
+            wait_ms: 3000,
             address: None,
         };
         let Response::Work(work) = ask(db, &Request::Claim(claim)).unwrap() else { panic!("not work") };
