@@ -43,7 +43,11 @@ const MAX_WAITING_REPORTS: usize = 4096;
 const MAX_SMALL_WRITES: usize = 32;
 
 /// Maximum number of attachments in one write.
-const ATTACHMENTS_PER_WRITE: usize = 8;
+const ATTACHMENTS_PER_WRITE: u32 = 8;
+
+/// The time that a write of several attachments should not exceed. Their syncs are consecutive, whereas those of
+/// separate writes overlap.
+const MAX_GROUP_TIME: Duration = Duration::from_millis(200);
 
 /// Idle timeout for fetching a blob from another node.
 const FETCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,6 +60,8 @@ pub(super) struct BlobService {
     permits: Arc<Semaphore>,
     small_permits: Arc<Semaphore>,
     write_permits: Arc<Semaphore>,
+    /// The time per blob of the latest small write.
+    time_per_blob: Arc<Mutex<Duration>>,
     waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
     waiting_reports: Arc<Mutex<BTreeSet<MessageKey>>>,
     /// A lock for each blob that is being fetched.
@@ -107,6 +113,7 @@ impl BlobService {
             permits,
             small_permits,
             write_permits: Arc::new(Semaphore::new(MAX_SMALL_WRITES)),
+            time_per_blob: Arc::default(),
             waiting_messages,
             waiting_reports: Arc::default(),
             fetch_locks,
@@ -138,24 +145,37 @@ impl BlobService {
     /// Stores the attachments of a peer's message.
     pub(super) async fn put_attachments(&self, attached: Vec<Bytes>, from: NodeId) -> Result<(), StoreError> {
         let blobs: Vec<_> = attached.into_iter().map(|bytes| (Digest::of(&bytes), bytes)).collect();
-        let writes =
-            blobs.chunks(ATTACHMENTS_PER_WRITE).map(|group| self.put_group(group.to_vec(), Some(from)));
+        let writes = blobs.chunks(self.group_size()).map(|group| self.put_group(group.to_vec(), Some(from)));
         try_join_all(writes).await.map(drop)
     }
 
-    /// Stores blobs in one operation. `from` is the peer that sent them.
+    /// Returns the number of attachments per write that suits the disk's current speed.
+    fn group_size(&self) -> usize {
+        let time_per_blob = *self.time_per_blob.lock().expect("lock poisoned");
+        (1..=ATTACHMENTS_PER_WRITE).rfind(|size| time_per_blob * *size <= MAX_GROUP_TIME).unwrap_or(1)
+            as usize
+    }
+
+    /// Stores one or more blobs in one operation. `from` is the peer that sent them.
     async fn put_group(&self, blobs: Vec<(Digest, Bytes)>, from: Option<NodeId>) -> Result<(), StoreError> {
         let is_small = blobs.iter().all(|(_, bytes)| bytes.len() <= MAX_ATTACHMENT_BYTES);
         let _permit = if is_small { self.write_permits.acquire().await.ok() } else { None };
         let operation = self.recent().begin_operation();
         let start = Instant::now();
+        let count = blobs.len() as u32;
         let write = move |store: &dyn Store| {
+            let write_start = Instant::now();
             let borrowed: Vec<(Digest, &[u8])> =
                 blobs.iter().map(|(digest, bytes)| (*digest, &bytes[..])).collect();
             store.put_blobs(&borrowed)?;
-            Ok(blobs)
+            Ok((blobs, write_start.elapsed()))
         };
-        for (digest, bytes) in self.blocking(write).await? {
+        let (blobs, write_time) =
+            self.disk_health.monitor_series(count, self.blocking_unmonitored(write)).await?;
+        if is_small {
+            *self.time_per_blob.lock().expect("lock poisoned") = write_time / count;
+        }
+        for (digest, bytes) in blobs {
             self.metrics.blobs.observe(start.elapsed());
             self.recent().remember(digest, operation);
             if let Some(message_sender) = &self.message_sender {
@@ -489,6 +509,17 @@ mod tests {
         blobs.put_attachments(attached, NodeId::new(1)).await.unwrap();
         assert_eq!(blobs.ensure(digests, 0, None).await.unwrap(), None);
         assert_eq!(store.blobs().unwrap().len(), 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn groups_shrink_on_a_slow_disk_until_it_recovers() {
+        let (_, blobs) = service();
+        for (milliseconds, size) in [(1, 8), (60, 3), (3000, 1)] {
+            *blobs.time_per_blob.lock().unwrap() = Duration::from_millis(milliseconds);
+            assert_eq!(blobs.group_size(), size);
+        }
+        blobs.put_attachments(vec![Bytes::from_static(b"blob")], NodeId::new(1)).await.unwrap();
+        assert_eq!(blobs.group_size(), 8);
     }
 
     #[test]

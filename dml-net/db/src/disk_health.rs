@@ -62,6 +62,17 @@ impl DiskHealth {
         &self,
         work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Result<T, StoreError> {
+        self.monitor_series(1, work).await
+    }
+
+    /// Like [`Self::monitor`], for consecutive operations. Their time limits add up, so that a slow disk does not
+    /// appear to hang.
+    pub(super) async fn monitor_series<T: Send + 'static>(
+        &self,
+        operations: u32,
+        work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let limit = HANG_SECONDS * u64::from(operations);
         let Self { last_failure, delays, .. } = self.clone();
         let monitored = async move {
             let mut work = pin!(work);
@@ -71,7 +82,7 @@ impl DiskHealth {
             loop {
                 seconds += 1;
                 let done = timeout(Duration::from_secs(1), &mut work).await;
-                let hangs = done.is_err() && seconds % HANG_SECONDS == 0;
+                let hangs = done.is_err() && seconds >= limit && seconds % HANG_SECONDS == 0;
                 if hangs || matches!(done, Ok(Err(StoreError::Full { .. }))) {
                     last_failure.send_replace(Some(Instant::now()));
                 }
@@ -176,4 +187,23 @@ async fn report_speed(state: &Weak<DbState>, is_slow: bool) -> Option<()> {
     state.disk_health.set_bypassed(is_bypassed);
     state.ledger.set_slow(is_bypassed);
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_series_of_slow_operations_is_not_a_hang() {
+        for (operations, seconds, hangs) in [(1, 12, true), (2, 12, false), (2, 22, true)] {
+            let health = DiskHealth::default();
+            let work = async move {
+                sleep(Duration::from_secs(seconds)).await;
+                Ok(())
+            };
+            health.monitor_series(operations, work).await.unwrap();
+            let last_failure = *health.last_failure.borrow();
+            assert_eq!(last_failure.is_some(), hangs, "{operations} operations in {seconds} s");
+        }
+    }
 }
