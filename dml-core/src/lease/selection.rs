@@ -54,9 +54,8 @@ impl Leases {
         cursor.free = free_from(cursor.free).chain(free_from(0)).next()?;
         let mut unit = cursor.free;
         if let Some(affinity) = self.affinity.get(&job) {
-            let is_unfinished =
-                |unit: &u32| (cursor.free..plan.units).contains(unit) && !progress.units.contains_key(unit);
-            let mut preferred = affinity.units_of(worker).filter(is_unfinished).find(is_free);
+            let is_unfinished = |unit: &u32| *unit < plan.units && !progress.units.contains_key(unit);
+            let mut preferred = affinity.units_of(worker, cursor.free).filter(is_unfinished).find(is_free);
             if preferred.is_none() {
                 preferred = free_from(cursor.unassigned).find(|unit| affinity.worker_of(*unit).is_none());
                 cursor.unassigned = preferred.unwrap_or(plan.units);
