@@ -96,7 +96,13 @@ impl Link {
     pub async fn routes(&self, request: &RoutesRequest) -> Result<Option<RouteTable>, Problem> {
         // Only a request that does not wait is made for a user, who may just have changed a deployment.
         let link = if request.wait.is_zero() { self.clone() } else { self.balanced() };
-        link.ask_ledger(&RpcRequest { wait: request.wait, ..post(serving::ROUTES, request) }).await
+        let rpc = RpcRequest { wait: request.wait, ..post(serving::ROUTES, request) };
+        let table: Option<RouteTable> = link.ask_ledger(&rpc).await?;
+        if table.is_some() {
+            // Heartbeats must keep this table current, even if the home node has no replica of the ledger.
+            self.shared.ledger.raise(ledger::LedgerStage::Created);
+        }
+        Ok(table)
     }
 
     #[doc(hidden)]

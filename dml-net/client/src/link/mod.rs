@@ -366,6 +366,10 @@ impl Link {
         }
         for other in tried.into_iter().filter(|other| self.is_balanced && *other != key) {
             table.avoid(other, Instant::now());
+            // A preferred node that is cut off lists no other home node, so every request would try it first again.
+            if table.home_first(Instant::now()).first().is_some_and(|first| first.key == other) {
+                table.mark_preferred(key);
+            }
         }
     }
 

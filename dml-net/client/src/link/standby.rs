@@ -36,6 +36,13 @@ pub(super) struct KnownStage {
     polling: Mutex<()>,
 }
 
+impl KnownStage {
+    /// Records that the ledger has reached at least this stage.
+    pub(super) fn raise(&self, reached: LedgerStage) {
+        self.stage.send_modify(|stage| *stage = reached.max(*stage));
+    }
+}
+
 #[compile_once]
 impl Link {
     /// Renews leases and waits for news. It is not retried, because the leases would be outdated by then.
@@ -76,7 +83,7 @@ impl Link {
                 }
             }
             backoff = INITIAL_BACKOFF;
-            stage.send_replace(known);
+            self.shared.ledger.raise(known);
         }
     }
 

@@ -149,10 +149,15 @@ impl NodeTable {
         }
     }
 
-    /// Records the nodes that the preferred node lists.
+    /// Records the nodes that the preferred node lists. Aborts the long polls on those that it has lost, which would miss
+    /// new jobs.
     pub(super) fn mark_connected(&mut self, listed: &[NodeView]) {
         for row in &mut self.rows {
-            row.connected = listed.iter().any(|view| view.active && row.id.as_ref() == Some(&view.id));
+            let is_connected = listed.iter().any(|view| view.active && row.id.as_ref() == Some(&view.id));
+            if row.connected && !is_connected {
+                row.node.abandoned.notify_waiters();
+            }
+            row.connected = is_connected;
         }
     }
 

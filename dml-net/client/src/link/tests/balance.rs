@@ -1,6 +1,14 @@
 //! The spread of workers over the db nodes.
 
-use tokio::time::sleep;
+use dml_core::{
+    ledger::{Ledger, LedgerId},
+    serving::RouteTable,
+};
+use dml_net_protocol::{
+    ledger::{LedgerStage, STAGE},
+    serving::{ROUTES, RoutesRequest},
+};
+use tokio::time::{sleep, timeout};
 
 use super::*;
 
@@ -32,6 +40,49 @@ async fn workers_with_one_seed_spread_and_return_while_user_requests_stay() {
     sleep(Duration::from_secs(31)).await;
     assert_eq!(responders(&balanced).await, homes);
     assert_eq!(responders(&links).await, [1; 90]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_off_preferred_node_that_fails_a_request_is_not_tried_first_again() {
+    let (network, nodes) = stubs::<2>();
+    let link = discovering_link(&network, &[1]);
+    assert_eq!(ask(&link, 0).await.0, Some(1));
+    *nodes[0].others.lock().unwrap() = vec![(1, true), (2, false)];
+    sleep(Duration::from_secs(3)).await;
+    let refuse = async || {
+        sleep(Duration::from_secs(1)).await;
+        Problem::unavailable("no majority")
+    };
+    network.insert(at(1), Router::new().route("/v1/ask", post(refuse)).fallback_service(nodes[0].router()));
+    assert_eq!(ask(&link.balanced(), 0).await.0, Some(2));
+    assert_eq!(ask(&link.balanced(), 0).await, (Some(2), Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_poll_leaves_a_home_node_that_is_cut_off_from_the_preferred_node() {
+    let (network, nodes) = stubs::<2>();
+    let link = discovering_link(&network, &[2]);
+    assert_eq!(ask(&link, 0).await.0, Some(2));
+    *nodes[1].others.lock().unwrap() = vec![(1, true)];
+    sleep(Duration::from_secs(5)).await;
+    let balanced = link.balanced();
+    assert_eq!(ask(&balanced, 0).await.0, Some(1));
+    *nodes[1].others.lock().unwrap() = vec![(1, false)];
+    let (responder, elapsed) = ask(&balanced, 20_000).await;
+    assert_eq!(responder, Some(2));
+    assert!(elapsed < Duration::from_secs(6), "{elapsed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_route_table_from_any_node_ends_the_wait_for_a_ledger() {
+    const ID: LedgerId = LedgerId::new(1);
+    let table = async || Json(RouteTable::if_newer(ID, &Ledger::new(ID), None));
+    let node = Router::new().route(ROUTES, post(table)).route(STAGE, post(std::future::pending::<()>));
+    let link = Link::new([Peer::router(node)]);
+    let created = || timeout(Duration::from_secs(1), link.wait_for_ledger(LedgerStage::Created));
+    assert!(created().await.is_err());
+    link.routes(&RoutesRequest { known: None, wait: Duration::ZERO }).await.unwrap();
+    assert!(created().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
