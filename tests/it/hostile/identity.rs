@@ -197,6 +197,13 @@ async fn principals_cannot_be_impersonated() {
             assert_eq!(!is_refused, allowed, "{wanted}: {reply}");
         }
     }
+    for (name, status) in [(worker.principal().name(), 200), (Principal::worker().name(), 403)] {
+        let claim =
+            node::Claim { worker: name, slots: 0, capacity: 1, have: Vec::new(), wait_ms: 0, address: None };
+        let body = serde_json::json!({ "claim": { "value": claim }, "leases": [] }).to_string();
+        let request = Request::post("/v1/standby").header("content-type", "application/json");
+        assert_eq!(peer.call(request.body(Body::from(body)).unwrap()).await.unwrap().status(), status);
+    }
     let many = format!("[{}]", vec!["\"workers\""; 300].join(","));
     let request = Request::post("/v1/asks").header("content-type", "application/json");
     let reply = peer.call(request.body(Body::from(many)).unwrap()).await.unwrap();
