@@ -362,8 +362,10 @@ impl Job {
     pub fn diverges(&self, other: &Self) -> bool {
         if self.spec == other.spec {
             self.progress.diverges(&other.progress)
+        } else if self.spec.has_same_result(&other.spec) {
+            self.result().zip(other.result()).is_some_and(|(mine, theirs)| mine != theirs)
         } else {
-            self.spec.revised_stage().is_none() && !self.spec.has_same_result(&other.spec)
+            self.spec.revised_stage().is_none()
         }
     }
 
@@ -403,6 +405,10 @@ impl Merge for Job {
             return changed;
         }
         let mut changed = self.progress.merge(other.progress);
+        if self.is_finished() && self.spec.work.can_be_resharded() {
+            // A finer sharding discards a failure, so keeping it here would make the order of merges matter.
+            return self.failure.take().is_some() || changed;
+        }
         if let Some(theirs) = other.failure
             && self.failure.as_ref().is_none_or(|mine| theirs < *mine)
         {

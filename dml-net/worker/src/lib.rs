@@ -41,6 +41,7 @@ use crate::serving::{Serving, ServingResources};
 
 #[doc(hidden)]
 pub use capacity::Capacity;
+#[doc(hidden)]
 pub use inputs::{BlockingInputs, ChunkOwner};
 pub use resources::Resources;
 

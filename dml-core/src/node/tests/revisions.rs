@@ -181,3 +181,32 @@ fn the_sides_converge_on_the_finished_or_else_the_finer_sharding() {
         assert_eq!((job.is_finished(), job.spec.plan.units), (is_finished, if is_finished { 1 } else { 3 }));
     }
 }
+
+#[test]
+fn shardings_merge_in_any_order_and_diverge_only_in_their_results() {
+    let (mut net, _) = start_recipe(0, &Recipe::current(Effort::Best));
+    let whole = first_fit(&mut net, 1).spec;
+    let sharded = JobSpec { plan: Plan { rounds: 9, units: 3, fold: true }, ..whole.clone() };
+    let finished = |spec: &JobSpec, model: &str| Job {
+        progress: crate::Progress::finished(&spec.plan, Digest::of(model.as_bytes()), Vec::new()),
+        ..Job::new(spec.clone())
+    };
+    let failed = |spec: &JobSpec| Job { failure: Some("crashed".into()), ..Job::new(spec.clone()) };
+    let jobs =
+        [&whole, &sharded].map(|spec| [Job::new(spec.clone()), failed(spec), finished(spec, "a")]).concat();
+    let merged = |a: &Job, b: &Job| {
+        let mut job = a.clone();
+        crate::Merge::merge(&mut job, b.clone());
+        job
+    };
+    for a in &jobs {
+        for b in &jobs {
+            assert!(!a.diverges(b));
+            assert_eq!(merged(a, b), merged(b, a));
+            for c in &jobs {
+                assert_eq!(merged(&merged(a, b), c), merged(a, &merged(b, c)));
+            }
+        }
+    }
+    assert!(finished(&whole, "a").diverges(&finished(&sharded, "b")));
+}
