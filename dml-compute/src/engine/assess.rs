@@ -14,7 +14,9 @@ use super::{
 };
 use crate::{
     error::WorkError,
-    metrics::{BaselineTally, JACKKNIFE_BLOCKS, PartTally, Report, Scoring, Weight, WeightScale},
+    metrics::{
+        BaselineTally, JACKKNIFE_BLOCKS, PartTally, Report, ScoreResolution, Scoring, Weight, WeightScale,
+    },
 };
 
 /// Number of parts into which a holdout is divided.
@@ -73,11 +75,14 @@ impl<'a> Assessor<'a> {
             Some(Summary::Numeric { max, .. }) => Some(*max),
             Some(_) | None => None,
         };
+        let resolution =
+            ScoreResolution::new(model.params.is_v3(), evaluator.classes.len(), evaluator.budget.test_rows);
         Some(Self {
             evaluator,
             blocks: blocks_per_part(&model.params, evaluator.models.len()),
             latest_time,
-            scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params),
+            scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params)
+                .with_resolution(resolution),
             weight_scale,
             part_seed: sampling_seed(evaluator.content, "parts"),
             has_few_groups: max_folds(evaluator.dataset, evaluator.problem) < FEW_GROUPS,

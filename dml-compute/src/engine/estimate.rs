@@ -22,7 +22,7 @@ use super::{
     Engine,
     assess::{HOLDOUT_PARTS, blocks_per_part},
     copies::CopySurvey,
-    evaluation_budget::MAX_PERMUTATIONS,
+    evaluation_budget::{EvaluationBudget, MAX_PERMUTATIONS},
     shape,
     stratify::RareClasses,
     time_split::SAMPLE_ROWS,
@@ -32,7 +32,7 @@ use crate::{
     features::{INNER_FOLDS, generated::GenerationOptions},
     learner::{CHUNKS_PER_THREAD, Shape, SizeError},
     memory::{FitMemory, FitSize, GROWTH, LeafBounds},
-    metrics::MAX_AUC_CLASSES,
+    metrics::{MAX_AUC_CLASSES, MAX_FULL_SCORES, ScoreResolution},
     model::{
         Model,
         batches::{BATCHES_PER_THREAD, max_batch_cells},
@@ -271,28 +271,53 @@ impl MemoryEstimator<'_> {
         let test_share = 1.0 - training_share(training);
         let classes = table.shape.classes;
         let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
-        let entries_of = |rows: f64| match Recipe::from_params(&model.params) {
-            Some(recipe) => assessment_entries(&recipe, classes, folds, rows * test_share),
-            None => (folds * tally_entries(classes, rows * test_share), 0.0),
+        let recipe = Recipe::from_params(&model.params);
+        let (resolution, sampled) = self.score_resolution(training, recipe.as_ref(), classes);
+        let entries_of = |rows: f64| match &recipe {
+            Some(recipe) => assessment_entries(recipe, classes, folds, rows * test_share, resolution),
+            None => (folds * tally_entries(classes, rows * test_share, resolution), 0.0),
         };
         let (unit_entries, _) = entries_of(unit_rows);
         let (tallied, merged) = entries_of(self.dataset.rows as f64);
         let entries = tallied + merged;
         let per_fold = FOLD_BYTES + 256.0 * (table.shape.columns + classes) as f64;
 
-        let tallies = unit_entries * (TALLY_ENTRY_BYTES + GROWTH * SERIALIZED_TALLY_ENTRY_BYTES);
+        // A wide level has both positive and negative rows, and weights take more bytes than counts.
+        let has_two_weights =
+            resolution != ScoreResolution::FULL && recipe.is_some_and(|recipe| recipe.weight.is_some());
+        let entry_bytes = SERIALIZED_TALLY_ENTRY_BYTES * if has_two_weights { 2.0 } else { 1.0 };
+        let tallies = unit_entries * (TALLY_ENTRY_BYTES + GROWTH * entry_bytes);
         let permuting = (2.0 + GROWTH) * 8.0 * MAX_PERMUTATIONS.min(self.chunk_rows as f64);
         let mapping = self.scoring(fit.width, classes) + permuting + tallies;
-        let serialized = unit_entries * SERIALIZED_TALLY_ENTRY_BYTES
-            + folds * (32_768.0 + 8.0 * table.shape.columns as f64);
+        let serialized = unit_entries * entry_bytes + folds * (32_768.0 + 8.0 * table.shape.columns as f64);
         let reducing =
             f64::from(training.evaluate.units) * serialized + (entries + unit_entries) * TALLY_ENTRY_BYTES;
         let tuning = self.decision_scores(&model.params, classes);
         // Tuning predicts and tallies the validation rows once more, in the reduce step.
-        let peak = tuning.map_or(mapping.max(reducing), |scores| {
-            scores + mapping + reducing + entries * TALLY_ENTRY_BYTES
+        let peak = tuning.map_or(mapping.max(reducing).max(sampled * TALLY_ENTRY_BYTES), |scores| {
+            scores + mapping + reducing + entries.max(sampled) * TALLY_ENTRY_BYTES
         });
         (BASE_BYTES + models + folds * per_fold + peak) as u64
+    }
+
+    /// Returns the resolution of an evaluation. If it is reduced, also returns the tally entries of the largest sample
+    /// that has the full one, because ensembles and decision weights are evaluated on samples.
+    fn score_resolution(
+        &self,
+        training: &TrainingSpec,
+        recipe: Option<&Recipe>,
+        classes: usize,
+    ) -> (ScoreResolution, f64) {
+        let splits = training.validation_splits();
+        let test_rows = EvaluationBudget::new(self.dataset.rows, &splits, 0).test_rows;
+        let resolution = ScoreResolution::new(recipe.is_some_and(Recipe::is_v3), classes, test_rows);
+        let Some(recipe) = recipe.filter(|_| resolution != ScoreResolution::FULL) else {
+            return (resolution, 0.0);
+        };
+        let folds = splits.len() as f64;
+        let rows = MAX_FULL_SCORES / classes as f64 / folds;
+        let (tallied, merged) = assessment_entries(recipe, classes, folds, rows, ScoreResolution::FULL);
+        (resolution, tallied + merged)
     }
 
     /// Returns the estimate for the trials of a study, at the most demanding point of its search spaces.
@@ -309,11 +334,12 @@ impl MemoryEstimator<'_> {
         let trials = f64::from(study.trials);
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
+        let (resolution, sampled) = self.score_resolution(training, study.recipe().as_ref(), classes);
         let (tallied, merged) = match study.recipe() {
-            Some(recipe) => assessment_entries(&recipe, classes, folds, test_rows),
-            None => (tally_entries(classes, test_rows), 0.0),
+            Some(recipe) => assessment_entries(&recipe, classes, folds, test_rows, resolution),
+            None => (tally_entries(classes, test_rows, resolution), 0.0),
         };
-        let tally = (tallied + merged) * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
+        let tally = sampled.max(tallied + merged) * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
         let is_halving = study.strategy == Strategy::Halving;
 
         let trial = |kind: &str, params: &Params| {
@@ -505,7 +531,13 @@ fn training_share(training: &TrainingSpec) -> f64 {
 
 /// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows. Also returns the
 /// entries that only the final summary needs.
-fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) -> (f64, f64) {
+fn assessment_entries(
+    recipe: &Recipe,
+    classes: usize,
+    folds: f64,
+    rows: f64,
+    resolution: ScoreResolution,
+) -> (f64, f64) {
     /// Typical upper bound on the buckets of the baseline's targets. Each takes as much as four entries.
     const TARGET_BUCKETS: f64 = 4096.0;
     if classes == 0 {
@@ -517,7 +549,9 @@ fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) ->
     let tallies = if recipe.time.is_some() { parts * blocks } else { parts.max(folds * blocks) };
     // A tally has a second confusion matrix and one more histogram.
     let entries = |rows: f64| {
-        tally_entries(classes, rows) + rows.min((classes * classes) as f64) + tally_entries(2, rows)
+        tally_entries(classes, rows, resolution)
+            + rows.min((classes * classes) as f64)
+            + tally_entries(2, rows, resolution)
     };
     // The jackknife holds a merged tally at each level of its recursion.
     let merged = if recipe.is_v3() { 4.0 * entries(rows * folds) } else { 0.0 };
@@ -525,11 +559,11 @@ fn assessment_entries(recipe: &Recipe, classes: usize, folds: f64, rows: f64) ->
 }
 
 /// Returns the number of confusion counts and score levels in a tally of `rows` rows.
-fn tally_entries(classes: usize, rows: f64) -> f64 {
+fn tally_entries(classes: usize, rows: f64, resolution: ScoreResolution) -> f64 {
     let curves = match classes {
         2 => 1,
         3..=MAX_AUC_CLASSES => classes,
         _ => 0,
     };
-    rows.min((classes * classes) as f64) + curves as f64 * rows.min(f64::from(u16::MAX))
+    rows.min((classes * classes) as f64) + curves as f64 * rows.min(resolution.levels())
 }

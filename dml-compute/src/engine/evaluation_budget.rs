@@ -24,7 +24,7 @@ const MIN_PERMUTED_ROWS: f64 = 50.0;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EvaluationBudget {
     /// Expected number of test rows, over all splits.
-    test_rows: f64,
+    pub(super) test_rows: f64,
     /// Number of predictions for permutation importance, before it is clamped.
     permutations: f64,
     /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost).

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::{DecisionTuner, PartTally, PredictionSample, Scoring, Weight, WeightScale},
+    metrics::{DecisionTuner, PartTally, PredictionSample, ScoreResolution, Scoring, Weight, WeightScale},
     model::concat_scores,
 };
 
@@ -136,7 +136,9 @@ impl OutOfFold {
     /// Computes the metrics and curves of the predictions, with the recipe and the objective in `params`. The result
     /// has no baseline, feature importance or learning curve.
     pub(super) fn assess(&self, task: Task, params: &Params) -> Assessment {
-        let mut scoring = Scoring::new(task, &self.classes, params);
+        let rows: usize = self.parts.iter().map(|part| part.truth.len()).sum();
+        let resolution = ScoreResolution::new(params.is_v3(), self.classes.len(), rows as f64);
+        let mut scoring = Scoring::new(task, &self.classes, params).with_resolution(resolution);
         let recipe = Recipe::from_params(params).unwrap_or_default();
         let tuning = recipe.decision_metric().map(|metric| (metric, self.decision_tuner()));
         let weights = || self.parts.iter().flat_map(|part| part.weights.iter().flatten());

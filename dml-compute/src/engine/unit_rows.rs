@@ -7,7 +7,10 @@ use dml_core::{Dataset, Plan, TrainingSpec};
 use super::{
     CELLS_PER_PREDICTION, Engine, estimate::TableBounds, evaluation_budget::EvaluationBudget, plan_by_cells,
 };
-use crate::model::Model;
+use crate::{
+    metrics::{JACKKNIFE_BLOCKS, ScoreResolution},
+    model::Model,
+};
 
 /// Approximate number of multiplications per work unit: at most about a second of work.
 const UNIT_COST: f64 = (1_u64 << 30) as f64;
@@ -19,6 +22,10 @@ const MAX_COSTLY_UNITS: f64 = 4096.0;
 
 /// Approximate number of scores in the result of one work unit.
 const SCORES_PER_UNIT: u64 = 1 << 20;
+
+/// Maximum number of units of a multiclass evaluation that has enough rows to fill their score histograms. The reduce
+/// step holds the histograms of all units.
+const MAX_SATURATED_UNITS: u32 = 16;
 
 /// The rows of a work unit: whole chunks or, if the plan has several units per chunk, a slice of one chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,11 +72,14 @@ impl Engine {
         let costs = learners
             .map(|learner| learner.prediction_cost(rows as u64, table.width(learner.kind().encoding)));
         let budget = EvaluationBudget::new(dataset.rows, &splits, costs.max().unwrap_or(0));
-        with_min_units(
-            self.plan_evaluate(dataset),
-            dataset,
-            units_for_cost(budget.total_cost(table.shape.columns)),
-        )
+        let is_v3 = training.recipe().is_some_and(|recipe| recipe.is_v3());
+        let resolution = ScoreResolution::new(is_v3, table.shape.classes, budget.test_rows);
+        let block_rows = budget.test_rows / f64::from(MAX_SATURATED_UNITS) / JACKKNIFE_BLOCKS as f64;
+        let mut plan = self.plan_evaluate(dataset);
+        if resolution != ScoreResolution::FULL && block_rows > resolution.levels() {
+            plan.units = plan.units.min(MAX_SATURATED_UNITS);
+        }
+        with_min_units(plan, dataset, units_for_cost(budget.total_cost(table.shape.columns)))
     }
 
     /// Partitions a batch prediction with `model`. Unlike [`Engine::plan_predict`], it bounds the time and the

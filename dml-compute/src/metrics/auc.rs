@@ -41,7 +41,11 @@ impl ScoreHistogram {
     }
 
     pub(super) fn record_weighted(&mut self, score: f64, positive: bool, weight: u64) {
-        self.0.entry(level(score)).or_default()[usize::from(positive)] += weight;
+        self.record_level(level(score), positive, weight);
+    }
+
+    pub(super) fn record_level(&mut self, level: u16, positive: bool, weight: u64) {
+        self.0.entry(level).or_default()[usize::from(positive)] += weight;
     }
 
     /// Returns this histogram without the rows of one that was merged into it.

@@ -29,6 +29,7 @@ mod permutation;
 mod precision_recall;
 mod regression;
 mod report;
+mod resolution;
 mod sample;
 mod scoring;
 mod selection_loss;
@@ -64,6 +65,7 @@ pub use report::{
     Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, ranking,
     tie_breaker,
 };
+pub(crate) use resolution::{MAX_FULL_SCORES, ScoreResolution};
 pub use sample::PredictionSample;
 pub(crate) use scoring::{Scoring, ValidationSummary};
 pub(crate) use selection_loss::SelectionLoss;

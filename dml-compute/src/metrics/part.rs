@@ -176,14 +176,14 @@ impl ClassStatistics {
         self.brier.record(if scoring.positive.is_some() { brier / 2.0 } else { brier }, weight);
         if scoring.positive.is_none() && !p.is_empty() {
             let top = argmax(p);
-            self.top_label.record_weighted(p[top], top == class, weight.sum);
+            self.top_label.record_level(scoring.resolution.level(p[top]), top == class, weight.sum);
         }
         if class >= p.len() {
             // The model has no score for an unknown class, so rankings leave the row out.
             return;
         }
         for (ranked, histogram) in scoring.ranked_classes().zip(&mut self.histograms) {
-            histogram.record_weighted(p[ranked], class == ranked, weight.sum);
+            histogram.record_level(scoring.resolution.level(p[ranked]), class == ranked, weight.sum);
         }
         if let Some((positive, _)) = scoring.tuning() {
             self.row_histogram.record_weighted(p[positive], class == positive, weight.rows);

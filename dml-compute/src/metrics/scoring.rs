@@ -9,7 +9,7 @@ use dml_core::{Params, Recipe, Task, recipe::Threshold};
 
 use super::{
     CalibrationCurve, DecisionThreshold, MAX_AUC_CLASSES, Metrics, PartTally, PrecisionRecallCurve, Report,
-    RocCurve, THRESHOLD_METRICS, ThresholdCurve, Weight,
+    RocCurve, ScoreResolution, THRESHOLD_METRICS, ThresholdCurve, Weight,
     auc::ScoreHistogram,
     jackknife,
     objective::ObjectiveLoss,
@@ -33,6 +33,7 @@ pub(crate) struct Scoring {
     /// `true` if the predictions of all folds are scored as one test set.
     pub(crate) is_pooled: bool,
     has_threshold_curve: bool,
+    pub(super) resolution: ScoreResolution,
 }
 
 /// The metrics and curves of all validation rows.
@@ -61,6 +62,7 @@ impl Scoring {
             threshold: recipe.threshold,
             decision_weights: Vec::new(),
             is_pooled: params.is_v3(),
+            resolution: ScoreResolution::FULL,
             objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
         }
     }
@@ -68,6 +70,10 @@ impl Scoring {
     /// Replaces the recipe's threshold with a fixed one, or with none.
     pub(crate) fn with_threshold(self, probability: Option<f64>) -> Self {
         Self { threshold: probability.map(Threshold::Fixed), ..self }
+    }
+
+    pub(crate) fn with_resolution(self, resolution: ScoreResolution) -> Self {
+        Self { resolution, ..self }
     }
 
     /// Reports all unknown classes as one more class with this label.

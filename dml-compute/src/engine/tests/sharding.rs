@@ -21,6 +21,15 @@ fn fixture(classes: u32) -> Fixture {
     Fixture::new(&generate_csv(800, 3, cell), task, "y")
 }
 
+/// Like [`fixture`], but describes this many chunks of 100,000 rows, which serve only for estimates.
+fn large_fixture(classes: u32, chunks: usize) -> Fixture {
+    let mut fixture = fixture(classes);
+    let dataset = Arc::make_mut(&mut fixture.dataset);
+    dataset.rows = 100_000 * chunks as u64;
+    dataset.chunks = vec![dml_core::Chunk { rows: 100_000, bytes: 3_200_000, ..dataset.chunks[0] }; chunks];
+    fixture
+}
+
 fn request<T: serde::de::DeserializeOwned>(mut options: Json) -> T {
     options["dataset"] = json!("table");
     options["target"] = json!("y");
@@ -152,10 +161,7 @@ fn every_job_of_a_race_has_the_same_result_in_shards() {
 #[test]
 fn the_defaults_for_a_large_table_fit_small_workers() {
     for (classes, memory) in [(0, 256 << 20), (2, 512 << 20), (100, 2 << 30)] {
-        let mut fixture = fixture(classes);
-        let dataset = Arc::make_mut(&mut fixture.dataset);
-        dataset.rows = 20_000_000;
-        dataset.chunks = vec![dml_core::Chunk { rows: 100_000, bytes: 3_200_000, ..dataset.chunks[0] }; 200];
+        let fixture = large_fixture(classes, 200);
         let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
         let whole = request::<TrainingRequest>(json!({})).plan(&fixture.engine, &fixture.dataset).unwrap();
         let sharded = estimator.shard_training(&whole, memory);
@@ -173,5 +179,23 @@ fn the_defaults_for_a_large_table_fit_small_workers() {
         let stopping = booster_space(json!({"early_stopping": true}));
         assert_eq!(shard_search(json!({"strategy": "halving", "models": [stopping]})), None);
         assert_eq!(shard_search(json!({"models": [{"kind": "random_forest"}]})), None);
+    }
+}
+
+#[test]
+fn the_memory_of_a_multiclass_evaluation_is_bounded() {
+    let search = json!({"strategy": "random", "trials": 2, "validation": {"folds": 2}, "models": [booster_space(json!({}))]});
+    let (trials, _) = fixture(3).whole_search(search.clone());
+    for (classes, chunks) in [(3, 5000), (10, 200), (32, 20), (32, 5000)] {
+        let fixture = large_fixture(classes, chunks);
+        let options = json!({"models": [{"kind": BOOSTING, "params": {"n_estimators": 10}}], "validation": {"holdout": 0.2}});
+        let requested = request::<TrainingRequest>(options).plan(&fixture.engine, &fixture.dataset).unwrap();
+        let study = fixture.plan_study(search.clone());
+        let best = fixture.engine.best_training(&study, &fixture.dataset, &trials).unwrap();
+        let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
+        for training in [requested, best] {
+            let bytes = estimator.evaluate(&training, &training.models[0]);
+            assert!(bytes < 384 << 20, "{classes} classes, {chunks} chunks: {bytes} bytes");
+        }
     }
 }
