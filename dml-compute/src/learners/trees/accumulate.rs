@@ -242,14 +242,6 @@ fn add_group<const N: usize, const L: usize>(
 ) {
     let sums = &mut sums[..N];
     let columns = features.map(|feature| feature % TILE_FEATURES);
-    let mut add = |(row, &word): (&TileRow, &[i64; L])| {
-        for (sums, column) in sums.iter_mut().zip(columns) {
-            let sum = &mut sums[usize::from(row[column])];
-            for lane in 0..L {
-                sum[lane] += word[lane];
-            }
-        }
-    };
     let (batches, last_rows) = tile.as_chunks::<PREFETCH_INTERVAL>();
     let (batch_words, last_words) = words[..tile.len()].as_chunks::<PREFETCH_INTERVAL>();
     for (index, (rows, words)) in batches.iter().zip(batch_words).enumerate() {
@@ -260,9 +252,26 @@ fn add_group<const N: usize, const L: usize>(
             prefetch!(next.bins, start + TILE_FEATURES - 1);
             prefetch!(next.words, row as usize);
         }
-        rows.iter().zip(words).for_each(&mut add);
+        add_rows(rows, words, columns, sums);
     }
-    last_rows.iter().zip(last_words).for_each(add);
+    add_rows(last_rows, last_words, columns, sums);
+}
+
+#[inline(always)]
+fn add_rows<const N: usize, const L: usize>(
+    rows: &[TileRow],
+    words: &[[i64; L]],
+    columns: [usize; N],
+    sums: &mut [BinSums<L>],
+) {
+    for (row, &word) in rows.iter().zip(words) {
+        for feature in 0..N {
+            let sum = &mut sums[feature][usize::from(row[columns[feature]])];
+            for lane in 0..L {
+                sum[lane] += word[lane];
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ static SET_BITS: [[u8; LANES]; 256] = {
 };
 
 /// Routes all whole blocks of `rows`: left rows to the start of `rows`, and right rows to the start of `buffer`.
+/// `counts` must be zero, and receives the numbers of both.
 #[inline]
 #[target_feature(enable = "avx2,popcnt")]
 pub(super) fn route_blocks(router: RowRouter, rows: &mut [u32], buffer: &mut [u32], counts: &mut SideCounts) {
@@ -83,18 +84,18 @@ fn widen(bytes: [u8; LANES]) -> __m256i {
 #[inline]
 #[target_feature(enable = "avx2")]
 fn compress(rows: [u32; LANES], mask: u8) -> [u32; LANES] {
-    let [a, b, c, d, e, f, g, h] = rows.map(u32::cast_signed);
-    let rows = _mm256_setr_epi32(a, b, c, d, e, f, g, h);
+    let [a, b, c, d, e, f, g, h] = rows;
+    let rows =
+        _mm256_setr_epi32(a as i32, b as i32, c as i32, d as i32, e as i32, f as i32, g as i32, h as i32);
     let moved = _mm256_permutevar8x32_epi32(rows, widen(SET_BITS[usize::from(mask)]));
-    let lanes = [
-        _mm256_extract_epi32::<0>(moved),
-        _mm256_extract_epi32::<1>(moved),
-        _mm256_extract_epi32::<2>(moved),
-        _mm256_extract_epi32::<3>(moved),
-        _mm256_extract_epi32::<4>(moved),
-        _mm256_extract_epi32::<5>(moved),
-        _mm256_extract_epi32::<6>(moved),
-        _mm256_extract_epi32::<7>(moved),
-    ];
-    lanes.map(i32::cast_unsigned)
+    [
+        _mm256_extract_epi32::<0>(moved) as u32,
+        _mm256_extract_epi32::<1>(moved) as u32,
+        _mm256_extract_epi32::<2>(moved) as u32,
+        _mm256_extract_epi32::<3>(moved) as u32,
+        _mm256_extract_epi32::<4>(moved) as u32,
+        _mm256_extract_epi32::<5>(moved) as u32,
+        _mm256_extract_epi32::<6>(moved) as u32,
+        _mm256_extract_epi32::<7>(moved) as u32,
+    ]
 }
