@@ -403,11 +403,24 @@ impl Predict for TreeEnsemble {
             return;
         }
         let mut scores = self.initial_scores(x);
+        let quick_scorer =
+            self.layout.quick_scorer.get_or_init(|| QuickScorer::new(&self.trees, self.base.len()));
         let mut done = 0;
         for step in (1..=steps).filter(|&step| is_curve_step(step) || step == steps) {
-            let trees = &self.trees[done * trees_per_step..step * trees_per_step];
-            let flat = FlatTrees::new(trees, self.base.len());
-            self.add(&|values, width, scores| flat.add_scores(values, width, scores), x, &mut scores);
+            let trees = done * trees_per_step..step * trees_per_step;
+            if let Some(quick) = quick_scorer
+                && quick.pays_off(trees.len())
+                && x.nrows() >= MIN_VECTORIZED_ROWS
+            {
+                self.add(
+                    &|values, width, scores| quick.add_range(trees.clone(), values, width, scores),
+                    x,
+                    &mut scores,
+                );
+            } else {
+                let flat = FlatTrees::new(&self.trees[trees], self.base.len());
+                self.add(&|values, width, scores| flat.add_scores(values, width, scores), x, &mut scores);
+            }
             done = step;
             each(step as u32, self.apply_link(scores.clone(), step * trees_per_step));
         }
@@ -515,5 +528,23 @@ mod tests {
             let bytes = postcard::to_allocvec(&ensemble).unwrap();
             assert_eq!(postcard::from_bytes::<TreeEnsemble>(&bytes).is_err(), is_rejected);
         }
+    }
+
+    #[test]
+    fn each_stage_predicts_like_the_truncated_model() {
+        use crate::learners::trees::traversal::tests::{WIDTH, trees};
+
+        let value =
+            |(row, column): (usize, usize)| dml_core::rng::uniform(column as u64, row as u64) * 8.0 - 2.0;
+        let x = Array2::from_shape_fn((2 * MIN_VECTORIZED_ROWS, WIDTH), value);
+        let model =
+            TreeEnsemble::new(Link::Softmax, WIDTH, vec![0.0; 3]).with_trees(trees(1, 60, 1, 3)).unwrap();
+        let mut last = 0;
+        model.staged(&x, &mut |step, scores| {
+            assert_eq!(scores, model.clone().truncated(step as usize).predict(&x));
+            last = step;
+        });
+        assert_eq!(last, 20);
+        assert!(QuickScorer::new(model.trees(), 3).unwrap().pays_off(3));
     }
 }

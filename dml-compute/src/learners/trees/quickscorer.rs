@@ -137,6 +137,17 @@ impl QuickScorer {
 
     /// Adds the trees' predictions, in order, to the raw scores of rows with `width` values each.
     pub(super) fn add_scores(&self, values: &[f64], width: usize, scores: &mut [f64]) {
+        self.add_range(0..self.trees.len(), values, width, scores);
+    }
+
+    /// Returns true if this many trees save more time than it takes to rank the features of the whole model.
+    pub(super) fn pays_off(&self, trees: usize) -> bool {
+        2 * trees >= self.columns.len()
+    }
+
+    /// Does the same as [`QuickScorer::add_scores`] for a range of the trees.
+    pub(super) fn add_range(&self, trees: Range<usize>, values: &[f64], width: usize, scores: &mut [f64]) {
+        let trees = &self.trees[trees];
         let mut ranks = vec![[[0; LANES]; 2]; self.columns.len()];
         for (block, scores) in scores.chunks_mut(LANES * self.outputs).enumerate() {
             let values = &values[block * LANES * width..][..scores.len() / self.outputs * width];
@@ -147,8 +158,7 @@ impl QuickScorer {
             let leaves_of = |tree: &TreeLayout| {
                 exit_leaves::<false>(&self.splits[tree.splits.clone()], ranks.as_flattened())
             };
-            let (groups, rest) =
-                if self.outputs == 1 { self.trees.as_chunks() } else { (&[][..], &self.trees[..]) };
+            let (groups, rest) = if self.outputs == 1 { trees.as_chunks() } else { (&[][..], trees) };
             groups.iter().for_each(|trees| {
                 self.add_fused_leaf_values(trees, &trees.each_ref().map(leaves_of), scores)
             });
