@@ -73,7 +73,11 @@ impl ScoreHistogram {
     }
 
     /// Merges another histogram into this one.
-    pub(super) fn add(&mut self, next: Self) {
+    pub(super) fn add(&mut self, mut next: Self) {
+        // Each level of the smaller histogram takes a search in the larger one.
+        if next.levels() > self.levels() {
+            std::mem::swap(self, &mut next);
+        }
         for (level, [negatives, positives]) in next.0 {
             let counts = self.0.entry(level).or_default();
             counts[0] += negatives;
