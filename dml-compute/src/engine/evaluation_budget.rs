@@ -4,7 +4,10 @@
 //! Permutation importance has a sample of its own, so that its extra predictions about equal those of the
 //! evaluation, clamped between [`MIN_PERMUTATIONS`] and [`MAX_PERMUTATIONS`].
 
-use dml_core::Split;
+use dml_core::{Dataset, Recipe, Split, TrainingSpec};
+
+use super::shape;
+use crate::{metrics::ScoreResolution, table::Note};
 
 /// Maximum number of multiplications for the metrics, and again for permutation importance: each about ten
 /// seconds on one core.
@@ -71,6 +74,15 @@ impl EvaluationBudget {
     pub(super) fn max_predictions(&self) -> f64 {
         (MAX_COST / self.cost).max(MIN_PREDICTIONS)
     }
+}
+
+/// Returns the note `approximate-ranking` if a training has too many test rows for the full [`ScoreResolution`].
+pub(crate) fn resolution_note(dataset: &Dataset, spec: &TrainingSpec, recipe: &Recipe) -> Option<Note> {
+    let test_rows = EvaluationBudget::new(dataset.rows, &spec.validation_splits(), 0).test_rows;
+    let resolution = ScoreResolution::new(recipe.is_v3(), shape(dataset, &spec.problem).classes, test_rows);
+    let message = "ROC AUC and average precision are approximate for this many validation rows and classes: close \
+                   probabilities count as ties, which tends to lower average precision slightly";
+    (resolution != ScoreResolution::FULL).then(|| Note::info("approximate-ranking", message))
 }
 
 #[cfg(test)]

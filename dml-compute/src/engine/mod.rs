@@ -70,6 +70,7 @@ use cache::{Cache, CacheBudget};
 pub use estimate::MemoryEstimator;
 pub use evaluate::Evaluation;
 use evaluate::Evaluator;
+pub(crate) use evaluation_budget::resolution_note;
 pub use held_out::{EnsembleEvaluation, HeldOut};
 pub use inputs::{Inputs, MemoryInputs};
 pub use portfolio::default_folds;

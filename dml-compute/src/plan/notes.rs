@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     WorkError,
-    engine::{Shortlist, target_notes},
+    engine::{Shortlist, resolution_note, target_notes},
     metrics::{baseline_warning, joint_leakage_warning},
     table::{Note, counted},
 };
@@ -32,6 +32,7 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         notes.push(Note::info("target-missing", message));
     }
     notes.extend(recipe.and_then(|recipe| metric_note(spec, recipe)));
+    notes.extend(recipe.and_then(|recipe| resolution_note(dataset, spec, recipe)));
     let could_use_time = recipe.is_some_and(|recipe| recipe.time.is_none())
         && problem.group.is_none()
         && spec.ensemble.is_none();

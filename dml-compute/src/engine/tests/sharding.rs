@@ -199,3 +199,15 @@ fn the_memory_of_a_multiclass_evaluation_is_bounded() {
         }
     }
 }
+
+#[test]
+fn only_a_large_multiclass_training_notes_its_approximate_rankings() {
+    for (classes, chunks, is_noted) in [(10, 5, false), (10, 6, true), (2, 200, false)] {
+        let fixture = large_fixture(classes, chunks);
+        let options = json!({"models": [{"kind": BOOSTING}], "validation": {"holdout": 0.2}});
+        let spec = request::<TrainingRequest>(options).plan(&fixture.engine, &fixture.dataset).unwrap();
+        let notes = crate::plan::internal::dataset_notes(&fixture.dataset, &spec, spec.recipe().as_ref());
+        let has_note = notes.iter().any(|note| note.code == "approximate-ranking");
+        assert_eq!(has_note, is_noted, "{classes} classes, {chunks} chunks");
+    }
+}
