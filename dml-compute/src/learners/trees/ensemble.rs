@@ -472,7 +472,10 @@ impl Predict for TreeEnsemble {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::learners::trees::tree::TreeWriter;
+    use crate::learners::trees::{
+        traversal::tests::{WIDTH, trees, values},
+        tree::TreeWriter,
+    };
 
     fn stump(feature: usize) -> Tree {
         let mut writer = TreeWriter::new(1);
@@ -532,11 +535,8 @@ mod tests {
 
     #[test]
     fn each_stage_predicts_like_the_truncated_model() {
-        use crate::learners::trees::traversal::tests::{WIDTH, trees};
-
-        let value =
-            |(row, column): (usize, usize)| dml_core::rng::uniform(column as u64, row as u64) * 8.0 - 2.0;
-        let x = Array2::from_shape_fn((2 * MIN_VECTORIZED_ROWS, WIDTH), value);
+        let rows = 2 * MIN_VECTORIZED_ROWS;
+        let x = Array2::from_shape_vec((rows, WIDTH), values(2, rows, true)).unwrap();
         let model =
             TreeEnsemble::new(Link::Softmax, WIDTH, vec![0.0; 3]).with_trees(trees(1, 60, 1, 3)).unwrap();
         let mut last = 0;
