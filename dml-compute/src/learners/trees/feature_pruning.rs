@@ -8,7 +8,7 @@ use rayon::prelude::*;
 use super::{
     accumulate::{PANEL_FEATURES, PackedBins, panels, sum_panel},
     grow::TreeGrower,
-    histogram::is_sparse,
+    histogram::has_few_rows,
     node_sums::NodeSums,
     split::{BinSplit, SplitSearch},
     split_finder::{SplitFinder, better},
@@ -53,7 +53,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         }
 
         // The sums of a small node are scored while they are still packed and in the cache.
-        if !S::PACKED || self.rows.len() > WORD_CAPACITY as usize || is_sparse(table, self.rows.len()) {
+        if !S::PACKED || self.rows.len() > WORD_CAPACITY as usize || has_few_rows(table, self.rows.len()) {
             return None;
         }
         let tree_features = stats.rules().features.as_ref().map_or(table.width, Vec::len);

@@ -73,8 +73,8 @@ impl<const C: usize> BinSum for [i64; C] {
 }
 
 impl NodeTotals {
-    /// Returns the highest sum of both sides' scores over all cuts of a feature, whose last bin
-    /// holds the missing values. `unpack` returns the gradient, Hessian and row count of a sum of bins.
+    /// Returns the highest sum of both sides' scores over all cuts of a feature, whose last bin holds the missing
+    /// values. `unpack` returns the gradient, Hessian and row count of a sum of bins.
     /// Returns infinity if the sums are too large for the fast conversion to floats.
     #[inline]
     pub(super) fn score_bound<B: BinSum>(&self, bins: &[B], unpack: impl Fn(B) -> [i64; 3] + Copy) -> f64 {

@@ -25,7 +25,7 @@ const STEALABLE_ROWS: usize = 1 << 15;
 /// The number of values that each thread adds between two interrupt checks.
 const VALUES_PER_CHECK: usize = 1 << 25;
 /// The number of consecutive bins that take as long to visit as one row's bin at a random position.
-const BINS_PER_SPARSE_ROW: usize = 8;
+const BINS_PER_SINGLE_ROW: usize = 8;
 
 /// Returns the minimum number of rows per parallel batch. Each batch has a histogram of its own, which takes at
 /// most two bytes per value of its rows.
@@ -34,8 +34,8 @@ pub(super) fn min_batch_rows(channels: usize) -> usize {
 }
 
 /// Returns true if a node has so few rows that visiting them one by one is cheaper than visiting every bin.
-pub(super) fn is_sparse(table: &BinnedTable, rows: usize) -> bool {
-    rows * table.width * BINS_PER_SPARSE_ROW < table.bin_offsets[table.width] as usize
+pub(super) fn has_few_rows(table: &BinnedTable, rows: usize) -> bool {
+    rows * table.width * BINS_PER_SINGLE_ROW < table.bin_offsets[table.width] as usize
 }
 
 /// Summed statistics, indexed by feature, bin and channel.
@@ -119,10 +119,11 @@ impl Histogram {
         rows: &[u32],
         parallel: bool,
     ) {
-        if let Some(sparse) = SparseRows::for_tree(table, stats).filter(|_| !is_sparse(table, rows.len())) {
+        if let Some(sparse) = SparseRows::for_tree(table, stats).filter(|_| !has_few_rows(table, rows.len()))
+        {
             return sparse.add::<S, SIGN>(table, stats, rows, self.total(table, stats), &mut self.cells);
         }
-        if !(S::PACKED || S::PAIRED) || is_sparse(table, rows.len()) {
+        if !(S::PACKED || S::PAIRED) || has_few_rows(table, rows.len()) {
             return self.add_rows(table, stats, rows, SIGN);
         }
         let channels = self.channels;

@@ -2,7 +2,7 @@
 
 use super::{
     grow::{MAX_CACHED_CELLS, MAX_HISTOGRAM_CHANNELS, MIN_HISTOGRAM_ROWS, TreeGrower},
-    histogram::{Histogram, is_sparse},
+    histogram::{Histogram, has_few_rows},
     packed_histogram::{PackedHistogram, unpack_into},
     sparse_rows::SparseRows,
     stats::{SplitStats, WORD_CAPACITY},
@@ -50,7 +50,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             return NodeSums::None;
         }
         if self.packs(rows.len()) {
-            let is_cheap = SparseRows::for_tree(table, stats).is_some() && !is_sparse(table, rows.len());
+            let is_cheap = SparseRows::for_tree(table, stats).is_some() && !has_few_rows(table, rows.len());
             return match is_cheap || rows.len() >= self.min_packed_rows() {
                 true => NodeSums::Packed(PackedHistogram::build(table, stats, rows, parallel)),
                 false => NodeSums::None,
@@ -78,7 +78,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             NodeSums::Packed(mut rest) if small.len() + large.len() >= self.min_packed_rows() => {
                 let packed = PackedHistogram::build(table, stats, small, parallel);
                 rest.subtract(&packed);
-                let keeps_small = cached_cells < MAX_CACHED_CELLS && !is_sparse(table, small.len());
+                let keeps_small = cached_cells < MAX_CACHED_CELLS && !has_few_rows(table, small.len());
                 [if keeps_small { NodeSums::Packed(packed) } else { NodeSums::None }, NodeSums::Packed(rest)]
             }
             NodeSums::Unpacked(mut rest) if large.len() >= self.min_unpacked_rows() => {

@@ -135,6 +135,20 @@ mod tests {
     }
 
     #[test]
+    fn bins_are_compared_as_unsigned_bytes() {
+        let bins = &Vec::from_iter((0..=255u8).rev());
+        for (last_left_bin, extra_left_bin) in [(0, 0), (0, 255), (127, 127), (128, 255), (254, 254)] {
+            let router = RowRouter { bins, stride: 1, last_left_bin, extra_left_bin };
+            let mut rows = Vec::from_iter(0..256u32);
+            let (left, right) = rows.iter().partition::<Vec<u32>, _>(|&&row| {
+                bins[row as usize] <= last_left_bin || bins[row as usize] == extra_left_bin
+            });
+            assert_eq!(router.partition(&mut rows, &mut [0; 256], 1), left.len());
+            assert_eq!(rows, [left, right].concat());
+        }
+    }
+
+    #[test]
     fn each_side_keeps_its_order_on_any_number_of_threads() {
         let (bins, both_layouts) = table(200_000, 2);
         let (_, mut row_major) = table(200_000, 2);

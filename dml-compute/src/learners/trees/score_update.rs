@@ -172,18 +172,27 @@ fn leaf_of_each_row(grown: &GrownTree, rows: usize) -> Vec<AtomicU32> {
 
 #[cfg(test)]
 mod tests {
+    use dml_core::rng;
+    use ndarray::Array2;
+
     use super::*;
     use crate::learners::trees::{
         grow::{SplitSampling, TreeGrower, TreeLimits},
-        histogram::tests::table,
         stats::GradientStats,
     };
 
     #[test]
     fn every_row_gets_the_leaf_that_it_reaches_by_traversal() {
         let rows = MIN_VECTORIZED_ROWS + 77;
-        let (bins, mut table) = table(rows, 5);
-        let bins = &bins;
+        // The last two features have bins beyond the range of a signed byte.
+        let value = |(row, feature): (usize, usize)| {
+            let draw = rng::below(feature as u64, row as u64, [2, 3, 50, 256, 256][feature]);
+            if draw == 0 { f64::NAN } else { draw as f64 }
+        };
+        let x = Array2::from_shape_fn((rows, 5), value);
+        let bins = &Bins::of(&x, 255);
+        let y = (0..rows as u64).map(|row| rng::uniform(99, row)).collect();
+        let mut table = BinnedTable::from_matrix(bins, &x, y);
         let stats = &GradientStats::squared_error(&table.y, |_| 1);
         let interrupt = &Interrupt::default();
         let grown = [1, 2, 31, MAX_SMALL_LEAVES, MAX_SMALL_LEAVES + 1].map(|max_leaves| {

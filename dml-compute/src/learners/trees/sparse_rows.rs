@@ -130,7 +130,7 @@ impl SparseRows {
             for (slot, &row) in gathered.iter_mut().zip(rows) {
                 let row = row as usize;
                 let entries = &self.entries[self.starts[row] as usize..self.starts[row + 1] as usize];
-                // Safe code has no prefetch instruction, so this reads the entries to load them into the cache.
+                // Reading both ends loads the entries into the cache.
                 std::hint::black_box((entries.first().copied(), entries.last().copied()));
                 *slot = (entries, words[row]);
             }

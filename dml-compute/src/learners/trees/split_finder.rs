@@ -219,7 +219,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         }
         let table = self.grower.table;
         let channels = search.total.as_ref().len();
-        let FeatureHistogram { cells, words: packed, .. } = column;
+        let FeatureHistogram { cells, words: packed } = column;
         if words.len() > WORD_CAPACITY as usize {
             let cells = &mut cells[..table.bin_count(feature) * channels];
             add_column::<S>(table, feature, self.rows, words, cells, channels);

@@ -102,6 +102,31 @@ fn dense_and_sparse_sums_equal_those_of_single_rows() {
     }
 }
 
+/// Compares the sums of the largest packed node with those of its rows, added one at a time.
+fn check_full_words<S: SplitStats>(table: &BinnedTable, stats: &S) {
+    let rows = Vec::from_iter(0..WORD_CAPACITY);
+    let mut actual = Histogram::empty(table, stats.zero().as_ref().len());
+    let mut expected = actual.clone();
+    expected.add_rows(table, stats, &rows, 1);
+    let packed = PackedHistogram::build(table, stats, &rows, false);
+    unpack_into::<S, 1>(stats, packed.words(), actual.cells_mut());
+    assert!(actual == expected);
+}
+
+#[test]
+fn packed_sums_hold_the_largest_gradients_and_weights() {
+    let (_, mut table) = mostly_defaults();
+    let quantizer = Quantizer::<2>::new(1.0);
+    for is_compressed in [false, true] {
+        assert_eq!(table.sparse.is_some(), is_compressed);
+        for gradient in [f64::MIN, f64::MAX] {
+            check_full_words(&table, &quantizer.stats(vec![quantizer.word(gradient, u32::MAX); ROWS]));
+            check_full_words(&table, &GradientStats::derivatives(ROWS, (1.0, 1.0), |_| (gradient, f64::MAX)));
+        }
+        compress(&mut table);
+    }
+}
+
 #[test]
 fn a_sparse_copy_and_speculation_do_not_affect_the_tree() {
     let mut data = mostly_defaults();
