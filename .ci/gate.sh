@@ -63,12 +63,14 @@ gate_dependencies() {
 
 gate_clippy() {
     lower_priority
-    cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
+    RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/clippy cargo check --workspace --all-targets --all-features --locked
 }
 
+# With an example, features resolve as they do for Clippy, so no crate is checked again.
 gate_docs() {
     lower_priority
-    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
+    RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/clippy RUSTDOCFLAGS="-D warnings" \
+        cargo doc --workspace --lib --example local_cluster --all-features --no-deps --locked
 }
 
 gate_build() {
