@@ -61,7 +61,7 @@ cd consumer
 printf 'dml = { version = "*", default-features = false }\ndml-core = "*"\n' >>Cargo.toml
 cp ../registry/dml-core-*/examples/building_blocks.rs src/main.rs
 cargo run "${registry[@]}" --release
-if grep 'name = "clap"' Cargo.lock; then
+if grep -E '^name = "(dml-program|clap_complete|comfy-table|indicatif)"' Cargo.lock; then
     echo "the library alone must not depend on the programs' crates" >&2
     exit 1
 fi
