@@ -15,7 +15,7 @@ use dml_core::{
     node::{Request, Response},
     record::Metadata,
 };
-use dml_net::view::TrainingView;
+use dml_net::view::{LedgerView, TrainingView};
 use serde_json::{Value, json};
 
 use super::{Acknowledged, TIMEOUT, request, wait_for_voters};
@@ -104,13 +104,14 @@ fn from_0_2_0() {
         let refused =
             http::send(*new_api, "PUT", "/v1/deployments/early", "application/json", logged, TIMEOUT);
         assert_eq!(refused.unwrap().0, 503);
-        let withdrawal = br#"{"model": "early@1"}"#;
+        let deployed = if upgraded == 0 { "early@1" } else { "copy@1" };
+        let withdrawal = json!({"model": deployed}).to_string();
         let refused = http::send(
             *new_api,
             "POST",
             "/v1/deployments/early/withdraw",
             "application/json",
-            withdrawal,
+            withdrawal.as_bytes(),
             TIMEOUT,
         );
         assert_eq!(refused.unwrap().0, 503);
@@ -279,6 +280,7 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     };
     expect_level(api, 2, 2, json!([{"node": old_id, "level": 2}]));
     cluster.kill(3);
+    let before_barrier: LedgerView = http::get(api, "/v1/ledger").unwrap();
     expect_level(api, 2, 2, json!([{"node": old_id, "level": null}]));
     // The level rises once the ledger has dropped the absent member.
     expect_level(api, 3, 3, json!([]));
@@ -326,9 +328,11 @@ fn nodes_of_0_2_0_that_return_after_the_level_has_risen_do_no_harm() {
     assert_eq!(predict(api, "m@1", 0), predictions);
     acknowledged.verify(api);
     let metrics = String::from_utf8(request(cluster.dbs[3], "GET", "/metrics", b"").unwrap()).unwrap();
+    // It may be further behind, because a replica stores its applied position only periodically.
+    let applied = metrics.lines().find_map(|line| line.strip_prefix("dml_ledger_applied_index ")).unwrap();
     assert!(
-        metrics.contains("\ndml_ledger_names 1\n"),
-        "the old replica has received entries after the barrier: {metrics}"
+        applied.parse::<u64>().unwrap() <= before_barrier.index,
+        "the old replica has received entries since it was killed: {metrics}"
     );
 
     // The old program also refuses a data directory that has the barrier.
