@@ -65,6 +65,15 @@ impl Link {
         literal!(LevelView { level, latest, ledger, held_back_by: earlier.chain(absent).collect() })
     }
 
+    /// Records the levels of the db nodes, for the choice of the home node.
+    pub(super) async fn refresh_levels(&self) {
+        let nodes = self.lock().possibly_outdated();
+        let probes = nodes.iter().map(async |node| Some((node.key, db_level(&node.peer).await?)));
+        for (key, level) in join_all(probes).await.into_iter().flatten() {
+            self.lock().set_level(key, level);
+        }
+    }
+
     /// Returns the db nodes that respond and the active workers, with their levels.
     async fn node_levels(&self) -> [Vec<(String, FeatureLevel)>; 2] {
         let nodes = self.lock().possibly_active();

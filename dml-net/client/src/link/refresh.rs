@@ -81,6 +81,7 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
         let learned = if found > 0 { learned + add(link.neighbors().await) } else { learned };
         fast_rounds_left = if found + learned > 0 { FAST_ROUNDS } else { fast_rounds_left.saturating_sub(1) };
         link.probe(dial.cluster()).await;
+        link.refresh_levels().await;
         if let Some(revoked) = dial.revoked() {
             link.fetch_revocations(revoked).await;
         }
