@@ -1,7 +1,7 @@
 //! Blob storage and transfer. Blobs that are missing locally are fetched from a node that has them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, Weak},
     time::{Duration, SystemTime},
 };
@@ -65,7 +65,7 @@ pub(super) struct BlobService {
     waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
     waiting_reports: Arc<Mutex<BTreeSet<MessageKey>>>,
     /// A lock for each blob that is being fetched.
-    fetch_locks: Arc<Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
+    fetch_locks: Arc<Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
     recent: Arc<Mutex<RecentBlobs>>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
@@ -142,9 +142,18 @@ impl BlobService {
         self.put_group(vec![(digest, bytes)], None).await
     }
 
-    /// Stores the attachments of a peer's message.
+    /// Stores the attachments of a peer's message, except for those that are stored or being stored.
     pub(super) async fn put_attachments(&self, attached: Vec<Bytes>, from: NodeId) -> Result<(), StoreError> {
-        let blobs: Vec<_> = attached.into_iter().map(|bytes| (Digest::of(&bytes), bytes)).collect();
+        let mut blobs = Vec::new();
+        let mut guards = Vec::new();
+        for bytes in attached {
+            let digest = Digest::of(&bytes);
+            // Several peers may attach the same blob. `ensure` waits for whichever holds the lock.
+            if let Ok(guard) = self.fetch_lock(digest).try_lock_owned() {
+                blobs.push((digest, bytes));
+                guards.push(guard);
+            }
+        }
         let writes = blobs.chunks(self.group_size()).map(|group| self.put_group(group.to_vec(), Some(from)));
         try_join_all(writes).await.map(drop)
     }
@@ -165,15 +174,21 @@ impl BlobService {
         let count = blobs.len() as u32;
         let write = move |store: &dyn Store| {
             let write_start = Instant::now();
-            let borrowed: Vec<(Digest, &[u8])> =
-                blobs.iter().map(|(digest, bytes)| (*digest, &bytes[..])).collect();
-            store.put_blobs(&borrowed)?;
-            Ok((blobs, write_start.elapsed()))
+            let mut wanted = Vec::new();
+            for (digest, bytes) in &blobs {
+                // Writing over a replica would hide any damage to it, which a read or a scrub reports.
+                if from.is_none() || !store.touch_blob(*digest)? {
+                    wanted.push((*digest, &bytes[..]));
+                }
+            }
+            store.put_blobs(&wanted)?;
+            let time_per_blob = write_start.elapsed().checked_div(wanted.len() as u32);
+            Ok((blobs, time_per_blob))
         };
-        let (blobs, write_time) =
+        let (blobs, time_per_blob) =
             self.disk_health.monitor_series(count, self.blocking_unmonitored(write)).await?;
-        if is_small {
-            *self.time_per_blob.lock().expect("lock poisoned") = write_time / count;
+        if is_small && let Some(time) = time_per_blob {
+            *self.time_per_blob.lock().expect("lock poisoned") = time;
         }
         for (digest, bytes) in blobs {
             self.metrics.blobs.observe(start.elapsed());
@@ -319,7 +334,6 @@ impl BlobService {
         permits: &Arc<Semaphore>,
         from: Option<NodeId>,
     ) -> Result<Option<Digest>, StoreError> {
-        self.fetch_locks.lock().expect("lock poisoned").retain(|_, lock| lock.strong_count() > 0);
         let mut fetches = tokio::task::JoinSet::new();
         for digest in missing {
             let this = self.clone();
@@ -347,6 +361,12 @@ impl BlobService {
     /// Returns the lock that is held while this blob is fetched.
     fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
         let mut fetch_locks = self.fetch_locks.lock().expect("lock poisoned");
+        // Unused locks are dropped only when the table would grow, so that a call takes amortized constant time.
+        if fetch_locks.len() == fetch_locks.capacity() {
+            fetch_locks.retain(|_, lock| lock.strong_count() > 0);
+            let in_use = fetch_locks.len();
+            fetch_locks.reserve(in_use);
+        }
         let lock = fetch_locks.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
         fetch_locks.insert(digest, Arc::downgrade(&lock));
         lock
@@ -509,6 +529,31 @@ mod tests {
         blobs.put_attachments(attached, NodeId::new(1)).await.unwrap();
         assert_eq!(blobs.ensure(digests, 0, None).await.unwrap(), None);
         assert_eq!(store.blobs().unwrap().len(), 20);
+    }
+
+    #[tokio::test]
+    async fn a_repeated_attachment_does_not_hide_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Arc::new(dml_store::DiskStore::open(directory.path()).unwrap());
+        let blobs = BlobService::new(store, None, Arc::default(), DiskHealth::default());
+        let digest = Digest::of(b"blob");
+        let attach = |peer| blobs.put_attachments(vec![Bytes::from_static(b"blob")], NodeId::new(peer));
+        attach(1).await.unwrap();
+        let name = digest.to_string();
+        std::fs::write(directory.path().join("blobs").join(&name[..2]).join(&name), b"blub").unwrap();
+        attach(2).await.unwrap();
+        assert!(matches!(blobs.get(digest).await, Err(StoreError::Corrupt { .. })));
+    }
+
+    #[tokio::test]
+    async fn an_attachment_that_is_being_stored_is_skipped_and_locks_do_not_accumulate() {
+        let (store, blobs) = service();
+        let _guard = blobs.fetch_lock(Digest::of(&[255])).lock_owned().await;
+        for n in 0..=255 {
+            blobs.put_attachments(vec![vec![n].into()], NodeId::new(1)).await.unwrap();
+        }
+        assert_eq!(store.blobs().unwrap().len(), 255);
+        assert!(blobs.fetch_locks.lock().unwrap().len() < 16);
     }
 
     #[tokio::test(start_paused = true)]
