@@ -41,9 +41,16 @@ fn assert_promtool_accepts(page: &str) {
 }
 
 fn train(worker: SocketAddr, dataset: &str) {
+    wait_for_training(worker, &submit_training(worker, dataset));
+}
+
+fn submit_training(worker: SocketAddr, dataset: &str) -> TrainingView {
     let body =
         serde_json::json!({ "dataset": dataset, "target": "class", "models": [{ "kind": "gaussian_nb" }] });
-    let view: TrainingView = http::post(worker, "/v1/trainings", body.to_string().as_bytes()).unwrap();
+    http::post(worker, "/v1/trainings", body.to_string().as_bytes()).unwrap()
+}
+
+fn wait_for_training(worker: SocketAddr, view: &TrainingView) {
     until(TIMEOUT, "the training ends", || {
         let view: TrainingView =
             http::get(worker, &format!("/v1/trainings/{}", view.id)).map_err(|error| error.to_string())?;
@@ -56,13 +63,17 @@ fn nodes_tell_what_they_hold_and_do() {
     let db_cluster = DbCluster::start();
     // The counts below are exact only if ownership never moves. A training starts on the node that receives it and moves
     // to a lower address once it is replicated there. That handover can overtake a result that is still being replicated,
-    // and the new owner then leases the finished work unit again. So send everything to the lowest address.
-    let (_worker, worker) = db_cluster.worker(2);
-    let table = upload(worker, 0, TIMEOUT).unwrap().id;
+    // and the new owner then leases the finished work unit again. So no worker has a slot until the move is over.
+    let arguments = ["--listen", "127.0.0.1:0", "--slots", "0", "--join", &db_cluster.dbs[2].to_string()];
+    let (_api, api) = Process::serve(WORKER, &arguments, &db_cluster.path("api.log"));
+    until(TIMEOUT, "the API is ready", || cluster::responds_ok(api, "/readyz"));
+    let table = upload(api, 0, TIMEOUT).unwrap().id;
+    let training = submit_training(api, "t0");
     for db in db_cluster.dbs {
-        until_replicated(TIMEOUT, db, [table], 3);
+        until_replicated(TIMEOUT, db, [table, training.id], 3);
     }
-    train(worker, "t0");
+    let (_worker, worker) = db_cluster.worker(2);
+    wait_for_training(worker, &training);
     let pages = db_cluster.dbs.map(metrics);
     let sum = |sample: &str| pages.iter().map(|page| value(page, sample)).sum::<f64>();
     for page in &pages {
@@ -88,7 +99,7 @@ fn nodes_tell_what_they_hold_and_do() {
     assert_eq!(sum("dml_pieces_repeated_total"), 0.0);
     assert_eq!(value(&own, "dml_worker_pieces_total{outcome=\"done\"}"), sum("dml_pieces_done_total"));
     let uploads = "dml_requests_total{route=\"/v1/datasets\",method=\"POST\",status=\"201\"}";
-    assert_eq!(value(&own, uploads), 1.0);
+    assert_eq!(value(&metrics(api), uploads), 1.0);
 }
 
 #[test]
