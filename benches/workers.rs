@@ -61,7 +61,8 @@ const WINDOW: Duration = Duration::from_secs(20);
 /// The units of the job, which are more than any measurement completes.
 const UNITS: u32 = 60_000;
 
-const COUNTERS: [&str; 3] = ["dml_pieces_done_total", "dml_requests_total", "dml_leases_lost_total"];
+const COUNTERS: [&str; 4] =
+    ["dml_pieces_done_total", "dml_requests_total", "dml_leases_lost_total", "dml_leases_orphaned_total"];
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
@@ -75,7 +76,7 @@ async fn main() -> Result<(), BoxError> {
     }
     let sizes: Vec<usize> = env::args().skip(1).filter_map(|argument| argument.parse().ok()).collect();
     println!(
-        "workers | unit | units/s | slots busy | leases lost | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db | to each db"
+        "workers | unit | units/s | slots busy | leases lost | orphaned | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db | to each db"
     );
     for size in if sizes.is_empty() { vec![100, 400, 1000] } else { sizes } {
         run(size).await?;
@@ -122,19 +123,15 @@ async fn run(size: usize) -> Result<(), BoxError> {
         let models = vec![NewModel { kind: "sleeper".into(), params }];
         let id =
             client.train(&NewTraining { models, ..NewTraining::new("table", "x0") }).await?.id.to_string();
-        let leases_lost = measure(&cluster, &hosts, size, Duration::from_millis(millis)).await?;
-        if leases_lost > 0.0 {
-            println!("{size} busy workers overload this machine, so shorter units are skipped");
-            break;
-        }
+        measure(&cluster, &hosts, size, Duration::from_millis(millis)).await?;
         client.cancel(&id).await?;
     }
     api.stop(Duration::ZERO).await;
     Ok(())
 }
 
-/// Prints one row of results, for work units of this duration. Returns the number of leases that were lost.
-async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Duration) -> Result<f64, BoxError> {
+/// Prints one row of results, for work units of this duration.
+async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Duration) -> Result<(), BoxError> {
     sleep(WARM_UP).await;
     let cpu = |processes: &[Process]| -> Vec<f64> {
         processes.iter().map(|process| nodes::cpu_time(&process.id()).as_secs_f64()).collect()
@@ -145,7 +142,7 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     let hosts_before = cpu(hosts);
     sleep(WINDOW).await;
     let after = read_counters(cluster).await?;
-    let [units, requests, lost] = std::array::from_fn(|n| after[n] - before[n]);
+    let [units, requests, lost, orphaned] = std::array::from_fn(|n| after[n] - before[n]);
     let seconds = start.elapsed().as_secs_f64();
     let cores = |processes: &[Process], before: Vec<f64>| -> Vec<f64> {
         cpu(processes).into_iter().zip(before).map(|(now, before)| (now - before) / seconds).collect()
@@ -155,7 +152,7 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
         cluster.addresses.iter().map(count_connections).collect::<Result<_, _>>()?;
     let rate = units / seconds;
     println!(
-        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {} | {connections:?}",
+        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {orphaned} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {} | {connections:?}",
         if unit.is_zero() { "idle".into() } else { format!("{unit:?}") },
         100.0 * rate * unit.as_secs_f64() / size as f64,
         requests / seconds,
@@ -165,7 +162,7 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
         cluster.nodes.iter().map(|node| nodes::rss(&node.id())).fold(0.0, f64::max),
         connections.iter().sum::<usize>(),
     );
-    Ok(lost)
+    Ok(())
 }
 
 /// Returns the number of established TCP connections to a server.
@@ -181,8 +178,8 @@ fn count_connections(server: &SocketAddr) -> io::Result<usize> {
 }
 
 /// Returns each of [`COUNTERS`], summed over its labels and the db nodes.
-async fn read_counters(cluster: &Cluster) -> Result<[f64; 3], BoxError> {
-    let mut totals = [0.0; 3];
+async fn read_counters(cluster: &Cluster) -> Result<[f64; COUNTERS.len()], BoxError> {
+    let mut totals = [0.0; COUNTERS.len()];
     for address in &cluster.addresses {
         let page = String::from_utf8(Connection::open(*address).await?.send("GET", "/metrics", b"").await?)?;
         for (series, value) in page.lines().filter_map(|line| line.rsplit_once(' ')) {

@@ -83,6 +83,8 @@ pub struct Leases {
     pub(crate) total_granted: u64,
     /// The number of leases that expired or whose worker was found dead.
     pub(crate) total_lost: u64,
+    /// The number of leases that [`Leases::release_orphans`] ended.
+    pub(crate) total_orphaned: u64,
     affinity: BTreeMap<Digest, Affinity>,
     cursors: BTreeMap<Digest, SearchCursor>,
 }
@@ -103,6 +105,7 @@ impl Leases {
             paused: DeadlineMap::default(),
             total_granted: 0,
             total_lost: 0,
+            total_orphaned: 0,
             affinity: BTreeMap::new(),
             cursors: BTreeMap::new(),
         }
@@ -281,6 +284,24 @@ impl Leases {
         self.held.remove(slot);
         self.lost.remove(slot);
         self.paused.remove(slot);
+    }
+
+    /// Ends the expired leases that their workers do not hold, without counting them as lost. `is_orphan` receives a
+    /// lease's worker and the time of its last renewal. Returns the slots that became free.
+    pub(crate) fn release_orphans(
+        &mut self,
+        now: Duration,
+        is_orphan: impl Fn(&str, Duration) -> bool,
+    ) -> Vec<Slot> {
+        let held = self.held.by_slot();
+        let mut freed = held.due(now);
+        freed.retain(|slot| {
+            let lease = held.get(slot).zip(held.deadline(slot));
+            lease.is_some_and(|(lease, until)| is_orphan(&lease.worker, until.saturating_sub(self.duration)))
+        });
+        freed.iter().for_each(|slot| self.vacate(slot));
+        self.total_orphaned += freed.len() as u64;
+        freed
     }
 
     /// Ends the leases and pauses that have expired by `now`. Returns the slots that became free.

@@ -350,6 +350,7 @@ impl Node {
 
     /// Expires leases, and fails jobs whose work units crash their workers.
     pub(super) fn expire_leases(&mut self) {
+        self.release_orphaned_leases();
         for slot in self.leases.expire(self.now) {
             self.on_slot_freed(slot);
         }
@@ -378,6 +379,7 @@ impl Node {
         let now = self.now;
         let duration = self.settings.lease;
         leases.iter().for_each(|lease| self.touch_worker(lease));
+        self.on_leases_accounted(worker);
         let lost = |lease: &Lease| {
             let is_held = self.leases.renew(now, lease) || self.adopt_lease(lease, worker, duration);
             // The worker stops computing when it learns of a loss, so report none while ownership is moving.

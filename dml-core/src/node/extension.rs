@@ -63,6 +63,9 @@ pub struct Extension {
     /// With a claim or a renewal: the worker's resources.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<WorkerResources>,
+    /// With a claim: a number that changes when the worker restarts under the same name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<u64>,
     /// With a claim that states no resources: set if the worker computes with this version's engine. It then gets
     /// jobs of any memory, which a worker of an earlier version might compute differently.
     #[serde(skip_serializing_if = "core::ops::Not::not")]

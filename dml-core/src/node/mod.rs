@@ -440,7 +440,7 @@ impl Node {
             Request::Watch { id, seen, wait_ms } => return self.watch(ticket, id, seen, wait(wait_ms)),
             Request::Claim(claim) => {
                 let until = wait(claim.wait_ms);
-                self.on_worker_claim(&claim, self.request_extension(ticket).resources);
+                self.on_worker_claim(&claim, self.request_extension(ticket));
                 self.claims.insert(ticket, PendingClaim::new(claim, until));
                 return;
             }

@@ -41,6 +41,12 @@ pub struct NodeCounters {
 }
 
 impl Node {
+    /// Returns the number of leases that ended because their live worker did not hold them.
+    #[doc(hidden)]
+    pub fn orphaned_leases(&self) -> u64 {
+        self.leases.total_orphaned
+    }
+
     /// Returns the node's metrics, without scanning all stored resources.
     pub fn stats(&self) -> NodeStats {
         let planned = self.planned_replicas.keys().filter(|root| !self.under_replicated.contains(*root));

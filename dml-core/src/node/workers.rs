@@ -14,19 +14,64 @@ pub(super) struct KnownWorker {
     health: Health,
     /// The resources that it last reported, and when.
     resources: Option<(WorkerResources, Duration)>,
+    /// Its current process, if it identifies that.
+    incarnation: Option<Incarnation>,
+}
+
+/// One run of a worker, from its start to its exit.
+#[derive(Clone, Copy)]
+struct Incarnation {
+    id: u64,
+    first_seen: Duration,
+    /// The last time at which it renewed all of its leases from this node, or stated that it had none.
+    accounted_at: Duration,
 }
 
 impl Node {
     /// Records a worker's claim.
-    pub(super) fn on_worker_claim(&mut self, claim: &Claim, resources: Option<WorkerResources>) {
+    pub(super) fn on_worker_claim(&mut self, claim: &Claim, extension: Extension) {
+        let is_idle = extension.resources.as_ref().is_some_and(|resources| resources.busy == 0);
+        let previous = self.workers.get(&claim.worker).and_then(|seen| seen.incarnation);
+        let incarnation = extension.incarnation.map(|id| {
+            let new = Incarnation { id, first_seen: self.now, accounted_at: Duration::ZERO };
+            previous.filter(|previous| previous.id == id).unwrap_or(new)
+        });
         let seen = KnownWorker {
             last_seen: self.now,
             capacity: claim.capacity,
             address: claim.address,
             health: Health::Active,
-            resources: resources.map(|resources| (resources, self.now)),
+            resources: extension.resources.map(|resources| (resources, self.now)),
+            incarnation,
         };
         self.workers.insert(claim.worker.clone(), seen);
+        if is_idle {
+            self.on_leases_accounted(&claim.worker);
+        }
+    }
+
+    /// Records that a worker holds no leases from this node other than those that it is renewing now.
+    pub(super) fn on_leases_accounted(&mut self, worker: &str) {
+        if let Some(incarnation) = self.workers.get_mut(worker).and_then(|seen| seen.incarnation.as_mut()) {
+            incarnation.accounted_at = self.now;
+        }
+    }
+
+    /// Frees the work units of expired leases that a live worker has shown it does not hold.
+    ///
+    /// Timeouts under overload leave such leases behind, when a grant or a release is dropped. Their units have crashed no
+    /// worker, so they must not count toward the failure of a job.
+    pub(super) fn release_orphaned_leases(&mut self) {
+        // An earlier statement may have been sent before the grant arrived.
+        let margin = self.settings.lease / 2;
+        let is_orphan = |worker: &str, renewed_at| {
+            let incarnation = self.workers.get(worker).and_then(|seen| seen.incarnation);
+            incarnation
+                .is_some_and(|run| run.first_seen <= renewed_at && run.accounted_at >= renewed_at + margin)
+        };
+        for slot in self.leases.release_orphans(self.now, is_orphan) {
+            self.scheduler.wake(&slot.job);
+        }
     }
 
     /// Records the resources that a worker reports with a renewal.
@@ -37,6 +82,7 @@ impl Node {
             address: None,
             health: Health::Active,
             resources: None,
+            incarnation: None,
         });
         // A worker that has left goes on renewing until its last work unit has stopped.
         if seen.health == Health::Active {

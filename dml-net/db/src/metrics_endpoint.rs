@@ -23,13 +23,20 @@ pub(super) async fn page(
     headers: HeaderMap,
 ) -> Result<MetricsPage, Problem> {
     authorization::authorize_metrics(&db, caller.map(|Extension(caller)| caller), &headers).await?;
-    let snapshot = db.state.inbox.inspect(|node| (node.stats(), node.workers())).await;
-    let (stats, workers) = snapshot.ok_or_else(|| Problem::unavailable("this db node has stopped"))?;
+    let snapshot =
+        db.state.inbox.inspect(|node| (node.stats(), node.workers(), node.orphaned_leases())).await;
+    let (stats, workers, orphaned) =
+        snapshot.ok_or_else(|| Problem::unavailable("this db node has stopped"))?;
     let mut page = MetricsPage::default();
     add_membership(&mut page, &db);
     let active = workers.into_iter().map(NodeView::worker).filter(|worker| worker.active).count();
     page.gauge("dml_workers", "Workers seen recently by this node", active as u64);
     add_stats(&mut page, stats);
+    page.counter(
+        "dml_leases_orphaned_total",
+        "Leases that a live worker never received or had finished with. An increase indicates overload or lost messages",
+        orphaned,
+    );
     backlog::add_metrics(&mut page, &db).await?;
     add_storage(&mut page, &db).await;
     db.state.ledger.add_metrics(&mut page).await;

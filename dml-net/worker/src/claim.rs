@@ -24,7 +24,8 @@ pub(super) fn claim_request(
     if *shared.draining.borrow() {
         return None;
     }
-    let (free_slots, extension) = shared.slots.claim_terms(finishing)?;
+    let (free_slots, mut extension) = shared.slots.claim_terms(finishing)?;
+    extension.incarnation = Some(shared.incarnation);
     // A preempting claim does not wait, so that new work goes to the waiting claim of an idle worker instead.
     let wait = if extension.preemption.is_some() { Duration::ZERO } else { wait };
     let claim = Claim {
@@ -42,6 +43,7 @@ pub(super) fn claim_request(
 pub(super) fn standby_claim(shared: &WorkerState, wait: Duration) -> Extended<Claim> {
     let terms = shared.slots.claim_terms(None).filter(|_| !*shared.draining.borrow());
     let (slots, mut extension): (u32, Extension) = terms.unwrap_or_default();
+    extension.incarnation = Some(shared.incarnation);
     let claim = Claim {
         worker: shared.options.name.clone(),
         slots,

@@ -30,7 +30,10 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use dml_compute::Engine;
 use dml_core::node::Request;
 use dml_net_client::link::{InputCache, Link};
-use dml_net_protocol::{compile_once, random::random_name};
+use dml_net_protocol::{
+    compile_once,
+    random::{random, random_name},
+};
 use dml_net_transport::{memory::MemoryBudget, oidc::IdentityProvider, telemetry::logs::LogBuffer};
 use dml_net_workflows::{Connector, StepRunner};
 use futures_util::future::BoxFuture;
@@ -89,6 +92,8 @@ pub struct WorkerState {
     pub link: Link,
     /// The balanced link, for claims, renewals and results.
     work_link: Link,
+    /// Distinguishes this worker from earlier ones of the same name.
+    incarnation: u64,
     pub engine: Arc<Engine>,
     pub cache: Arc<InputCache>,
     pub memory: MemoryBudget,
@@ -161,6 +166,7 @@ impl WorkerState {
         Arc::new(Self {
             options,
             work_link: link.balanced(),
+            incarnation: random(),
             link,
             engine,
             cache,
@@ -214,7 +220,8 @@ impl WorkerState {
         self.slots.cancel(&self.slots.leases());
         self.steps.abandon().await;
         let leave = Request::Leave { worker: self.options.name.clone(), dead: false };
-        let announced = self.link.ask(&leave).await;
+        // This takes the route of the claims, so that it does not overtake one.
+        let announced = self.work_link.ask(&leave).await;
         if let Err(error) = &announced {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
         }

@@ -129,3 +129,34 @@ fn a_result_survives_an_owner_that_drops_all_requests() {
     assert_eq!(net.nodes[&1].catalog.job(&job).unwrap().progress.units.len(), 1);
     assert_eq!(net.nodes[&1].stats().done.leases_lost, 0);
 }
+
+#[test]
+fn dropped_grants_fail_no_job_unless_the_worker_may_have_crashed() {
+    // Each case has the worker's incarnation before and after a grant, and the delay until it states that it is idle.
+    let cases = [
+        ([Some(1), Some(1)], 15, false),
+        ([Some(1), Some(2)], 15, true),
+        ([Some(1), Some(1)], 1, true),
+        ([None, None], 15, true),
+    ];
+    for (incarnations, delay, fails) in cases {
+        let mut net = TestCluster::new(1);
+        net.create(1, Body::Dataset(sample_dataset(0)));
+        let (job, _) = net.create(1, prediction(Digest::MIN, 1));
+        for _ in 0..MAX_LOST_LEASES {
+            for (incarnation, seconds) in incarnations.into_iter().zip([delay, 20 - delay]) {
+                let resources = Some(crate::WorkerResources { slots: 1, ..Default::default() });
+                net.send_extended(
+                    1,
+                    claim("w", 1, 0),
+                    Extension { incarnation, resources, ..Extension::default() },
+                );
+                net.advance(seconds);
+            }
+        }
+        let node = &net.nodes[&1];
+        let counts = [node.stats().done.leases_lost, node.orphaned_leases()];
+        assert_eq!(counts, if fails { [5, 0] } else { [0, 5] }, "{incarnations:?} after {delay} s");
+        assert_eq!(node.catalog.job(&job).unwrap().failure.is_some(), fails);
+    }
+}

@@ -214,3 +214,18 @@ async fn one_work_unit_wakes_one_worker() {
     };
     assert_eq!(timeout(SECOND, first).await, Ok(1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_never_reaches_a_busy_worker_is_no_lost_lease() {
+    for node in [OWNER, OTHER] {
+        let cluster = Cluster::start(&[]).await;
+        cluster.submit(100).await;
+        let worker = cluster.add_worker(node).await;
+        let small = cluster.submit(1).await;
+        for _ in 0..=dml_core::lease::MAX_LOST_LEASES {
+            sleep(25 * SECOND).await;
+            let dropped = claim(&worker.shared).await.unwrap().assignment;
+            assert_eq!((dropped.lease.root, dropped.lost), (small, 0), "at node {node}");
+        }
+    }
+}
