@@ -1,5 +1,7 @@
 //! Passes a request from an HTTP handler to the state machine, and converts its failures to problems.
 
+use std::pin::pin;
+
 use dml_core::{
     ErrorCode,
     node::{Extended, Refusal, Request, Response},
@@ -36,7 +38,7 @@ pub(super) async fn dispatch_extended(
         matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
     let waits = is_replicated || request.wait_ms() > 0;
     let response = tokio::select! {
-        response = db.state.inbox.ask_extended(extended) => {
+        response = ask(db, extended) => {
             response.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?
         }
         _ = left.wait_for(|left| *left), if waits => return Err(leaving()),
@@ -51,6 +53,16 @@ pub(super) async fn dispatch_extended(
         return Err(Problem::unavailable(detail.join("; ")));
     }
     Ok(response)
+}
+
+/// Sends a request to the state machine, under admission control.
+async fn ask(db: &Db, mut request: Extended<Request>) -> Option<Extended<Response>> {
+    if let Request::Claim(claim) = &mut request.value {
+        db.state.admission.admit(claim).await;
+    }
+    let is_monitored = matches!(request.value, Request::Report { .. } | Request::Renew { .. });
+    let response = pin!(db.state.inbox.ask_extended(request));
+    if is_monitored { db.state.admission.monitor(response).await } else { response.await }
 }
 
 /// Sends a worker on to the next db node, instead of making it wait for a slow disk.

@@ -4,6 +4,7 @@
 //! performs the state machine's effects. It does not compute work units.
 
 mod activity;
+mod admission;
 mod allgather;
 mod attachments;
 mod audit;
@@ -207,6 +208,7 @@ struct DbState {
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
     standby: standby::Standby,
+    admission: admission::Admission,
     startup: StartupGate,
     /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
@@ -321,6 +323,7 @@ impl Db {
             gather_sessions,
             metrics,
             standby: standby::Standby::default(),
+            admission: admission::Admission::default(),
             startup,
             leaving,
             membership,

@@ -326,7 +326,7 @@ async fn put_blob(
     if let Some(disk) = nodes::disk(&db).await.filter(|disk| disk.full) {
         return Err(disk_full(&db, disk));
     }
-    db.state.blobs.put(digest, body).await.map_err(store_problem)?;
+    db.state.admission.monitor(db.state.blobs.put(digest, body)).await.map_err(store_problem)?;
     Ok(StatusCode::NO_CONTENT)
 }
 

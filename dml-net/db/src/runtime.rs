@@ -25,7 +25,7 @@ use dml_net_transport::telemetry::trace::Trace;
 use dml_store::{Store, StoreError};
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    task::JoinHandle,
+    task::{JoinHandle, unconstrained},
     time::Instant,
 };
 
@@ -46,6 +46,9 @@ const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Maximum number of times the loop yields to collect more messages before it acts.
 const MAX_BATCHING_YIELDS: usize = 4;
+
+/// The time after which the loop stops yielding. On an overloaded node, each yield waits for thousands of tasks.
+const MAX_BATCHING_TIME: Duration = Duration::from_millis(5);
 
 /// Maximum time for which the loop sleeps while there are leases. A longer gap between events reveals a stall.
 const LEASE_TICK: Duration = Duration::from_millis(200);
@@ -104,8 +107,9 @@ impl Inbox {
 
     /// Delivers a peer's message. The blobs that it references must already be stored locally.
     pub(super) async fn deliver(&self, envelope: Extended<Envelope>) {
+        // One task delivers the requests of all of a peer's workers, so it needs more than one task's share of the runtime.
         // The send fails only if the loop has ended.
-        let _ = self.sender.send(InboxMessage::PeerMessage(Box::new(envelope))).await;
+        let _ = unconstrained(self.sender.send(InboxMessage::PeerMessage(Box::new(envelope)))).await;
     }
 
     /// Notifies the state machine of a membership change.
@@ -283,7 +287,10 @@ impl EventLoop {
                 () = sleep => self.ingest(Event::Tick),
             }
             // Yield to tasks that are about to send, so that their requests join the same commit.
-            for _ in 0..MAX_BATCHING_YIELDS {
+            let batch_start = Instant::now();
+            for _ in
+                (0..MAX_BATCHING_YIELDS).take_while(|n| *n == 0 || batch_start.elapsed() < MAX_BATCHING_TIME)
+            {
                 tokio::task::yield_now().await;
                 let Ok(message) = inbox.try_recv() else { break };
                 self.handle_message(message)?;

@@ -76,3 +76,21 @@ async fn work_is_released_if_its_response_is_never_read() {
     drop(abandoned);
     assert_eq!(claim(&db, "other", 2, 0).await.len(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_congested_node_registers_a_worker_but_grants_it_work_only_later() {
+    let db = node_with_job().await;
+    let slow = (0..100).map(|_| db.state.admission.monitor(tokio::time::sleep(Duration::from_secs(5))));
+    let claims = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        for (wait_ms, units) in [(1000, 0), (20_000, 1)] {
+            let claim =
+                Claim { worker: "w".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
+            let response =
+                crate::dispatch::dispatch_extended(&db, Request::Claim(claim).into()).await.unwrap();
+            assert_eq!(assignments(Some(response)).len(), units);
+            assert_eq!(db.state.inbox.inspect(|node| node.workers().len()).await, Some(1));
+        }
+    };
+    tokio::join!(futures_util::future::join_all(slow), claims);
+}

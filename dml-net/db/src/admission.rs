@@ -1,0 +1,140 @@
+//! Admission control: a db node that is behind with results grants no new work.
+//!
+//! Without it, queues grow until requests time out, and their retries then displace the useful work. A claim is the
+//! cheapest place to wait, because it is a long poll and holds no lease. As in CoDel (Nichols and Jacobson 2012,
+//! "Controlling Queue Delay"), congestion is measured by delay, so a burst that drains quickly is not throttled.
+
+use std::{pin::pin, time::Duration};
+
+use dml_core::node::Claim;
+use tokio::{
+    sync::{Mutex, watch},
+    time::{Instant, sleep, timeout},
+};
+
+/// The time after which a request is late. It is well below the timeouts of workers and peers.
+const MAX_DELAY: Duration = Duration::from_millis(500);
+
+/// The number of late requests from which the node is congested. A few workers on a slow disk stay below it.
+const CONGESTION_THRESHOLD: usize = 32;
+
+/// The interval between waiting claims during recovery. Their load arrives only when their work units end.
+const PACING_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The time after congestion for which claims are paced.
+const RECOVERY_TIME: Duration = Duration::from_secs(5);
+
+/// The queue in which claims wait for congestion to end.
+#[derive(Default)]
+pub(super) struct Admission {
+    load: watch::Sender<Load>,
+    /// Held by the first claim in the queue. The lock is fair.
+    head: Mutex<()>,
+}
+
+#[derive(Default, Clone, Copy)]
+struct Load {
+    late_requests: usize,
+    congested_at: Option<Instant>,
+}
+
+impl Load {
+    fn is_congested(self) -> bool {
+        self.late_requests >= CONGESTION_THRESHOLD
+    }
+
+    fn is_recovering(self) -> bool {
+        self.congested_at.is_some_and(|at| at.elapsed() < RECOVERY_TIME)
+    }
+}
+
+/// A guard that counts a request as late until it completes or is cancelled.
+struct LateRequest<'a>(&'a watch::Sender<Load>);
+
+impl Drop for LateRequest<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|load| {
+            if load.is_congested() {
+                load.congested_at = Some(Instant::now());
+            }
+            load.late_requests -= 1;
+        });
+    }
+}
+
+impl Admission {
+    /// Runs a request whose delay indicates congestion.
+    pub(super) async fn monitor<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = pin!(request);
+        if let Ok(response) = timeout(MAX_DELAY, &mut request).await {
+            return response;
+        }
+        self.load.send_modify(|load| load.late_requests += 1);
+        let _late = LateRequest(&self.load);
+        request.await
+    }
+
+    /// Delays a claim until the node can take more work. A claim whose wait ends first is left without slots, so that it
+    /// only registers its worker.
+    pub(super) async fn admit(&self, claim: &mut Claim) {
+        let load = *self.load.borrow();
+        // A claim that does not wait replaces a work unit that has just ended, so it adds no load.
+        let is_paced = claim.wait_ms > 0 && load.is_recovering();
+        if claim.slots == 0 || !load.is_congested() && !is_paced {
+            return;
+        }
+        let start = Instant::now();
+        if claim.wait_ms == 0 || timeout(Duration::from_millis(claim.wait_ms), self.queue()).await.is_err() {
+            claim.slots = 0;
+        }
+        claim.wait_ms = claim.wait_ms.saturating_sub(start.elapsed().as_millis() as u64);
+    }
+
+    async fn queue(&self) {
+        let _head = self.head.lock().await;
+        let mut changes = self.load.subscribe();
+        let load = *changes.wait_for(|load| !load.is_congested()).await.expect("this owns the sender");
+        if load.is_recovering() {
+            sleep(PACING_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    /// Returns the slots and the remaining wait of one-slot claims that arrive a second after some slow requests.
+    async fn admitted(requests: usize, delay_ms: u64, waits_ms: &[u64]) -> Vec<(u32, u64)> {
+        let admission = Admission::default();
+        let slow = (0..requests).map(|_| admission.monitor(sleep(Duration::from_millis(delay_ms))));
+        let claims = waits_ms.iter().map(async |&wait_ms| {
+            sleep(Duration::from_secs(1)).await;
+            let mut claim =
+                Claim { worker: "w".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
+            admission.admit(&mut claim).await;
+            (claim.slots, claim.wait_ms)
+        });
+        tokio::join!(join_all(slow), join_all(claims)).1
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_burst_or_a_few_slow_requests_delay_no_claim() {
+        for (requests, delay_ms) in [(1000, 200), (CONGESTION_THRESHOLD - 1, 3000)] {
+            assert_eq!(admitted(requests, delay_ms, &[0, 9000]).await, [(1, 0), (1, 9000)]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn claims_wait_out_congestion_and_then_start_one_by_one() {
+        assert_eq!(admitted(100, 3000, &[0, 200, 9000, 9000]).await, [(0, 0), (0, 0), (1, 6990), (1, 6980)]);
+        assert_eq!(admitted(100, 900, &[0, 9000]).await, [(1, 0), (1, 8990)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pacing_ends_however_long_the_queue_is() {
+        assert_eq!(admitted(100, 3000, &[9000; 2000]).await.into_iter().min(), Some((1, 2000)));
+    }
+}
