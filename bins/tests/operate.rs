@@ -63,7 +63,7 @@ fn nodes_tell_what_they_hold_and_do() {
     let db_cluster = DbCluster::start();
     // The counts below are exact only if ownership never moves. A training starts on the node that receives it and moves
     // to a lower address once it is replicated there. That handover can overtake a result that is still being replicated,
-    // and the new owner then leases the finished work unit again. So no worker has a slot until the move is over.
+    // and the new owner then leases the finished work unit again. So no worker has a slot until all nodes know all replicas.
     let arguments = ["--listen", "127.0.0.1:0", "--slots", "0", "--join", &db_cluster.dbs[2].to_string()];
     let (_api, api) = Process::serve(WORKER, &arguments, &db_cluster.path("api.log"));
     until(TIMEOUT, "the API is ready", || cluster::responds_ok(api, "/readyz"));

@@ -18,6 +18,10 @@ const MAX_DELAY: Duration = Duration::from_millis(500);
 /// The number of late requests from which the node is congested. A few workers on a slow disk stay below it.
 const CONGESTION_THRESHOLD: usize = 32;
 
+/// The time after which late requests are ignored. A delay that outlasts this pause has a cause other than load, such as
+/// one node's full disk, and must not stop unrelated jobs.
+const MAX_CONGESTION_TIME: Duration = Duration::from_secs(60);
+
 /// The interval between waiting claims during recovery. Their load arrives only when their work units end.
 const PACING_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -35,16 +39,18 @@ pub(super) struct Admission {
 #[derive(Default, Clone, Copy)]
 struct Load {
     late_requests: usize,
-    congested_at: Option<Instant>,
+    /// The time since which `late_requests` has been at or above the threshold.
+    congested_since: Option<Instant>,
+    recovering_since: Option<Instant>,
 }
 
 impl Load {
     fn is_congested(self) -> bool {
-        self.late_requests >= CONGESTION_THRESHOLD
+        self.congested_since.is_some_and(|at| at.elapsed() < MAX_CONGESTION_TIME)
     }
 
     fn is_recovering(self) -> bool {
-        self.congested_at.is_some_and(|at| at.elapsed() < RECOVERY_TIME)
+        self.recovering_since.is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 }
 
@@ -54,8 +60,9 @@ struct LateRequest<'a>(&'a watch::Sender<Load>);
 impl Drop for LateRequest<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|load| {
-            if load.is_congested() {
-                load.congested_at = Some(Instant::now());
+            if load.late_requests == CONGESTION_THRESHOLD {
+                load.congested_since = None;
+                load.recovering_since = Some(Instant::now());
             }
             load.late_requests -= 1;
         });
@@ -63,13 +70,22 @@ impl Drop for LateRequest<'_> {
 }
 
 impl Admission {
+    pub(super) fn is_congested(&self) -> bool {
+        self.load.borrow().is_congested()
+    }
+
     /// Runs a request whose delay indicates congestion.
     pub(super) async fn monitor<T>(&self, request: impl Future<Output = T>) -> T {
         let mut request = pin!(request);
         if let Ok(response) = timeout(MAX_DELAY, &mut request).await {
             return response;
         }
-        self.load.send_modify(|load| load.late_requests += 1);
+        self.load.send_modify(|load| {
+            load.late_requests += 1;
+            if load.late_requests == CONGESTION_THRESHOLD {
+                load.congested_since = Some(Instant::now());
+            }
+        });
         let _late = LateRequest(&self.load);
         request.await
     }
@@ -131,6 +147,16 @@ mod tests {
     async fn claims_wait_out_congestion_and_then_start_one_by_one() {
         assert_eq!(admitted(100, 3000, &[0, 200, 9000, 9000]).await, [(0, 0), (0, 0), (1, 6990), (1, 6980)]);
         assert_eq!(admitted(100, 900, &[0, 9000]).await, [(1, 0), (1, 8990)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_hang_stop_work_for_a_limited_time() {
+        let admission = Admission::default();
+        let mut hung = join_all((0..100).map(|_| admission.monitor(std::future::pending::<()>())));
+        for is_congested in [true, false] {
+            timeout(MAX_CONGESTION_TIME, &mut hung).await.unwrap_err();
+            assert_eq!(admission.is_congested(), is_congested);
+        }
     }
 
     #[tokio::test(start_paused = true)]

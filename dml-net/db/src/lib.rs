@@ -208,7 +208,7 @@ struct DbState {
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
     standby: standby::Standby,
-    admission: admission::Admission,
+    admission: Arc<admission::Admission>,
     startup: StartupGate,
     /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
@@ -287,6 +287,7 @@ impl Db {
         };
         let activity = ActivityStore::start(id.to_string(), identity.clone(), Arc::downgrade(&store));
         let disk_health = DiskHealth::default();
+        let admission = Arc::<admission::Admission>::default();
         let (inbox, fatal_error) = runtime::spawn(
             node,
             store.clone(),
@@ -294,6 +295,7 @@ impl Db {
             message_sender.clone(),
             metrics.clone(),
             disk_health.clone(),
+            admission.clone(),
         );
         let blobs =
             BlobService::new(store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
@@ -323,7 +325,7 @@ impl Db {
             gather_sessions,
             metrics,
             standby: standby::Standby::default(),
-            admission: admission::Admission::default(),
+            admission,
             startup,
             leaving,
             membership,

@@ -31,6 +31,7 @@ use tokio::{
 
 use crate::{
     DbError, MEMBERS_KEY, NAMES_KEY, REMOVED_KEY,
+    admission::Admission,
     disk_health::DiskHealth,
     membership::{Change, Membership},
     messaging::MessageSender,
@@ -196,6 +197,7 @@ pub(super) fn spawn(
     message_sender: Option<MessageSender>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
+    admission: Arc<Admission>,
 ) -> (Inbox, watch::Receiver<Option<Arc<DbError>>>) {
     let (sender, receiver) = mpsc::channel(INBOX_CAPACITY);
     let (error_sender, fatal_error) = watch::channel(None);
@@ -209,9 +211,12 @@ pub(super) fn spawn(
         message_sender,
         metrics,
         disk_health,
+        admission,
         divergences: 0,
         start: Instant::now(),
         last_event: Duration::ZERO,
+        stalled: Duration::ZERO,
+        last_forwarded: 0,
         pending_requests: HashMap::new(),
         queued_writes: Default::default(),
         members: Arc::default(),
@@ -235,10 +240,15 @@ struct EventLoop {
     message_sender: Option<MessageSender>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
+    admission: Arc<Admission>,
     divergences: u64,
     start: Instant,
     /// The time of the last event, since `start`.
     last_event: Duration,
+    /// The time in which renewals may have been held up, and by which the leases have yet to be extended.
+    stalled: Duration,
+    /// The highest ticket of a request to a peer.
+    last_forwarded: Ticket,
     pending_requests: HashMap<Ticket, PendingRequest>,
     /// Writes queued behind the one in progress: their sequence numbers, and the records to write (`None` to
     /// delete). A record that changed several times is written once, and buffered once while the disk is
@@ -366,8 +376,13 @@ impl EventLoop {
     fn ingest(&mut self, event: impl Into<Extended<Event>>) {
         let now = self.start.elapsed();
         let delay = now.saturating_sub(self.last_event + LEASE_TICK);
-        if delay >= MIN_STALL {
-            self.node.on_stall(now, delay);
+        if self.admission.is_congested() {
+            self.stalled += now - self.last_event;
+        } else if delay >= MIN_STALL {
+            self.stalled += delay;
+        }
+        if self.stalled >= MIN_STALL {
+            self.node.on_stall(now, std::mem::take(&mut self.stalled));
         }
         self.last_event = now;
         self.node.ingest_extended(now, event.into());
@@ -391,6 +406,12 @@ impl EventLoop {
                     Effect::Discard(blobs) => self.discard(blobs),
                     Effect::Remember(members) => self.persist_members(members, extension),
                     Effect::Send { to, letter: mut envelope } => {
+                        // Under congestion, the first copy is probably still queued. If not, the worker retries.
+                        if repeats_worker_request(&envelope.message, &mut self.last_forwarded)
+                            && self.admission.is_congested()
+                        {
+                            continue;
+                        }
                         envelope.trace = self.trace(&envelope).map(|trace| trace.traceparent());
                         outgoing.entry(to).or_default().push(Extended::new(envelope, extension));
                     }
@@ -489,6 +510,14 @@ impl EventLoop {
             }
         });
     }
+}
+
+/// Returns `true` for a report or a renewal that has been sent before. Keeps the highest ticket in `last_ticket`.
+fn repeats_worker_request(message: &Message, last_ticket: &mut Ticket) -> bool {
+    let Message::Ask { ticket, request, .. } = message else { return false };
+    let is_repeated = *ticket <= *last_ticket;
+    *last_ticket = (*ticket).max(*last_ticket);
+    is_repeated && matches!(**request, Request::Report { .. } | Request::Renew { .. })
 }
 
 /// Stores a list as a setting, unless it is unchanged.

@@ -94,3 +94,26 @@ async fn a_congested_node_registers_a_worker_but_grants_it_work_only_later() {
     };
     tokio::join!(futures_util::future::join_all(slow), claims);
 }
+
+#[tokio::test(start_paused = true)]
+async fn congestion_does_not_count_against_leases() {
+    let db = node_with_job().await;
+    assert_eq!(claim(&db, "silent", 2, 0).await.len(), 2);
+    let slow = (0..100).map(|_| db.state.admission.monitor(tokio::time::sleep(Duration::from_secs(60))));
+    futures_util::future::join_all(slow).await;
+    assert_eq!(claim(&db, "idle", 2, 15_000).await, []);
+    assert_eq!(claim(&db, "idle", 2, 6_000).await.len(), 2);
+}
+
+#[test]
+fn only_further_copies_of_a_workers_request_can_be_shed() {
+    let renewal = Request::Renew { worker: "w".into(), leases: Vec::new() };
+    let cancel = Request::Cancel { id: Digest::MIN };
+    let mut last_ticket = 0;
+    let repeats =
+        [(1, &renewal), (2, &cancel), (1, &renewal), (2, &cancel), (3, &renewal)].map(|(ticket, request)| {
+            let message = Message::Ask { ticket, request: Box::new(request.clone()), time_ms: 0 };
+            repeats_worker_request(&message, &mut last_ticket)
+        });
+    assert_eq!(repeats, [false, false, true, false, false]);
+}
