@@ -132,7 +132,8 @@ async fn run(size: usize) -> Result<(), BoxError> {
 
 /// Prints one row of results, for work units of this duration.
 async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Duration) -> Result<(), BoxError> {
-    sleep(WARM_UP).await;
+    // The first units start together and end together, which is not the steady state.
+    sleep(WARM_UP + unit).await;
     let cpu = |processes: &[Process]| -> Vec<f64> {
         processes.iter().map(|process| nodes::cpu_time(&process.id()).as_secs_f64()).collect()
     };

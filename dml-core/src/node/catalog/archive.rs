@@ -31,6 +31,10 @@ const COMPRESSION_LEVEL: u8 = 3;
 /// The number of decoded jobs that may stay in memory between events.
 const MAX_DECODED_JOBS: usize = 256;
 
+/// The most work units in the unfinished jobs of an archive. Each may still be running after a cancellation or a failure,
+/// and its result would make every holder compress the whole resource again.
+const MAX_OPEN_UNITS: u64 = 256;
+
 type Jobs = BTreeMap<Digest, Box<Record>>;
 
 /// The archives of a catalog.
@@ -141,7 +145,7 @@ impl Catalog {
     /// Archives the changed resources that have no work left.
     pub(in crate::node) fn archive_finished(&mut self) {
         for root in core::mem::take(&mut self.archives.changed) {
-            if !self.has_no_work_left(root) {
+            if !self.has_no_work_left(root) || self.open_units(root) > MAX_OPEN_UNITS {
                 continue;
             }
             let digest = self.digest(root);
@@ -199,6 +203,11 @@ impl Catalog {
             && !self.needed_jobs(root).iter().any(is_open)
             && parent.reconcile(root, job).is_empty()
             && self.training(&root).is_none_or(|training| training.spec.outdated_jobs(root, job).is_empty())
+    }
+
+    fn open_units(&self, root: Digest) -> u64 {
+        let jobs = self.children.get(&root).into_iter().flatten().filter_map(|id| self.job(id));
+        jobs.filter(|job| job.is_open()).map(|job| u64::from(job.spec.plan.units)).sum()
     }
 
     fn features(&self, root: &Digest) -> &[String] {

@@ -160,3 +160,17 @@ fn dropped_grants_fail_no_job_unless_the_worker_may_have_crashed() {
         assert_eq!(node.catalog.job(&job).unwrap().failure.is_some(), fails);
     }
 }
+
+#[test]
+fn a_late_result_of_a_large_cancelled_training_is_stored_as_a_patch() {
+    for (units, is_patch) in [(1000, true), (100, false)] {
+        let (mut fixture, ..) = node_with_training(&[Plan { units, ..LARGE }]);
+        fixture.step();
+        let lease = fixture.claim(1)[0].lease;
+        fixture.request(Request::Cancel { id: lease.root });
+        let (_, effects) = fixture.send(success_report(lease));
+        let [Effect::Persist { records, .. }] = &effects[..] else { panic!("not one write: {effects:?}") };
+        assert_eq!(records.iter().all(|(key, _)| *key != lease.slot.job), is_patch, "{units} units");
+        assert_eq!(fixture.job(lease.slot.job).progress.units.len(), 1);
+    }
+}
