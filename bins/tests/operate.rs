@@ -41,13 +41,10 @@ fn assert_promtool_accepts(page: &str) {
 }
 
 fn train(worker: SocketAddr, dataset: &str) {
-    wait_for_training(worker, &submit_training(worker, dataset));
-}
-
-fn submit_training(worker: SocketAddr, dataset: &str) -> TrainingView {
     let body =
         serde_json::json!({ "dataset": dataset, "target": "class", "models": [{ "kind": "gaussian_nb" }] });
-    http::post(worker, "/v1/trainings", body.to_string().as_bytes()).unwrap()
+    let view: TrainingView = http::post(worker, "/v1/trainings", body.to_string().as_bytes()).unwrap();
+    wait_for_training(worker, &view);
 }
 
 fn wait_for_training(worker: SocketAddr, view: &TrainingView) {
@@ -63,16 +60,19 @@ fn nodes_tell_what_they_hold_and_do() {
     let db_cluster = DbCluster::start();
     // The counts below are exact only if ownership never moves. A training starts on the node that receives it and moves
     // to a lower address once it is replicated there. That handover can overtake a result that is still being replicated,
-    // and the new owner then leases the finished work unit again. So no worker has a slot until all nodes know all replicas.
-    let arguments = ["--listen", "127.0.0.1:0", "--slots", "0", "--join", &db_cluster.dbs[2].to_string()];
-    let (_api, api) = Process::serve(WORKER, &arguments, &db_cluster.path("api.log"));
-    until(TIMEOUT, "the API is ready", || cluster::responds_ok(api, "/readyz"));
+    // and the new owner then leases the finished work unit again. So no worker qualifies until all nodes know all replicas.
+    let (_api, api) = db_cluster.worker(2);
     let table = upload(api, 0, TIMEOUT).unwrap().id;
-    let training = submit_training(api, "t0");
+    let body = serde_json::json!({
+        "dataset": "t0", "target": "class", "models": [{ "kind": "gaussian_nb" }], "requires": { "labels": ["late"] },
+    });
+    let training: TrainingView = http::post(api, "/v1/trainings", body.to_string().as_bytes()).unwrap();
     for db in db_cluster.dbs {
         until_replicated(TIMEOUT, db, [table, training.id], 3);
     }
-    let (_worker, worker) = db_cluster.worker(2);
+    let join = db_cluster.dbs[2].to_string();
+    let arguments = ["--listen", "127.0.0.1:0", "--slots", "1", "--label", "late", "--join", &join];
+    let (_worker, worker) = Process::serve(WORKER, &arguments, &db_cluster.path("late.log"));
     wait_for_training(worker, &training);
     let pages = db_cluster.dbs.map(metrics);
     let sum = |sample: &str| pages.iter().map(|page| value(page, sample)).sum::<f64>();

@@ -140,9 +140,10 @@ fn dropped_grants_fail_no_job_unless_the_worker_may_have_crashed() {
         ([None, None], 15, true),
     ];
     for (incarnations, delay, fails) in cases {
-        let mut net = TestCluster::new(1);
+        let mut net = TestCluster::new(2);
         net.create(1, Body::Dataset(sample_dataset(0)));
         let (job, _) = net.create(1, prediction(Digest::MIN, 1));
+        net.advance(3);
         for _ in 0..MAX_LOST_LEASES {
             for (incarnation, seconds) in incarnations.into_iter().zip([delay, 20 - delay]) {
                 let resources = Some(crate::WorkerResources { slots: 1, ..Default::default() });
