@@ -315,7 +315,7 @@ async fn an_unread_response_is_dropped() {
     assert!(tokio::time::timeout(TIMEOUT, ended).await.unwrap().is_err(), "the response was dropped");
 }
 
-/// `cargo test -p dml-net --test it limits::half_open -- --nocapture` prints what docs/internals/benchmarks.md reports.
+/// `cargo test -p dml-net --test it limits::half_open -- --nocapture` prints the latencies.
 #[tokio::test(flavor = "multi_thread")]
 async fn half_open_connections_do_not_delay_other_requests() {
     let key = ClusterKey::generate().unwrap();
