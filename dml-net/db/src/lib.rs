@@ -29,6 +29,7 @@ mod metrics_endpoint;
 mod node_auth;
 mod nodes;
 mod probe;
+mod recent_blobs;
 mod retention;
 mod routes;
 mod runtime;
