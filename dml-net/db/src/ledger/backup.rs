@@ -13,12 +13,12 @@ use super::{
     context::Context,
     message::ReplicaRequest,
     replica::{Replica, replica_failed},
-    requests::{ask_leader, no_leader},
+    requests::ask_leader,
 };
 
 /// Returns an index at which the state has all acknowledged writes, if this replica is the leader.
 pub(super) async fn read_index(replica: &Replica) -> Result<u64, Problem> {
-    replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+    replica.confirm_leadership().await?;
     Ok(replica.machine.read().position.index)
 }
 

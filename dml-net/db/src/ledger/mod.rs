@@ -15,6 +15,7 @@ mod local;
 mod maintenance;
 mod message;
 mod peers;
+mod read_index;
 mod reconfiguration;
 mod recovery;
 mod replica;

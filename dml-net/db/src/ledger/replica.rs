@@ -22,6 +22,8 @@ use super::{
     format::{Ballot, LedgerSnapshot, Lineage, LogEntry, LogPosition, Members, RaftTypes, ReplicaId},
     message::{AppendResult, ReplicaStatus, VoteResult},
     peers::{Peers, ReplicaNetwork},
+    read_index::ReadIndex,
+    requests::no_leader,
     storage::{Log, LogContents, StateMachine},
 };
 
@@ -52,6 +54,7 @@ pub(super) struct Replica {
     pub(super) network: ReplicaNetwork,
     append_permits: Arc<Semaphore>,
     last_append: Mutex<Instant>,
+    read_index: ReadIndex,
     /// The index of the last entry that was stored at the start, and the deadline for applying it.
     replay: (u64, Instant),
 }
@@ -102,12 +105,29 @@ impl Replica {
         let append_permits = Arc::new(Semaphore::new(MAX_PENDING_APPENDS));
         let replay = (log.last_position().index, Instant::now() + REPLAY_TIMEOUT);
         let last_append = Mutex::new(Instant::now());
-        let replica =
-            Self { id, lineage, raft, log, machine, disk, network, append_permits, last_append, replay };
+        let replica = Self {
+            id,
+            lineage,
+            raft,
+            log,
+            machine,
+            disk,
+            network,
+            append_permits,
+            last_append,
+            read_index: ReadIndex::default(),
+            replay,
+        };
         if replica.members().has_majority(|voter, _| voter == id) {
             replica.campaign().await;
         }
         Ok(Some(replica))
+    }
+
+    /// Confirms with a majority that this replica leads, and waits until its state has all acknowledged writes.
+    pub(super) async fn confirm_leadership(&self) -> Result<(), Problem> {
+        let round = Box::pin(async { self.raft.ensure_linearizable().await.is_ok() });
+        self.read_index.share(round).await.then_some(()).ok_or_else(no_leader)
     }
 
     /// Starts an election without waiting for a timeout.

@@ -245,7 +245,7 @@ pub(super) fn conflict(own: LedgerId, other: impl std::fmt::Display) -> Problem 
 /// leader (Raft's ReadIndex).
 pub(super) async fn read_replica(replica: &Replica, request: &ReadRequest) -> Result<ReadResponse, Problem> {
     if request.consistency != Consistency::Stale {
-        replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+        replica.confirm_leadership().await?;
     }
     let voters = replica.members().voters.iter().map(|voters| voters.len()).min().unwrap_or(0);
     let listing = replica.machine.read().ledger.read(&request.actor, &request.query);

@@ -124,7 +124,7 @@ impl Context {
         replica: &Replica,
         query: &StatusQuery,
     ) -> Result<StatusResponse, Problem> {
-        replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+        replica.confirm_leadership().await?;
         Ok(self.with_coordinator(replica, |coordinator, now, ledger| {
             coordinator.advance(now, ledger);
             answer(coordinator, now, ledger, query)

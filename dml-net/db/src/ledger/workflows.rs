@@ -177,7 +177,7 @@ impl Context {
         replica: &Replica,
         request: &WorkflowRequest,
     ) -> Result<WorkflowResponse, Problem> {
-        replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+        replica.confirm_leadership().await?;
         self.with_scheduler(replica, |scheduler, now, ledger| {
             Reader { ledger, scheduler, now, own: &request.own }.read(&request.query)
         })
