@@ -15,6 +15,7 @@ mod execution;
 mod header;
 #[cfg(unix)]
 pub(crate) mod process;
+#[cfg_attr(not(unix), allow(dead_code, reason = "commands run only on Unix"))]
 mod programs;
 #[cfg(unix)]
 mod scratch;
@@ -59,6 +60,7 @@ impl Step for Command {
         }
     }
 
+    #[cfg_attr(not(unix), allow(unused_variables, reason = "commands run only on Unix"))]
     async fn run(
         &self,
         arguments: CommandArguments,
