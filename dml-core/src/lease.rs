@@ -6,6 +6,7 @@
 
 mod active;
 mod affinity;
+mod overload;
 mod selection;
 
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -85,6 +86,8 @@ pub struct Leases {
     pub(crate) total_lost: u64,
     /// The number of leases that [`Leases::release_orphans`] ended.
     pub(crate) total_orphaned: u64,
+    /// The last time at which this node or a peer was congested.
+    congested_at: Option<Duration>,
     affinity: BTreeMap<Digest, Affinity>,
     cursors: BTreeMap<Digest, SearchCursor>,
 }
@@ -106,6 +109,7 @@ impl Leases {
             total_granted: 0,
             total_lost: 0,
             total_orphaned: 0,
+            congested_at: None,
             affinity: BTreeMap::new(),
             cursors: BTreeMap::new(),
         }
@@ -120,7 +124,7 @@ impl Leases {
     pub fn grant(&mut self, now: Duration, slot: Slot, root: Digest, worker: &str) -> Lease {
         self.epoch += 1;
         self.total_granted += 1;
-        let held = ActiveLease { worker: worker.into(), epoch: self.epoch, granted_at: Some(now) };
+        let held = ActiveLease { granted_at: Some(now), ..ActiveLease::new(worker, self.epoch, now) };
         self.held.insert(slot, held, now + self.duration);
         Lease { slot, root, epoch: self.epoch }
     }
@@ -143,25 +147,17 @@ impl Leases {
         let slot = self.held_unit(lease).map_or(lease.slot, |(slot, _)| slot);
         match self.held.get(&slot) {
             Some(held) if held.epoch == lease.epoch || injected_bugs::is_injected(Bug::EpochIgnored) => {
-                self.held.set_expiry(&slot, now + self.duration);
+                self.held.renew(&slot, now, now + self.duration);
                 true
             }
             _ => false,
         }
     }
 
-    /// Extends all leases by `delay`, but to no more than a full duration from `now`.
-    pub(crate) fn extend_all(&mut self, now: Duration, delay: Duration) {
-        let expiries: Vec<_> = self.held.by_slot().range(..).map(|(slot, _, until)| (slot, until)).collect();
-        for (slot, until) in expiries {
-            self.held.set_expiry(&slot, (until + delay).min(now + self.duration));
-        }
-    }
-
     /// Adopts a lease that another node granted or that has expired, unless the slot is already leased here.
     pub fn adopt(&mut self, until: Duration, lease: &Lease, worker: &str) {
         if self.held.get(&lease.slot).is_none() {
-            let held = ActiveLease { worker: worker.into(), epoch: lease.epoch, granted_at: None };
+            let held = ActiveLease::new(worker, lease.epoch, until.saturating_sub(self.duration));
             self.held.insert(lease.slot, held, until);
             // The worker is alive and only renewed late, so the expiry does not count as a loss.
             if let Some(lost) = self.lost.get_mut(&lease.slot) {
@@ -284,24 +280,6 @@ impl Leases {
         self.held.remove(slot);
         self.lost.remove(slot);
         self.paused.remove(slot);
-    }
-
-    /// Ends the expired leases that their workers do not hold, without counting them as lost. `is_orphan` receives a
-    /// lease's worker and the time of its last renewal. Returns the slots that became free.
-    pub(crate) fn release_orphans(
-        &mut self,
-        now: Duration,
-        is_orphan: impl Fn(&str, Duration) -> bool,
-    ) -> Vec<Slot> {
-        let held = self.held.by_slot();
-        let mut freed = held.due(now);
-        freed.retain(|slot| {
-            let lease = held.get(slot).zip(held.deadline(slot));
-            lease.is_some_and(|(lease, until)| is_orphan(&lease.worker, until.saturating_sub(self.duration)))
-        });
-        freed.iter().for_each(|slot| self.vacate(slot));
-        self.total_orphaned += freed.len() as u64;
-        freed
     }
 
     /// Ends the leases and pauses that have expired by `now`. Returns the slots that became free.

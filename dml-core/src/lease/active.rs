@@ -1,6 +1,6 @@
 //! The table of active leases, indexed by slot, by expiry time and by epoch.
 
-use alloc::{collections::BTreeSet, string::String};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::Slot;
@@ -11,6 +11,25 @@ pub(super) struct ActiveLease {
     pub(super) epoch: u64,
     /// The time of the grant, or `None` if the lease was adopted.
     pub(super) granted_at: Option<Duration>,
+    /// The time of the last renewal, or of the grant.
+    pub(super) renewed_at: Duration,
+    /// Set by a renewal at this node, which shows that the grant has reached its worker.
+    pub(super) is_confirmed: bool,
+    /// The time by which congestion has extended the lease since `renewed_at`.
+    pub(super) grace: Duration,
+}
+
+impl ActiveLease {
+    pub(super) fn new(worker: &str, epoch: u64, renewed_at: Duration) -> Self {
+        Self {
+            worker: worker.into(),
+            epoch,
+            granted_at: None,
+            renewed_at,
+            is_confirmed: false,
+            grace: Duration::ZERO,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -46,7 +65,20 @@ impl ActiveLeases {
         Some(lease)
     }
 
-    pub(super) fn set_expiry(&mut self, slot: &Slot, until: Duration) {
+    pub(super) fn renew(&mut self, slot: &Slot, now: Duration, until: Duration) {
+        let Some(lease) = self.by_slot.get_mut(slot) else { return };
+        lease.renewed_at = now;
+        lease.is_confirmed = true;
+        lease.grace = Duration::ZERO;
         self.by_slot.set_deadline(slot, until);
+    }
+
+    /// Postpones the expiry of each lease by its `delay`, but not beyond `latest`.
+    pub(super) fn extend(&mut self, latest: Duration, delay: impl Fn(&mut ActiveLease) -> Duration) {
+        let expiries: Vec<_> = self.by_slot.range(..).map(|(slot, _, until)| (slot, until)).collect();
+        for (slot, until) in expiries {
+            let delay = self.by_slot.get_mut(&slot).map(&delay).unwrap_or_default();
+            self.by_slot.set_deadline(&slot, latest.min(until + delay));
+        }
     }
 }

@@ -348,6 +348,12 @@ impl Node {
         self.leases.extend_all(now, delay);
     }
 
+    /// Like [`Self::on_stall`], for a time in which workers' requests were late, here or at a peer that relays them.
+    #[doc(hidden)]
+    pub fn on_congestion(&mut self, now: Duration, delay: Duration) {
+        self.leases.extend_for_congestion(now, delay);
+    }
+
     /// Expires leases, and fails jobs whose work units crash their workers.
     pub(super) fn expire_leases(&mut self) {
         self.release_orphaned_leases();
@@ -381,7 +387,9 @@ impl Node {
         leases.iter().for_each(|lease| self.touch_worker(lease));
         self.on_leases_accounted(worker);
         let lost = |lease: &Lease| {
-            let is_held = self.leases.renew(now, lease) || self.adopt_lease(lease, worker, duration);
+            // The second renewal confirms the adopted lease.
+            let is_held = self.leases.renew(now, lease)
+                || self.adopt_lease(lease, worker, duration) && self.leases.renew(now, lease);
             // The worker stops computing when it learns of a loss, so report none while ownership is moving.
             let may_be_elsewhere = match self.catalog.get(&lease.root) {
                 Some(record) => record.body.is_some() && !self.owned.contains(&lease.root),

@@ -111,6 +111,10 @@ pub struct Extension {
     /// With a routing row: set if the sender's disk is slow.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub(super) is_slow: bool,
+    /// With a request or a response between nodes: set if the sender is behind with its workers' requests. Only the runtime uses it.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_congested: bool,
     /// With a node's matches for a name: the latest bearer that it knows of and that the lookup may have missed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) missable: Option<Bearer>,

@@ -22,7 +22,8 @@ pub(super) struct KnownWorker {
 #[derive(Clone, Copy)]
 struct Incarnation {
     id: u64,
-    first_seen: Duration,
+    /// The time at which it replaced another incarnation, if this node knew one.
+    restarted_at: Option<Duration>,
     /// The last time at which it renewed all of its leases from this node, or stated that it had none.
     accounted_at: Duration,
 }
@@ -33,7 +34,8 @@ impl Node {
         let is_idle = extension.resources.as_ref().is_some_and(|resources| resources.busy == 0);
         let previous = self.workers.get(&claim.worker).and_then(|seen| seen.incarnation);
         let incarnation = extension.incarnation.map(|id| {
-            let new = Incarnation { id, first_seen: self.now, accounted_at: Duration::ZERO };
+            let new =
+                Incarnation { id, restarted_at: previous.map(|_| self.now), accounted_at: Duration::ZERO };
             previous.filter(|previous| previous.id == id).unwrap_or(new)
         });
         let seen = KnownWorker {
@@ -57,7 +59,7 @@ impl Node {
         }
     }
 
-    /// Frees the work units of expired leases that a live worker has shown it does not hold.
+    /// Frees the work units of expired leases that their workers do not hold.
     ///
     /// Timeouts under overload leave such leases behind, when a grant or a release is dropped. Their units have crashed no
     /// worker, so they must not count toward the failure of a job.
@@ -65,9 +67,11 @@ impl Node {
         // An earlier statement may have been sent before the grant arrived.
         let margin = self.settings.lease / 2;
         let is_orphan = |worker: &str, renewed_at| {
-            let incarnation = self.workers.get(worker).and_then(|seen| seen.incarnation);
-            incarnation
-                .is_some_and(|run| run.first_seen <= renewed_at && run.accounted_at >= renewed_at + margin)
+            let run = self.workers.get(worker)?.incarnation?;
+            if run.restarted_at > Some(renewed_at) {
+                return Some(false);
+            }
+            (run.accounted_at >= renewed_at + margin).then_some(true)
         };
         for slot in self.leases.release_orphans(self.now, is_orphan) {
             self.scheduler.wake(&slot.job);

@@ -26,7 +26,10 @@ const MAX_CONGESTION_TIME: Duration = Duration::from_secs(60);
 const PACING_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The time after congestion for which claims are paced.
-const RECOVERY_TIME: Duration = Duration::from_secs(5);
+pub(super) const RECOVERY_TIME: Duration = Duration::from_secs(5);
+
+/// The time for which a peer's notice of congestion holds. It covers the timeout of a relayed request.
+const PEER_NOTICE_TIME: Duration = Duration::from_secs(3);
 
 /// The queue in which claims wait for congestion to end.
 #[derive(Default)]
@@ -42,6 +45,7 @@ struct Load {
     /// The time since which `late_requests` has been at or above the threshold.
     congested_since: Option<Instant>,
     recovering_since: Option<Instant>,
+    peer_congested_at: Option<Instant>,
 }
 
 impl Load {
@@ -72,6 +76,18 @@ impl Drop for LateRequest<'_> {
 impl Admission {
     pub(super) fn is_congested(&self) -> bool {
         self.load.borrow().is_congested()
+    }
+
+    pub(super) fn on_peer_congested(&self) {
+        self.load.send_modify(|load| load.peer_congested_at = Some(Instant::now()));
+    }
+
+    /// Returns `true` if this node or a peer has just been congested, so that a worker's silence says nothing about its health.
+    pub(super) fn may_miss_workers(&self) -> bool {
+        let load = *self.load.borrow();
+        load.is_congested()
+            || load.is_recovering()
+            || load.peer_congested_at.is_some_and(|at| at.elapsed() < PEER_NOTICE_TIME)
     }
 
     /// Runs a request whose delay indicates congestion.

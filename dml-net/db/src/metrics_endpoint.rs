@@ -34,7 +34,7 @@ pub(super) async fn page(
     add_stats(&mut page, stats);
     page.counter(
         "dml_leases_orphaned_total",
-        "Leases that a live worker never received or had finished with. An increase indicates overload or lost messages",
+        "Leases that a live worker did not hold, or that were granted under overload and never renewed. An increase indicates overload or lost messages",
         orphaned,
     );
     backlog::add_metrics(&mut page, &db).await?;

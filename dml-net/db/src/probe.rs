@@ -3,7 +3,7 @@
 //! A killed worker cannot report its failure. If it refuses connections or stops responding, its leases are
 //! released immediately instead of when they expire. Only a worker that has responded before can be declared
 //! dead: one that is unreachable from this node is left to lease expiry. So is one whose probes fail while
-//! this node is starved of CPU, because the fault may be local.
+//! this node is starved of CPU or the cluster is congested, because the fault may not be the worker's.
 //!
 //! A node makes a bounded number of probes per second. Workers that have been silent the longest go first.
 
@@ -61,7 +61,7 @@ struct ProbedWorker {
 struct ProbeOutcome {
     /// True if the worker reports that it is healthy.
     response: Result<bool, RpcError>,
-    /// True if this node stalled during the probe.
+    /// True if this node stalled, or the cluster was congested, during the probe.
     has_stalled: bool,
 }
 
@@ -81,7 +81,8 @@ pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
             let peer = dial.peer(address);
             probes.spawn(async move { (worker, address, probe(&peer).await) });
         }
-        while let Some(Ok((worker, address, outcome))) = probes.join_next().await {
+        while let Some(Ok((worker, address, mut outcome))) = probes.join_next().await {
+            outcome.has_stalled |= state.admission.may_miss_workers();
             if is_dead(&mut probed, &worker, address, outcome) {
                 tracing::warn!(%worker, %address, "worker stopped responding; reassigning its work");
                 probed.remove(&worker);

@@ -215,7 +215,7 @@ pub(super) fn spawn(
         divergences: 0,
         start: Instant::now(),
         last_event: Duration::ZERO,
-        stalled: Duration::ZERO,
+        congested: Duration::ZERO,
         last_forwarded: 0,
         pending_requests: HashMap::new(),
         queued_writes: Default::default(),
@@ -246,7 +246,7 @@ struct EventLoop {
     /// The time of the last event, since `start`.
     last_event: Duration,
     /// The time in which renewals may have been held up, and by which the leases have yet to be extended.
-    stalled: Duration,
+    congested: Duration,
     /// The highest ticket of a request to a peer.
     last_forwarded: Ticket,
     pending_requests: HashMap<Ticket, PendingRequest>,
@@ -344,7 +344,10 @@ impl EventLoop {
                 self.ingest(Event::Gone(ticket));
                 self.release(work);
             }
-            InboxMessage::PeerMessage(envelope) => {
+            InboxMessage::PeerMessage(mut envelope) => {
+                if std::mem::take(&mut envelope.extension.is_congested) {
+                    self.admission.on_peer_congested();
+                }
                 self.ingest(Extended::new(Event::Letter(envelope.value), envelope.extension));
             }
             InboxMessage::Membership(Change::Active(member)) => {
@@ -376,13 +379,14 @@ impl EventLoop {
     fn ingest(&mut self, event: impl Into<Extended<Event>>) {
         let now = self.start.elapsed();
         let delay = now.saturating_sub(self.last_event + LEASE_TICK);
-        if self.admission.is_congested() {
-            self.stalled += now - self.last_event;
-        } else if delay >= MIN_STALL {
-            self.stalled += delay;
+        if delay >= MIN_STALL {
+            self.node.on_stall(now, delay);
         }
-        if self.stalled >= MIN_STALL {
-            self.node.on_stall(now, std::mem::take(&mut self.stalled));
+        if self.admission.may_miss_workers() {
+            self.congested += now - self.last_event - delay;
+        }
+        if self.congested >= MIN_STALL {
+            self.node.on_congestion(now, std::mem::take(&mut self.congested));
         }
         self.last_event = now;
         self.node.ingest_extended(now, event.into());
@@ -394,7 +398,7 @@ impl EventLoop {
         let mut effects = self.node.act_extended();
         while !effects.is_empty() {
             let mut undelivered = Vec::new();
-            for Extended { value: effect, extension, .. } in effects {
+            for Extended { value: effect, mut extension, .. } in effects {
                 match effect {
                     Effect::Persist { write, records } => {
                         self.queued_writes.0.push(write);
@@ -406,9 +410,12 @@ impl EventLoop {
                     Effect::Discard(blobs) => self.discard(blobs),
                     Effect::Remember(members) => self.persist_members(members, extension),
                     Effect::Send { to, letter: mut envelope } => {
+                        extension.is_congested =
+                            matches!(envelope.message, Message::Ask { .. } | Message::Answer { .. })
+                                && self.admission.is_congested();
                         // Under congestion, the first copy is probably still queued. If not, the worker retries.
                         if repeats_worker_request(&envelope.message, &mut self.last_forwarded)
-                            && self.admission.is_congested()
+                            && extension.is_congested
                         {
                             continue;
                         }

@@ -163,6 +163,62 @@ fn dropped_grants_fail_no_job_unless_the_worker_may_have_crashed() {
 }
 
 #[test]
+fn shortly_after_congestion_only_a_renewed_lease_can_be_lost() {
+    for (seconds, is_renewed, is_lost) in [(0, false, false), (0, true, true), (30, false, true)] {
+        let (mut fixture, ..) = node_with_training(&[LARGE]);
+        fixture.node.on_congestion(fixture.now, SECOND);
+        fixture.now += seconds * SECOND;
+        let lease = fixture.claim(1)[0].lease;
+        if is_renewed {
+            fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] });
+        }
+        fixture.now += 21 * SECOND;
+        let next = fixture.claim(1).remove(0);
+        assert_eq!((next.lease.slot, next.lost), (lease.slot, u32::from(is_lost)));
+        assert_eq!(fixture.node.orphaned_leases(), u64::from(!is_lost));
+    }
+}
+
+#[test]
+fn lasting_congestion_keeps_a_rarely_renewed_lease_and_reassigns_a_dead_one() {
+    let (mut fixture, ..) = node_with_training(&[Plan { units: 2, ..LARGE }]);
+    fixture.step();
+    let [live, dead] = ["live", "dead"].map(|worker| lease_of(fixture.request(claim(worker, 1, 0)).unwrap()));
+    let mut reassigned = Vec::new();
+    for _ in 0..4 {
+        fixture.now += 50 * SECOND;
+        fixture.node.on_congestion(fixture.now, 50 * SECOND);
+        reassigned.push(fixture.claim(2).iter().map(|work| work.lease.slot).collect::<Vec<_>>());
+        fixture.request(Request::Renew { worker: "live".into(), leases: vec![live] });
+    }
+    assert_eq!(reassigned, [vec![], vec![], vec![dead.slot], vec![]]);
+}
+
+#[test]
+fn a_stall_does_not_hide_whether_a_worker_has_restarted() {
+    for (incarnations, counts) in [([1, 1, 1], [0, 1]), ([1, 2, 2], [1, 0])] {
+        let mut net = TestCluster::new(2);
+        net.create(1, Body::Dataset(sample_dataset(0)));
+        net.create(1, prediction(Digest::MIN, 1));
+        net.advance(3);
+        for incarnation in incarnations.map(Some) {
+            let resources = Some(crate::WorkerResources { slots: 1, ..Default::default() });
+            net.send_extended(
+                1,
+                claim("w", 1, 0),
+                Extension { incarnation, resources, ..Extension::default() },
+            );
+            net.advance(6);
+        }
+        net.now += 30 * SECOND;
+        net.nodes.get_mut(&1).unwrap().on_stall(net.now, 30 * SECOND);
+        net.advance(3);
+        let node = &net.nodes[&1];
+        assert_eq!([node.stats().done.leases_lost, node.orphaned_leases()], counts);
+    }
+}
+
+#[test]
 fn a_late_result_of_a_large_cancelled_training_is_stored_as_a_patch() {
     for (units, is_patch) in [(1000, true), (100, false)] {
         let (mut fixture, ..) = node_with_training(&[Plan { units, ..LARGE }]);

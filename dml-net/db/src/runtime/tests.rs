@@ -6,10 +6,12 @@ use dml_core::{
     job::{Job, JobSpec, Work},
     node::Claim,
 };
+use dml_net_transport::{discovery::StaticAddresses, peer::InProcess};
 use futures_util::FutureExt;
+use tokio::time::sleep;
 
 use super::*;
-use crate::Db;
+use crate::{Db, Network, Options, admission::RECOVERY_TIME};
 
 #[tokio::test]
 async fn requests_wait_while_the_queue_is_full() {
@@ -34,18 +36,28 @@ async fn requests_wait_while_the_queue_is_full() {
     }
 }
 
+const CHUNK: &[u8] = b"x";
+
 /// Starts a node with a job of two work units.
 async fn node_with_job() -> Db {
-    let db = Db::in_memory().unwrap();
-    let chunks = vec![Chunk { digest: Digest::MIN, rows: 1, bytes: 1 }];
+    with_job(Db::in_memory().unwrap()).await
+}
+
+async fn with_job(db: Db) -> Db {
+    let chunks = vec![Chunk { digest: Digest::of(CHUNK), rows: 1, bytes: 1 }];
     let table = Dataset { rows: 1, columns: Vec::new(), chunks };
-    let work = Work::Predict { model: Digest::MIN, dataset: table.id() };
+    let work = Work::Predict { model: Digest::of(CHUNK), dataset: table.id() };
     let plan = Plan { rounds: 1, units: 2, fold: false };
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     for body in [Body::Dataset(table), Body::Job(job)] {
         db.ask(Request::Create { body, name: None }).await.unwrap();
     }
     db
+}
+
+async fn congest(db: &Db, seconds: u64) {
+    let slow = (0..100).map(|_| db.state.admission.monitor(sleep(Duration::from_secs(seconds))));
+    futures_util::future::join_all(slow).await;
 }
 
 async fn claim(db: &Db, worker: &str, slots: u32, wait_ms: u64) -> Vec<Assignment> {
@@ -80,9 +92,8 @@ async fn work_is_released_if_its_response_is_never_read() {
 #[tokio::test(start_paused = true)]
 async fn a_congested_node_registers_a_worker_but_grants_it_work_only_later() {
     let db = node_with_job().await;
-    let slow = (0..100).map(|_| db.state.admission.monitor(tokio::time::sleep(Duration::from_secs(5))));
     let claims = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
         for (wait_ms, units) in [(1000, 0), (20_000, 1)] {
             let claim =
                 Claim { worker: "w".into(), slots: 1, capacity: 1, have: Vec::new(), wait_ms, address: None };
@@ -92,16 +103,78 @@ async fn a_congested_node_registers_a_worker_but_grants_it_work_only_later() {
             assert_eq!(db.state.inbox.inspect(|node| node.workers().len()).await, Some(1));
         }
     };
-    tokio::join!(futures_util::future::join_all(slow), claims);
+    tokio::join!(congest(&db, 5), claims);
 }
 
 #[tokio::test(start_paused = true)]
 async fn congestion_does_not_count_against_leases() {
     let db = node_with_job().await;
     assert_eq!(claim(&db, "silent", 2, 0).await.len(), 2);
-    let slow = (0..100).map(|_| db.state.admission.monitor(tokio::time::sleep(Duration::from_secs(60))));
-    futures_util::future::join_all(slow).await;
+    congest(&db, 60).await;
+    sleep(RECOVERY_TIME).await;
     assert_eq!(claim(&db, "idle", 2, 15_000).await, []);
+    assert_eq!(claim(&db, "idle", 2, 6_000).await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_keeps_its_leases_while_a_relaying_peer_is_congested() {
+    for is_congested in [true, false] {
+        let routers = InProcess::default();
+        let addresses = [1, 2].map(|port| ([127, 0, 0, 1], port).into());
+        let [owner, relay] = addresses.map(|address| {
+            let dialed = routers.clone();
+            let network = Some(Network {
+                address,
+                sources: vec![Box::new(StaticAddresses(addresses.to_vec()))],
+                dial: Box::new(move || dialed.dial()),
+                swim: Default::default(),
+                thread: false,
+            });
+            let store = Arc::new(dml_store::MemoryStore::default());
+            let db = Db::start(store, Options { network, ..Options::default() }).unwrap();
+            db.store().put_blob(Digest::of(CHUNK), CHUNK).unwrap();
+            routers.insert(address, db.router());
+            db
+        });
+        sleep(Duration::from_secs(10)).await;
+        let owner = with_job(owner).await;
+        assert_eq!(claim(&relay, "unheard", 1, 5_000).await.len(), 1);
+        let lease = claim(&relay, "heard", 1, 5_000).await[0].lease;
+        assert_eq!(owner.state.inbox.inspect(Node::has_leases).await, Some(true));
+        let renewals = async {
+            for _ in 0..20 {
+                relay.ask(Request::Renew { worker: "heard".into(), leases: vec![lease] }).await.unwrap();
+                sleep(Duration::from_secs(2)).await;
+            }
+        };
+        tokio::join!(congest(&relay, if is_congested { 40 } else { 0 }), renewals);
+        assert_eq!(claim(&owner, "idle", 2, 0).await.is_empty(), is_congested);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_that_misses_probes_keeps_its_leases_until_congestion_ends() {
+    let db = node_with_job().await;
+    // The node's own prober uses sockets, and never gets a response.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let routers = InProcess::default();
+    routers.insert(address, axum::Router::new().fallback(async || ()));
+    tokio::spawn(crate::probe::run(Arc::downgrade(&db.state), routers.dial()));
+    let slow = Claim {
+        worker: "slow".into(),
+        slots: 2,
+        capacity: 2,
+        have: Vec::new(),
+        wait_ms: 0,
+        address: Some(address),
+    };
+    db.ask(Request::Claim(slow)).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    routers.insert(address, axum::Router::new().fallback(std::future::pending::<()>));
+    congest(&db, 10).await;
+    sleep(RECOVERY_TIME).await;
+    assert_eq!(claim(&db, "idle", 2, 0).await, []);
     assert_eq!(claim(&db, "idle", 2, 6_000).await.len(), 2);
 }
 
