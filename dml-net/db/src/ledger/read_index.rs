@@ -1,35 +1,47 @@
 //! Lets concurrent reads share one round of heartbeats (Ongaro 2014, "Consensus: Bridging Theory and Practice", 6.4).
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::timeout};
+
+/// The time after which a round fails, so that it cannot hold up later ones.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The rounds with which a leader confirms that its state is current.
 #[derive(Default)]
 pub(super) struct ReadIndex {
     started: AtomicU64,
     /// The number and the outcome of the last finished round. It is locked during a round.
-    finished: Mutex<(u64, bool)>,
+    finished: Arc<Mutex<(u64, bool)>>,
 }
 
 impl ReadIndex {
     /// Returns the outcome of `round`, or of another that starts after this call. An earlier one could miss a write.
-    pub(super) async fn share(&self, round: impl Future<Output = bool>) -> bool {
+    pub(super) async fn share(&self, round: impl Future<Output = bool> + Send + 'static) -> bool {
         let earlier = self.started.load(Ordering::SeqCst);
-        let mut finished = self.finished.lock().await;
-        if finished.0 <= earlier {
-            let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
-            *finished = (number, round.await);
+        let mut finished = self.finished.clone().lock_owned().await;
+        if finished.0 > earlier {
+            return finished.1;
         }
-        finished.1
+        let number = self.started.fetch_add(1, Ordering::SeqCst) + 1;
+        // The round outlives this caller, which has waited longest and is the next to time out.
+        let task = tokio::spawn(async move {
+            *finished = (number, timeout(ROUND_TIMEOUT, round).await.unwrap_or(false));
+            finished.1
+        });
+        crate::unwrap_join(task.await).await
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use futures_util::{FutureExt, future::join_all};
+    use futures_util::future::join_all;
     use tokio::time::{Instant, sleep};
 
     use super::*;
@@ -46,7 +58,10 @@ mod tests {
         let start = Instant::now();
         assert_eq!(join_all([true, false, true, true].map(read)).await, [true, false, false, false]);
         assert_eq!(start.elapsed().as_secs(), 2);
-        assert!(read(false).now_or_never().is_none());
-        assert!(read(true).await, "a cancelled round has no outcome");
+
+        let impatient = timeout(ROUND_TIMEOUT + Duration::from_millis(500), read(true));
+        let (hung, impatient, last) =
+            tokio::join!(biased; index.share(std::future::pending()), impatient, read(false));
+        assert_eq!((hung, impatient.ok(), last), (false, None, true), "a round outlives its caller");
     }
 }

@@ -126,7 +126,8 @@ impl Replica {
 
     /// Confirms with a majority that this replica leads, and waits until its state has all acknowledged writes.
     pub(super) async fn confirm_leadership(&self) -> Result<(), Problem> {
-        let round = Box::pin(async { self.raft.ensure_linearizable().await.is_ok() });
+        let raft = self.raft.clone();
+        let round = Box::pin(async move { raft.ensure_linearizable().await.is_ok() });
         self.read_index.share(round).await.then_some(()).ok_or_else(no_leader)
     }
 
