@@ -21,8 +21,11 @@ mod data;
 mod nodes;
 
 use std::{
-    env, fs, io,
+    collections::BTreeSet,
+    env, fs,
+    io::{self, Write},
     net::SocketAddr,
+    path::{Path, PathBuf},
     process::Command,
     sync::Arc,
     time::{Duration, Instant},
@@ -51,12 +54,18 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// The variable that makes this program run workers, as `COUNT,DB-ADDRESS,…`.
 const HOST_VARIABLE: &str = "DML_BENCH_HOST";
 
+/// The variable that names the file in which all workers log the units that they start.
+const LOG_VARIABLE: &str = "DML_BENCH_LOG";
+
 const WORKERS_PER_PROCESS: usize = 250;
 
 /// The time before each measurement. It exceeds the period in which a new worker refreshes its db nodes more often.
 const WARM_UP: Duration = Duration::from_secs(15);
 
 const WINDOW: Duration = Duration::from_secs(20);
+
+/// The further time for which a job runs. A lease that ends late because of congestion has expired by then.
+const LEASE_WATCH: Duration = Duration::from_secs(100);
 
 /// The units of the job, which are more than any measurement completes.
 const UNITS: u32 = 60_000;
@@ -70,13 +79,13 @@ async fn main() -> Result<(), BoxError> {
         let (count, dbs) = host.split_once(',').ok_or("expected COUNT,DB-ADDRESS,…")?;
         let dbs: Vec<SocketAddr> = dbs.split(',').map(str::parse).collect::<Result<_, _>>()?;
         for _ in 0..count.parse()? {
-            start_worker(&dbs).await?;
+            start_worker(&dbs, env::var(LOG_VARIABLE)?.as_ref()).await?;
         }
         return std::future::pending().await;
     }
     let sizes: Vec<usize> = env::args().skip(1).filter_map(|argument| argument.parse().ok()).collect();
     println!(
-        "workers | unit | units/s | slots busy | leases lost | orphaned | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db | to each db"
+        "workers | unit | units/s | slots busy | leases lost | orphaned | repeated | requests/s | busiest db, cores | all db, cores | workers, cores | db MiB | connections to all db | to each db"
     );
     for size in if sizes.is_empty() { vec![100, 400, 1000] } else { sizes } {
         run(size).await?;
@@ -85,11 +94,11 @@ async fn main() -> Result<(), BoxError> {
 }
 
 /// Starts a worker that knows all db nodes from the start, as it would from a DNS name.
-async fn start_worker(dbs: &[SocketAddr]) -> Result<Worker, BoxError> {
+async fn start_worker(dbs: &[SocketAddr], log: &Path) -> Result<Worker, BoxError> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let link = Link::discover(Discovery::new(vec![Box::new(StaticAddresses(dbs.to_vec()))]), peer::http());
     let mut registry = Registry::default();
-    registry.add(Sleeper)?;
+    registry.add(Sleeper { log: log.into() })?;
     let options = worker::Options { address: Some(listener.local_addr()?), slots: 1, ..Default::default() };
     let worker = Worker::new(link, Arc::new(Engine::new(registry)), options);
     let router = worker.router();
@@ -101,7 +110,8 @@ async fn start_worker(dbs: &[SocketAddr]) -> Result<Worker, BoxError> {
 
 async fn run(size: usize) -> Result<(), BoxError> {
     let cluster = Cluster::dml(3).await?;
-    let api = start_worker(&cluster.addresses).await?;
+    let log = tempfile::NamedTempFile::new()?.into_temp_path();
+    let api = start_worker(&cluster.addresses, &log).await?;
     let client = Client::new([dml::Peer::router(api.router())]);
     let table = dml::compute::table::encode(&data::batch(&data::rows(1, 0, 100)));
     let chunks = futures_util::stream::iter([Ok(table.into())]);
@@ -111,19 +121,19 @@ async fn run(size: usize) -> Result<(), BoxError> {
     for first in (1..size).step_by(WORKERS_PER_PROCESS) {
         let count = WORKERS_PER_PROCESS.min(size - first);
         let mut command = Command::new(env::current_exe()?);
-        command.env(HOST_VARIABLE, format!("{count},{}", dbs.join(",")));
+        command.env(HOST_VARIABLE, format!("{count},{}", dbs.join(","))).env(LOG_VARIABLE, &log);
         hosts.push(Process::start(command)?);
     }
     while client.nodes().await?.iter().filter(|node| node.role == Role::Worker).count() < size {
         sleep(Duration::from_secs(1)).await;
     }
-    measure(&cluster, &hosts, size, Duration::ZERO).await?;
+    measure(&cluster, &hosts, size, Duration::ZERO, &log).await?;
     for millis in [10_000, 1000, 100] {
         let params = serde_json::from_value(serde_json::json!({ "millis": millis }))?;
         let models = vec![NewModel { kind: "sleeper".into(), params }];
         let id =
             client.train(&NewTraining { models, ..NewTraining::new("table", "x0") }).await?.id.to_string();
-        measure(&cluster, &hosts, size, Duration::from_millis(millis)).await?;
+        measure(&cluster, &hosts, size, Duration::from_millis(millis), &log).await?;
         client.cancel(&id).await?;
     }
     api.stop(Duration::ZERO).await;
@@ -131,7 +141,14 @@ async fn run(size: usize) -> Result<(), BoxError> {
 }
 
 /// Prints one row of results, for work units of this duration.
-async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Duration) -> Result<(), BoxError> {
+async fn measure(
+    cluster: &Cluster,
+    hosts: &[Process],
+    size: usize,
+    unit: Duration,
+    log: &Path,
+) -> Result<(), BoxError> {
+    let initial = read_counters(cluster).await?;
     // The first units start together and end together, which is not the steady state.
     sleep(WARM_UP + unit).await;
     let cpu = |processes: &[Process]| -> Vec<f64> {
@@ -143,7 +160,7 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     let hosts_before = cpu(hosts);
     sleep(WINDOW).await;
     let after = read_counters(cluster).await?;
-    let [units, requests, lost, orphaned] = std::array::from_fn(|n| after[n] - before[n]);
+    let [units, requests] = std::array::from_fn(|n| after[n] - before[n]);
     let seconds = start.elapsed().as_secs_f64();
     let cores = |processes: &[Process], before: Vec<f64>| -> Vec<f64> {
         cpu(processes).into_iter().zip(before).map(|(now, before)| (now - before) / seconds).collect()
@@ -151,19 +168,34 @@ async fn measure(cluster: &Cluster, hosts: &[Process], size: usize, unit: Durati
     let dbs = cores(&cluster.nodes, dbs_before);
     let connections: Vec<usize> =
         cluster.addresses.iter().map(count_connections).collect::<Result<_, _>>()?;
+    let worker_cores: f64 = cores(hosts, hosts_before).iter().sum();
+    if !unit.is_zero() {
+        sleep(LEASE_WATCH).await;
+    }
+    let last = read_counters(cluster).await?;
+    let [_, _, lost, orphaned] = std::array::from_fn(|n| last[n] - initial[n]);
+    let repeated = count_repeated_units(log, unit)?;
     let rate = units / seconds;
     println!(
-        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {orphaned} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {} | {connections:?}",
+        "{size} | {} | {rate:.0} | {:.0}% | {lost} | {orphaned} | {repeated} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {} | {connections:?}",
         if unit.is_zero() { "idle".into() } else { format!("{unit:?}") },
         100.0 * rate * unit.as_secs_f64() / size as f64,
         requests / seconds,
         dbs.iter().copied().fold(0.0, f64::max),
         dbs.iter().sum::<f64>(),
-        cores(hosts, hosts_before).iter().sum::<f64>(),
+        worker_cores,
         cluster.nodes.iter().map(|node| nodes::rss(&node.id())).fold(0.0, f64::max),
         connections.iter().sum::<usize>(),
     );
     Ok(())
+}
+
+/// Returns how often a unit of this duration was started again, by the workers' own account.
+fn count_repeated_units(log: &Path, unit: Duration) -> io::Result<usize> {
+    let prefix = format!("{} ", unit.as_millis());
+    let log = fs::read_to_string(log)?;
+    let mut started = BTreeSet::new();
+    Ok(log.lines().filter(|line| line.starts_with(&prefix) && !started.insert(*line)).count())
 }
 
 /// Returns the number of established TCP connections to a server.
@@ -193,7 +225,9 @@ async fn read_counters(cluster: &Cluster) -> Result<[f64; COUNTERS.len()], BoxEr
 }
 
 /// A learner whose work units sleep. Each returns its own index, so that every result is a new blob.
-struct Sleeper;
+struct Sleeper {
+    log: PathBuf,
+}
 
 #[derive(Serialize, Deserialize)]
 struct Zero;
@@ -235,6 +269,9 @@ impl Learner for Sleeper {
 
     fn unit(&self, fit: &Fit, _: u32, unit: u32, (): &()) -> Result<(i64, u32), WorkError> {
         let millis = fit.params.int("millis");
+        let log = fs::File::options().append(true).open(&self.log);
+        log.and_then(|mut log| log.write_all(format!("{millis} {unit}\n").as_bytes()))
+            .expect("the log is writable");
         std::thread::sleep(Duration::from_millis(millis as u64));
         Ok((millis, unit))
     }

@@ -46,6 +46,7 @@ struct Load {
     congested_since: Option<Instant>,
     recovering_since: Option<Instant>,
     peer_congested_at: Option<Instant>,
+    are_workers_lagging: bool,
 }
 
 impl Load {
@@ -78,16 +79,24 @@ impl Admission {
         self.load.borrow().is_congested()
     }
 
+    pub(super) fn set_workers_lagging(&self, are_lagging: bool) {
+        self.load.send_modify(|load| load.are_workers_lagging = are_lagging);
+    }
+
+    /// Returns `true` if workers' requests are late at this node. Peers' notices do not count, or they would sustain each other.
+    pub(super) fn sees_delays(&self) -> bool {
+        let load = *self.load.borrow();
+        load.is_congested() || load.is_recovering() || load.are_workers_lagging
+    }
+
     pub(super) fn on_peer_congested(&self) {
         self.load.send_modify(|load| load.peer_congested_at = Some(Instant::now()));
     }
 
-    /// Returns `true` if this node or a peer has just been congested, so that a worker's silence says nothing about its health.
+    /// Returns `true` if this node or a peer sees delays, so that a worker's silence says nothing about its health.
     pub(super) fn may_miss_workers(&self) -> bool {
-        let load = *self.load.borrow();
-        load.is_congested()
-            || load.is_recovering()
-            || load.peer_congested_at.is_some_and(|at| at.elapsed() < PEER_NOTICE_TIME)
+        self.sees_delays()
+            || self.load.borrow().peer_congested_at.is_some_and(|at| at.elapsed() < PEER_NOTICE_TIME)
     }
 
     /// Runs a request whose delay indicates congestion.

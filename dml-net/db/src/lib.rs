@@ -38,6 +38,7 @@ mod space;
 mod standby;
 mod startup;
 mod storage;
+mod worker_lag;
 
 use std::{
     net::SocketAddr,

@@ -7,7 +7,14 @@
 //!
 //! A node makes a bounded number of probes per second. Workers that have been silent the longest go first.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::SocketAddr, pin::pin, sync::Weak, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    pin::pin,
+    sync::Weak,
+    time::Duration,
+};
 
 use axum::body::Body;
 use dml_core::node::{self, WorkerInfo};
@@ -23,7 +30,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior, timeout_at},
 };
 
-use crate::DbState;
+use crate::{DbState, worker_lag::WorkerLag};
 
 /// Interval between rounds of probes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -69,6 +76,8 @@ struct ProbeOutcome {
 pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
     let mut probed: BTreeMap<String, ProbedWorker> = BTreeMap::new();
     let mut probed_at = BTreeMap::new();
+    let mut lag = WorkerLag::default();
+    let mut missed = BTreeSet::<String>::new();
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -76,12 +85,17 @@ pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
         let Some(state) = state.upgrade() else { return };
         // Unlike an inspection, a command sees the current time, to which the workers' ages refer.
         let Some(workers) = state.inbox.command(|node| node.workers()).await else { return };
+        state.admission.set_workers_lagging(lag.update(&workers, |worker| missed.contains(worker)));
+        missed.clear();
         let mut probes = JoinSet::new();
         for (worker, address) in choose_targets(workers, &mut probed, &mut probed_at) {
             let peer = dial.peer(address);
             probes.spawn(async move { (worker, address, probe(&peer).await) });
         }
         while let Some(Ok((worker, address, mut outcome))) = probes.join_next().await {
+            if matches!(outcome.response, Err(RpcError::TimedOut(_))) && probed.contains_key(&worker) {
+                missed.insert(worker.clone());
+            }
             outcome.has_stalled |= state.admission.may_miss_workers();
             if is_dead(&mut probed, &worker, address, outcome) {
                 tracing::warn!(%worker, %address, "worker stopped responding; reassigning its work");

@@ -412,10 +412,10 @@ impl EventLoop {
                     Effect::Send { to, letter: mut envelope } => {
                         extension.is_congested =
                             matches!(envelope.message, Message::Ask { .. } | Message::Answer { .. })
-                                && self.admission.is_congested();
+                                && self.admission.sees_delays();
                         // Under congestion, the first copy is probably still queued. If not, the worker retries.
                         if repeats_worker_request(&envelope.message, &mut self.last_forwarded)
-                            && extension.is_congested
+                            && self.admission.is_congested()
                         {
                             continue;
                         }

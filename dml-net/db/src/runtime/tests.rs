@@ -40,14 +40,14 @@ const CHUNK: &[u8] = b"x";
 
 /// Starts a node with a job of two work units.
 async fn node_with_job() -> Db {
-    with_job(Db::in_memory().unwrap()).await
+    with_job(Db::in_memory().unwrap(), 2).await
 }
 
-async fn with_job(db: Db) -> Db {
+async fn with_job(db: Db, units: u32) -> Db {
     let chunks = vec![Chunk { digest: Digest::of(CHUNK), rows: 1, bytes: 1 }];
     let table = Dataset { rows: 1, columns: Vec::new(), chunks };
     let work = Work::Predict { model: Digest::of(CHUNK), dataset: table.id() };
-    let plan = Plan { rounds: 1, units: 2, fold: false };
+    let plan = Plan { rounds: 1, units, fold: false };
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     for body in [Body::Dataset(table), Body::Job(job)] {
         db.ask(Request::Create { body, name: None }).await.unwrap();
@@ -137,7 +137,7 @@ async fn an_owner_keeps_its_leases_while_a_relaying_peer_is_congested() {
             db
         });
         sleep(Duration::from_secs(10)).await;
-        let owner = with_job(owner).await;
+        let owner = with_job(owner, 2).await;
         assert_eq!(claim(&relay, "unheard", 1, 5_000).await.len(), 1);
         let lease = claim(&relay, "heard", 1, 5_000).await[0].lease;
         assert_eq!(owner.state.inbox.inspect(Node::has_leases).await, Some(true));
@@ -176,6 +176,25 @@ async fn a_worker_that_misses_probes_keeps_its_leases_until_congestion_ends() {
     sleep(RECOVERY_TIME).await;
     assert_eq!(claim(&db, "idle", 2, 0).await, []);
     assert_eq!(claim(&db, "idle", 2, 6_000).await.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_that_all_fall_behind_keep_their_leases() {
+    let db = with_job(Db::in_memory().unwrap(), 10).await;
+    let mut renewals = Vec::new();
+    for worker in (0..10).map(|n| format!("w{n}")) {
+        let leases = vec![claim(&db, &worker, 1, 0).await[0].lease];
+        renewals.push(Request::Renew { worker, leases });
+    }
+    for seconds in [15, 25, 40] {
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(claim(&db, "idle", 10, 0).await, []);
+        for renewal in &renewals {
+            db.ask(renewal.clone()).await.unwrap();
+        }
+    }
+    sleep(Duration::from_secs(55)).await;
+    assert_eq!(claim(&db, "idle", 10, 0).await.len(), 10, "now they are dead");
 }
 
 #[test]
