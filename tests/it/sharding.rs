@@ -210,3 +210,13 @@ async fn a_default_that_fits_no_worker_gets_a_warning_and_a_stated_choice_is_ref
         assert_eq!(problem.code, "not-enough-memory");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_names_the_stage_that_fits_no_worker() {
+    let small = Fixture::new(1, 48 * MIB).await;
+    let models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2}, "space": {"max_leaves": [2, 3]}}]);
+    let study = small.client.create_study(&request("binary", json!({"models": models}))).await.unwrap_err();
+    assert!(study.to_string().starts_with("the study's final training needs"), "{study}");
+    let default = small.client.create_training(&request("many", json!({}))).await.unwrap_err();
+    assert!(default.to_string().starts_with("the default training needs"), "{default}");
+}

@@ -1,7 +1,8 @@
 //! Admission control: determines what the jobs of a new resource need, and refuses what no worker can hold.
 
+use dml_compute::search::{self, History, Suggestion, Trial};
 use dml_core::{
-    Body, ErrorCode, JobRequirements, Requirements, TrainingSpec,
+    Body, ErrorCode, JobRequirements, Requirements, StudySpec, Training, TrainingSpec,
     resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label},
 };
 use dml_net_protocol::{
@@ -18,6 +19,9 @@ const BOOSTING: &str = "gradient_boosting";
 /// Maximum number of slots per work unit.
 const MAX_SLOTS: u32 = 1024;
 
+/// The number of a study's first trials that stand in for its winner.
+const SAMPLED_TRIALS: u32 = 8;
+
 /// The requirements of a resource's jobs, compared with the workers.
 enum Admission {
     Admitted(JobRequirements),
@@ -31,16 +35,22 @@ impl Admission {
             Self::Admitted(requirements) => return Ok(requirements),
             Self::TooLarge(requirements, capacity) => (requirements, capacity),
         };
+        let prepare = requirements.of_job("prepare").memory;
+        let needed = if prepare > capacity.memory { prepare } else { requirements.peak_memory() };
         let (subject, remedy) = explain(body, &requirements, capacity.memory);
-        let detail = format!(
-            "{subject} needs up to {} of memory, but the largest worker, {}, has {} for work units: add a worker \
-             with more memory, or {remedy}",
-            size(requirements.peak_memory()),
-            capacity.worker,
-            size(capacity.memory)
-        );
-        Err(Problem::of(ErrorCode::NotEnoughMemory, detail))
+        Err(refusal(&subject, needed, &capacity, &remedy))
     }
+}
+
+fn refusal(subject: &str, needed: u64, capacity: &Capacity, remedy: &str) -> Problem {
+    let detail = format!(
+        "{subject} needs up to {} of memory, but the largest worker, {}, has {} for work units: add a worker with more \
+         memory, or {remedy}",
+        size(needed),
+        capacity.worker,
+        size(capacity.memory)
+    );
+    Problem::of(ErrorCode::NotEnoughMemory, detail)
 }
 
 /// Returns the requirements of the jobs of `body`. A fit or a search that no worker can hold is sharded if possible.
@@ -51,7 +61,38 @@ pub(super) async fn admit(
     body: &mut Body,
     requested: &NewRequirements,
 ) -> Result<JobRequirements, Problem> {
-    assess(cx, body, requested).await?.into_result(body)
+    let requirements = assess(cx, body, requested).await?.into_result(body)?;
+    // The final training evaluates other rows than the trials. Nobody could be told if it were too large by then.
+    if let Some(study) = body.as_study()
+        && let Some(mut training) = sample_final_training(cx, &study.spec).await?
+        && let Admission::TooLarge(needed, capacity) = assess(cx, &mut training, requested).await?
+        && !exists(cx, body).await?
+    {
+        let remedy = "use fewer rows or smaller models";
+        return Err(refusal("the study's final training", needed.peak_memory(), &capacity, remedy));
+    }
+    Ok(requirements)
+}
+
+/// Returns the final training that a study would have if its first trials won.
+async fn sample_final_training(cx: &Context, study: &StudySpec) -> Result<Option<Body>, Problem> {
+    let dataset = cx.dataset(study.training.problem.dataset).await?;
+    let as_winner = |Suggestion { number, space, params, .. }| Trial {
+        number,
+        space,
+        kind: study.spaces[space as usize].kind.clone(),
+        params,
+        score: Some(0.0),
+        metrics: Default::default(),
+        rounds: 1,
+        of_rounds: 1,
+        error: None,
+    };
+    let suggestions = search::suggest(study, &[], 0, study.trials.min(SAMPLED_TRIALS));
+    let history = History { trials: suggestions.into_iter().map(as_winner).collect(), ..History::default() };
+    let study = StudySpec { keep: if study.keep == 0 { 0 } else { SAMPLED_TRIALS }, ..study.clone() };
+    let spec = cx.worker.engine.best_training(&study, &dataset, &history);
+    Ok(spec.map(|spec| Body::Training(Training { spec, priority: 0, stops: 0 })))
 }
 
 /// Like [`admit`], but gives up the defaults of `request` that no worker can hold. Returns a warning for each change.
@@ -80,6 +121,15 @@ pub(super) async fn admit_training(
         let dataset = cx.dataset(training.spec.problem.dataset).await?;
         training.spec.evaluate = cx.worker.engine.plan_evaluate_models(&dataset, &training.spec);
         admission = assess(cx, body, requested).await?;
+    }
+    // The largest default model is not the obstacle, because it could be left out.
+    if let (Admission::TooLarge(requirements, capacity), Body::Training(training)) = (&admission, &*body)
+        && request.models.is_empty()
+        && is_v3(&training.spec)
+        && requirements.of_job("prepare").memory <= capacity.memory
+    {
+        let remedy = "use a lower budget and a smaller holdout, or name the models";
+        return Err(refusal("the default training", requirements.peak_memory(), capacity, remedy));
     }
     Ok((admission.into_result(body)?, notes))
 }
