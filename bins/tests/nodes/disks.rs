@@ -145,7 +145,11 @@ fn a_hanging_disk_does_not_block_the_cluster() {
     eprint_uncaptured(&format!("hanging disk: an upload took {:.1?}", start.elapsed()));
     (0..2).for_each(|n| train(worker, n, Duration::from_secs(60)));
     eprint_uncaptured(&format!("hanging disk: two trainings ended after {:.1?}", start.elapsed()));
-    assert!(db_cluster.log(2).contains("the disk has not responded"), "{}", db_cluster.log(2));
+    // The cluster bypasses a slow disk before it counts as hung, which takes 10 s.
+    until(Duration::from_secs(15), "the hang is logged", || {
+        let log = db_cluster.log(2);
+        log.contains("the disk has not responded").then_some(()).ok_or(log)
+    });
     drop(frozen);
     until_replicated(Duration::from_secs(90), db_cluster.dbs[0], [before, meanwhile.id], 3);
     (0..2).for_each(|n| read_back(worker, n).unwrap());
