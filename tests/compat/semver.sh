@@ -15,8 +15,9 @@ trap 'rm -rf "$work"' EXIT
 
 PATH=$PATH:$cache/tools/bin
 if ! command -v cargo-semver-checks >/dev/null; then
-    # A debug build compiles several times faster, and is fast enough for these crates.
-    cargo install --locked --debug --version 0.51.0 --root "$cache/tools" cargo-semver-checks
+    # An unoptimized build compiles several times faster, and is fast enough for these crates.
+    cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' \
+        --version 0.51.0 --root "$cache/tools" cargo-semver-checks
 fi
 
 mkdir "$work/current"
@@ -29,6 +30,8 @@ find "$work/current" -name '*.rs' -exec sed -i 's/#!\?\[doc(hidden)\]//' {} +
 cd "$work/current"
 while read -r -u 3 version commit; do
     git -C "$root" archive --prefix "$version/" "$commit" | tar -x -C "$work"
+    # dml-compute re-exports `Note` from dml-core, which the tool also takes for a removal.
+    find "$work/$version/dml-compute" -name notes.rs -exec sed -i 's/^pub struct Note /#[doc(hidden)] &/' {} +
     CARGO_TARGET_DIR=$cache/build cargo semver-checks --baseline-root "$work/$version" --release-type minor \
         "${crates[@]/#/--package=}"
 done 3<"$root/tests/compat/releases.txt"
