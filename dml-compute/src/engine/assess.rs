@@ -285,6 +285,13 @@ impl<'a> Assessor<'a> {
             Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction())
         });
         assessment.baseline = baseline;
+        // The baseline's intervals assume independent rows, which a single group or time cannot justify.
+        if self.scoring.is_pooled
+            && assessment.report().interval.is_empty()
+            && let Some(baseline) = &mut assessment.baseline
+        {
+            baseline.interval.clear();
+        }
         diagnostics.add_to(&mut assessment.evaluation, evaluator.problem);
         if let Some(loss) = evaluator.permutation_loss() {
             assessment.evaluation.permutation =

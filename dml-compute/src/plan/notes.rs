@@ -71,7 +71,11 @@ pub fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note>
         joint_leakage_warning(&spec.problem.target, leaderboard.report(index)?, permutation, max_columns)
     });
     let no_gain = leaderboard.winner.and_then(|winner| {
-        baseline_warning(ranking_metric(spec), leaderboard.report(winner)?, leaderboard.baseline()?)
+        // The baseline covers other rows than the sample of an ensemble.
+        let is_sampled_ensemble =
+            Some(winner) == spec.ensemble_index() && leaderboard.report(winner)?.sample_fraction().is_some();
+        let compared = if is_sampled_ensemble { single? } else { winner };
+        baseline_warning(ranking_metric(spec), leaderboard.report(compared)?, leaderboard.baseline()?)
     });
     let winner = leaderboard.winner.and_then(|winner| leaderboard.report(winner));
     let untested = winner.filter(|report| report.rows == 0).map(|_| {

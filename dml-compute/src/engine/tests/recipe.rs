@@ -8,6 +8,7 @@ use dml_core::{
 
 use super::*;
 
+mod baseline;
 mod calibration;
 
 /// A finished training.

@@ -104,8 +104,15 @@ pub fn metric_notes(training: &TrainingDetails) -> Vec<Note> {
         if let Some(report) =
             validation_report(training, model).filter(|report| report.sample_fraction().is_some())
         {
-            let message =
-                format!("{} predicts slowly, so it was evaluated on {}", model.name, evaluated_rows(&report));
+            let name = &model.name;
+            let rows = evaluated_rows(&report);
+            let message = if model.kind == dml_core::recipe::ENSEMBLE && training.ensemble.is_none() {
+                format!(
+                    "{name} was evaluated on {rows}, so small differences from the other models may be noise"
+                )
+            } else {
+                format!("{name} predicts slowly, so it was evaluated on {rows}")
+            };
             notes.push(Note::info("sampled-evaluation", message));
         }
     }
@@ -186,6 +193,23 @@ mod tests {
         let report: Json = json!({"rows": rows, "accuracy": 0.98, "interval": {"accuracy": [accuracy_from, 0.99]},
                                   "confusion": {"labels": ["no", "yes"], "matrix": matrix}});
         serde_json::from_value(report).unwrap()
+    }
+
+    #[test]
+    fn a_sampled_ensemble_is_not_called_slow() {
+        let id = dml_core::Digest::of(b"");
+        let models = ["ensemble", "knn"].map(|name| {
+            json!({"id": id, "name": name, "kind": name, "params": {}, "state": "succeeded", "progress": 1, "round": 1,
+                   "rounds": 1, "units_done": 1, "units": 1, "metrics": {"rows": 40, "sample_fraction": 0.5}})
+        });
+        let training = json!({
+            "id": id, "name": "t-y", "state": "succeeded", "progress": 1, "task": "regression", "dataset": id,
+            "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0, "priority": 0, "created_ms": 0,
+            "models": models,
+        });
+        let notes = metric_notes(&serde_json::from_value(training).unwrap());
+        assert!(notes[0].message.starts_with("ensemble was evaluated on a random sample"), "{notes:?}");
+        assert!(notes[1].message.starts_with("knn predicts slowly"), "{notes:?}");
     }
 
     #[test]

@@ -90,7 +90,7 @@ async fn sample_final_training(cx: &Context, study: &StudySpec) -> Result<Option
     };
     let suggestions = search::suggest(study, &[], 0, study.trials.min(SAMPLED_TRIALS));
     let history = History { trials: suggestions.into_iter().map(as_winner).collect(), ..History::default() };
-    let study = StudySpec { keep: if study.keep == 0 { 0 } else { SAMPLED_TRIALS }, ..study.clone() };
+    let study = StudySpec { keep: SAMPLED_TRIALS, ..study.clone() };
     let spec = cx.worker.engine.best_training(&study, &dataset, &history);
     Ok(spec.map(|spec| Body::Training(Training { spec, priority: 0, stops: 0 })))
 }
