@@ -172,9 +172,10 @@ async fn measure(
     if !unit.is_zero() {
         sleep(LEASE_WATCH).await;
     }
+    // In this order, the counters include every lease whose end caused a repetition.
+    let repeated = count_repeated_units(log, unit)?;
     let last = read_counters(cluster).await?;
     let [_, _, lost, orphaned] = std::array::from_fn(|n| last[n] - initial[n]);
-    let repeated = count_repeated_units(log, unit)?;
     let rate = units / seconds;
     println!(
         "{size} | {} | {rate:.0} | {:.0}% | {lost} | {orphaned} | {repeated} | {:.0} | {:.2} | {:.2} | {:.2} | {:.0} | {} | {connections:?}",

@@ -118,7 +118,7 @@ trainings() {
 # Leases that ran out, or died with their workers.
 leases_lost() {
     local n
-    for n in 1 2 3; do asked db "$(db $n)" 7301/metrics; done | awk '/^dml_leases_lost_total / { sum += $2 } END { print sum }'
+    for n in 1 2 3; do asked db "$(db $n)" 7301/metrics; done | awk '/^dml_leases_(lost|orphaned)_total / { sum += $2 } END { print sum }'
 }
 
 restart() {
