@@ -18,7 +18,8 @@ limited() {
     for directory in /usr /lib /lib64 "$bin"; do
         [[ -e $directory ]] && mounts+=(--volume "$directory:$directory:ro")
     done
-    docker run --memory "$1" --memory-swap "$1" --network host --user "$(id -u)" "${mounts[@]}" --volume "$work:$work" "${@:2}"
+    docker run --memory "$1" --memory-swap "$1" --network host --user "$(id -u)" "${mounts[@]}" --volume "$work:$work" \
+        --env "TMPDIR=$work" "${@:2}"
 }
 
 # table ROWS COLUMNS CLASSES: noisy rows whose target `y` is numeric if CLASSES is 0.
