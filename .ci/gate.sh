@@ -2,11 +2,11 @@
 GATE=(
     "runner compiler format"
     "build, tools"
-    # Clippy locks the build directory, which the tests need only as they start.
-    "tests, python-lint dependencies clippy docs"
-    # Each of these keeps about one core busy. Steps with fixed ports must not share any.
-    "console external-tools s3 storage transfers import book manifests simulation fuzz,
-     openapi python onnx clients examples portability balancer sso"
+    "tests, python-lint dependencies compute-tests"
+    # The first two lanes keep about one core busy each, and the third has a low priority. Lanes must not share fixed ports.
+    "console external-tools s3 storage transfers onnx fuzz book manifests,
+     openapi python clients examples balancer sso import,
+     clippy docs portability simulation"
     "fair-scaling"
 )
 
@@ -35,6 +35,7 @@ gate_format() {
 }
 
 gate_python-lint() {
+    lower_priority
     python_tools
     ruff check --no-cache
     ruff format --no-cache --check
@@ -61,30 +62,35 @@ gate_dependencies() {
     cargo deny --locked check licenses bans sources
 }
 
+# The build has linted everything else; see .ci/lint.
 gate_clippy() {
     lower_priority
-    RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/clippy cargo check --workspace --all-targets --all-features --locked
+    cargo clippy --locked --target-dir "$target/planted" -p dml-core --features planted --lib --test planted -- -D warnings
 }
 
-# With an example, features resolve as they do for Clippy, so no crate is checked again.
 gate_docs() {
     lower_priority
-    RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/clippy RUSTDOCFLAGS="-D warnings" \
-        cargo doc --workspace --lib --example local_cluster --all-features --no-deps --locked
+    DML_DOC_DIR=$target/doc RUSTDOC=$PWD/.ci/rustdoc cargo test --workspace --doc --locked
 }
 
+# `--all-targets` would also build a test harness for each target that has no tests.
 gate_build() {
-    cargo test --workspace --locked --no-run
+    cargo build --workspace --locked --lib --bins --tests --examples --bench '*'
 }
 
-# The README's test command. It includes the compatibility suite and 300 fixed simulation seeds.
-gate_tests() {
-    local host
+# The README's test command, whose binaries .ci/test-runner divides between two steps. It includes the compatibility suite
+# and 300 fixed simulation seeds.
+gate_tests() { test_workspace tests; }
+gate_compute-tests() { lower_priority; test_workspace compute-tests --tests; }
+
+# test_workspace STEP [CARGO_OPTION…]
+test_workspace() {
+    local host log=$target/ci/$1.log
     host=$(rustc --print host-tuple | tr a-z- A-Z_)
-    export "CARGO_TARGET_${host}_RUNNER=$PWD/.ci/time-tests"
-    cargo test --workspace --locked --no-fail-fast | tee "$target/ci/tests.log"
+    export "CARGO_TARGET_${host}_RUNNER=$PWD/.ci/test-runner $1"
+    cargo test --workspace --locked --no-fail-fast "${@:2}" | tee "$log"
     echo "slowest tests:"
-    sed -nE 's/^test (\S+) .* <([0-9]+)\.[0-9]+s>$/\2 s  \1/p' "$target/ci/tests.log" | sort -rn | sed -n 1,20p
+    sed -nE 's/^test (\S+) .* <([0-9]+)\.[0-9]+s>$/\2 s  \1/p' "$log" | sort -rn | sed -n 1,20p
 }
 
 gate_examples() {
@@ -110,7 +116,7 @@ gate_fair-scaling() {
 }
 
 gate_book() { conda_tools mdbook=0.5.2 && docs/build.sh; }
-gate_portability() { bash tests/baseline/run.sh; }
+gate_portability() { lower_priority; bash tests/baseline/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_import() { bash tests/import/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }
@@ -146,6 +152,7 @@ gate_manifests() {
 
 # Every commit explores new seeds, and the same commit always gets the same ones.
 gate_simulation() {
+    lower_priority
     local commit
     commit=$(git rev-parse HEAD)
     export DML_FIRST=$((16#${commit:0:12})) DML_SEEDS=100

@@ -169,7 +169,6 @@ fn a_request_has_the_same_trace_in_all_logs() {
     assert_eq!(forwarded.iter().filter(|count| **count > 0).count(), 1, "{forwarded:?}");
 }
 
-#[cfg(feature = "otlp")]
 #[test]
 fn a_collector_receives_spans_with_the_request_trace_id() {
     let collector = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
