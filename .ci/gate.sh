@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the stages of the gate; see stages.sh. Step NAME is the function gate_NAME.
 GATE=(
-    "runner compiler format"
+    "compiler runner format"
     "build, tools"
     "tests, python-lint dependencies compute-tests"
     # The first two lanes keep about one core busy each, and the third has a low priority. Lanes must not share fixed ports.
@@ -10,7 +10,7 @@ GATE=(
     "fair-scaling"
 )
 
-gate_runner() { bash .ci/test-stages.sh; }
+gate_runner() { bash .ci/test-stages.sh && bash .ci/test-wrappers.sh; }
 
 gate_compiler() {
     command -v cc >/dev/null || packages gcc libc6-dev
@@ -116,7 +116,7 @@ gate_fair-scaling() {
 }
 
 gate_book() { conda_tools mdbook=0.5.2 && docs/build.sh; }
-gate_portability() { lower_priority; bash tests/baseline/run.sh; }
+gate_portability() { bash tests/baseline/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
 gate_import() { bash tests/import/run.sh; }
 gate_clients() { bash tests/clients/run.sh; }

@@ -191,7 +191,9 @@ fn a_collector_receives_spans_with_the_request_trace_id() {
     http::send(address, "GET", "/v1/node", &content_type, b"", TIMEOUT).unwrap();
     // Pending spans are flushed at shutdown.
     db.terminate();
-    let (mut stream, _) = collector.accept().unwrap();
+    let (sender, accepted) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(collector.accept().unwrap().0));
+    let mut stream = accepted.recv_timeout(TIMEOUT).expect("no span was exported");
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut request = Vec::new();
     let mut buffer = [0; 4096];

@@ -4,6 +4,6 @@
 # On x86-64 Linux, it needs qemu-x86_64 (`apt-get install qemu-user`). Other platforms run the tests natively.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="qemu-x86_64 -cpu Nehalem"
+export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="nice -n 19 qemu-x86_64 -cpu Nehalem"
 cargo test --workspace --locked --lib -- _golden trees::quickscorer table::number table::statistics \
     equal_catboosts match_the_libraries
