@@ -212,6 +212,27 @@ async fn a_default_that_fits_no_worker_gets_a_warning_and_a_stated_choice_is_ref
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_worker_has_room_for_one_unit_of_a_sharded_fit() {
+    let models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2, "max_leaves": 4}}]);
+    let request = request("many", json!({"models": models}));
+    let submit = async |fixture: &Fixture| {
+        let id = fixture.client.create_training(&request).await.unwrap().id;
+        fixture.client.cancel(&id.to_string()).await.unwrap();
+        id
+    };
+    let large = Fixture::new(1, 2048 * MIB).await;
+    let small = Fixture::new(1, large.too_little_for(submit(&large).await).await).await;
+    let requirements = small.requirements(submit(&small).await).await;
+    let nodes = small.client.list_nodes().await.unwrap();
+    let memory = nodes.into_iter().find_map(|node| node.resources).unwrap().memory;
+    for role in ["fit/0/0", "fit/0/1"] {
+        assert!(requirements.sharded_plan(role).is_some());
+        let reserved = requirements.of_job(role).memory;
+        assert!(memory / 2 < reserved && reserved < memory / 5 * 3, "{role}: {reserved} of {memory} bytes");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_names_the_stage_that_fits_no_worker() {
     let small = Fixture::new(1, 48 * MIB).await;
     let models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2}, "space": {"max_leaves": [2, 3]}}]);

@@ -31,6 +31,12 @@ impl Capacity {
         let (name, largest) = suitable.max_by_key(|(_, worker)| worker.memory)?;
         Some(Self { worker: name.clone(), memory: largest.memory, threads })
     }
+
+    /// Makes a sharded job reserve over half of the memory, so that a worker runs one of its units at a time. Two would
+    /// evict the cached shards, which every round would then read and bin again.
+    fn reserve_for_shards(&self, requirements: &mut JobRequirements, role: &str) {
+        requirements.set_estimate(role, requirements.of_job(role).memory.max(self.memory / 2 + 1));
+    }
 }
 
 #[compile_once]
@@ -67,7 +73,14 @@ impl WorkerState {
             requirements = self.estimate(&sharded, declared, capacity.threads).await?;
             for (index, plan) in plans.into_iter().enumerate() {
                 if plan != spec.models[index].plan {
-                    requirements.set_sharded_plan(&format!("fit/{index}"), plan);
+                    let role = format!("fit/{index}");
+                    requirements.set_sharded_plan(&role, plan);
+                    capacity.reserve_for_shards(&mut requirements, &role);
+                    // The last fit can have an estimate of its own.
+                    capacity.reserve_for_shards(
+                        &mut requirements,
+                        &format!("{role}/{}", spec.splits().len() - 1),
+                    );
                 }
             }
         } else if let Body::Study(study) = body
@@ -78,6 +91,7 @@ impl WorkerState {
             if let Some((plan, bytes)) = estimator.shard_search(&study.spec, capacity.memory) {
                 requirements.set_sharded_plan("search", plan);
                 requirements.set_estimate("search", bytes);
+                capacity.reserve_for_shards(&mut requirements, "search");
             }
         }
         Ok(requirements)

@@ -58,8 +58,8 @@ impl MemoryEstimator<'_> {
 
 /// Returns the limits to try for a shard's estimate, in order of preference.
 ///
-/// Between rounds a shard stays in the cache, which gets only the memory that is not reserved. A shard of at most half
-/// the memory therefore need not be rebuilt in every round. Rounding adds up to an eighth.
+/// Between rounds a shard stays in the cache, which gets only the memory that is not reserved, up to half of it. A shard
+/// that is evicted must be rebuilt in every round. Rounding adds up to an eighth.
 fn budgets(memory: u64) -> impl Iterator<Item = u64> {
-    [memory / 2, memory].into_iter().map(|budget| budget / 9 * 8)
+    (8..=16).map(move |sixteenths| memory / 18 * sixteenths)
 }

@@ -183,6 +183,16 @@ fn the_defaults_for_a_large_table_fit_small_workers() {
 }
 
 #[test]
+fn shards_that_need_over_half_of_the_memory_leave_room_for_the_cache() {
+    let fixture = large_fixture(0, 200);
+    let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
+    let study = fixture.plan_study(json!({}));
+    let (_, least) = (1..32).find_map(|step| estimator.shard_search(&study, step << 24)).unwrap();
+    let (_, bytes) = estimator.shard_search(&study, least / 4 * 7).unwrap();
+    assert!(bytes <= least / 8 * 9, "{bytes} bytes, where {least} suffice");
+}
+
+#[test]
 fn the_memory_of_a_multiclass_evaluation_is_bounded() {
     let search = json!({"strategy": "random", "trials": 2, "validation": {"folds": 2}, "models": [booster_space(json!({}))]});
     let (trials, _) = fixture(3).whole_search(search.clone());
