@@ -148,13 +148,14 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         .start()?;
     let started = format!("db node {} listens on {scheme}://{address}", db.id());
     logs.keep(Level::Info, "db", started.clone());
+    let signaled = signal::shutdown();
     println!("{started}");
     let proxy = node.server.proxy();
     let server = Server { origins: node.server.allow_origin, tls, ..Default::default() };
     let failed = db.clone();
     let leaving = db.clone();
     let shutdown = async move {
-        signal::shutdown().await;
+        signaled.await;
         leaving.leave().await;
     };
     tokio::select! {

@@ -135,6 +135,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         .resources(resources)
         .build();
     let router = worker.router();
+    let drained = options.shutdown.drain_on_shutdown(&worker);
     println!("worker listens on {scheme}://{address}");
     let proxy = node.server.proxy();
     let server = Server { origins: node.server.allow_origin, tls, ..Default::default() };
@@ -143,7 +144,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         async move { worker.run().await }
     });
     let shutdown = async {
-        options.shutdown.drain_on_shutdown(&worker).await;
+        drained.await;
         worker.stop(SHUTDOWN_GRACE_PERIOD).await;
     };
     server.behind(proxy).on_refusal(worker.refusal_observer()).serve(listener, router, shutdown).await;

@@ -76,6 +76,7 @@ pub(crate) async fn run(
     let url = format!("{}://{address}{}", if tls.is_some() { "https" } else { "http" }, proxy.path_prefix);
     connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
     let server = Server { origins: options.server.allow_origin, tls, ..Default::default() };
+    let signaled = program::signal::shutdown();
     console.show(
         &json!({ "url": url, "data": data, "dbs": options.dbs, "workers": workers, "slots": slots }),
         || {
@@ -90,7 +91,7 @@ pub(crate) async fn run(
     )?;
     let shutdown = async {
         tokio::select! {
-            () = program::signal::shutdown() => {}
+            () = signaled => {}
             () = program::signal::stdin_closed(STDIN_GRACE), if options.exit_with_stdin => {}
         }
         // Stopping the workers ends long polls immediately, so they do not delay the server's shutdown.

@@ -25,11 +25,15 @@ pub struct DrainArgs {
 
 impl DrainArgs {
     /// Waits for a request to shut down. Then drains the worker until it is idle, the time is up, or the user presses
-    /// Ctrl-C.
-    pub async fn drain_on_shutdown(&self, worker: &Worker) {
+    /// Ctrl-C. As with [`signal::shutdown`], the call itself installs the signal handlers.
+    pub fn drain_on_shutdown(&self, worker: &Worker) -> impl Future<Output = ()> {
+        self.drain_after(signal::shutdown(), worker)
+    }
+
+    async fn drain_after(&self, signaled: impl Future<Output = ()>, worker: &Worker) {
         let longest = self.drain_timeout.unwrap_or_default() + STOP_TIMEOUT;
         tokio::select! {
-            () = signal::shutdown() => {}
+            () = signaled => {}
             () = signal::stdin_closed(longest), if self.stop_with_stdin => {}
         }
         let Some(timeout) = self.drain_timeout else { return };

@@ -1,17 +1,32 @@
 //! Waits for termination signals.
 
-/// Completes on Ctrl-C or, on Unix, SIGTERM.
-pub async fn shutdown() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let Ok(mut terminated) = signal(SignalKind::terminate()) else { return interrupted().await };
+/// Returns a future that completes on Ctrl-C or SIGTERM.
+///
+/// The call itself installs the handlers. A server must make it before announcing its address, because until then a
+/// signal kills the process.
+#[cfg(unix)]
+pub fn shutdown() -> impl Future<Output = ()> {
+    use tokio::signal::unix::{SignalKind, signal};
+    let [interrupted, terminated] = [SignalKind::interrupt(), SignalKind::terminate()].map(|kind| {
+        let handler = signal(kind);
+        async move {
+            match handler {
+                Ok(mut handler) => handler.recv().await,
+                Err(_) => std::future::pending().await,
+            }
+        }
+    });
+    async move {
         tokio::select! {
-            () = interrupted() => {}
-            _ = terminated.recv() => {}
+            _ = interrupted => {}
+            _ = terminated => {}
         }
     }
-    #[cfg(not(unix))]
+}
+
+/// Completes on Ctrl-C.
+#[cfg(not(unix))]
+pub async fn shutdown() {
     interrupted().await;
 }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::support::{
     checks::{self, until, until_replicated},
     cluster::{self, DB, DML, DbCluster, Process, TIMEOUT, WORKER, table, upload},
-    http,
+    http, reserve_address,
 };
 
 fn metrics(of: SocketAddr) -> String {
@@ -193,7 +193,10 @@ fn a_collector_receives_spans_with_the_request_trace_id() {
     db.terminate();
     let (sender, accepted) = std::sync::mpsc::channel();
     std::thread::spawn(move || sender.send(collector.accept().unwrap().0));
-    let mut stream = accepted.recv_timeout(TIMEOUT).expect("no span was exported");
+    let mut stream = accepted.recv_timeout(TIMEOUT).unwrap_or_else(|_| {
+        let log = std::fs::read_to_string(directory.path().join("log")).unwrap();
+        panic!("no span was exported; the node's status is {:?}\n{log}", db.0.try_wait())
+    });
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut request = Vec::new();
     let mut buffer = [0; 4096];
@@ -268,6 +271,22 @@ fn a_worker_drains_on_shutdown() {
     assert_eq!(leases, 0.0, "leases are released immediately");
     let lost: f64 = db_cluster.dbs.map(|db| value(&metrics(db), "dml_leases_lost_total")).iter().sum();
     assert_eq!(lost, 0.0, "no lease had to expire");
+}
+
+#[test]
+fn servers_shut_down_gracefully_as_soon_as_they_announce_their_address() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let seed = reserve_address().to_string();
+    for (path, [first, second]) in
+        [(DB, ["--data", data.to_str().unwrap()]), (WORKER, ["--join", &seed]), (DML, ["up", "--in-memory"])]
+    {
+        let arguments = [first, second, "--listen", "127.0.0.1:0"];
+        let (mut server, _) = Process::serve(path, &arguments, &directory.path().join("log"));
+        server.terminate();
+        let status = server.0.wait().unwrap();
+        assert!(status.success(), "{path}: {status}");
+    }
 }
 
 #[test]
