@@ -29,10 +29,15 @@ impl MemoryEstimator<'_> {
     /// Returns a training with sharded plans for the models that need more than `memory`, as far as that helps.
     #[doc(hidden)]
     pub fn shard_training(&self, training: &TrainingSpec, memory: u64) -> TrainingSpec {
+        let budgets = match training.recipe().is_some_and(|recipe| recipe.is_v3()) {
+            true => Vec::from_iter(budgets(memory)),
+            // Before recipe 3 the plan is part of the ID, so these limits must not change.
+            false => Vec::from([memory / 2, memory].map(|budget| budget / 9 * 8)),
+        };
         let mut sharded = training.clone();
         for model in &mut sharded.models[..training.candidate_count()] {
             if round_memory(self.fit(training, model)) > memory {
-                let plan = budgets(memory).find_map(|budget| self.sharded_plan(training, model, budget));
+                let plan = budgets.iter().find_map(|&budget| self.sharded_plan(training, model, budget));
                 model.plan = plan.unwrap_or(model.plan);
             }
         }

@@ -193,6 +193,20 @@ fn shards_that_need_over_half_of_the_memory_leave_room_for_the_cache() {
 }
 
 #[test]
+fn recipe_2_keeps_the_fewest_shards_if_none_fits_in_half_of_the_memory() {
+    let fixture = large_fixture(0, 200);
+    let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
+    let options = json!({"recipe": 2, "models": [{"kind": BOOSTING}]});
+    let whole = request::<TrainingRequest>(options).plan(&fixture.engine, &fixture.dataset).unwrap();
+    let plan_within = |budget| estimator.sharded_plan(&whole, &whole.models[0], budget);
+    let least = (1..256).map(|step| step << 21).find(|budget| plan_within(*budget).is_some()).unwrap();
+    let memory = 2 * least;
+    assert_eq!(plan_within(memory / 18 * 8), None);
+    assert_ne!(plan_within(memory / 18 * 10), plan_within(memory / 9 * 8));
+    assert_eq!(Some(estimator.shard_training(&whole, memory).models[0].plan), plan_within(memory / 9 * 8));
+}
+
+#[test]
 fn the_memory_of_a_multiclass_evaluation_is_bounded() {
     let search = json!({"strategy": "random", "trials": 2, "validation": {"folds": 2}, "models": [booster_space(json!({}))]});
     let (trials, _) = fixture(3).whole_search(search.clone());
