@@ -7,10 +7,11 @@ trap 'rm -r "$work"' EXIT
 cd "$work"
 export CARGO_TARGET_DIR=$work/target RUSTC_WORKSPACE_WRAPPER=$ci/lint DML_DOC_DIR=$work/doc
 
-# expect_error MESSAGE PACKAGE SOURCE CARGO_ARGUMENT…
+# [MANIFEST=LINES] expect_error MESSAGE PACKAGE SOURCE CARGO_ARGUMENT…
 expect_error() {
     cargo new --quiet --vcs none --lib "$2"
     echo "$3" >"$2/src/lib.rs"
+    echo "${MANIFEST:-}" >>"$2/Cargo.toml"
     if (cd "$2" && cargo "${@:4}") &>output || ! grep -q "$1" output; then
         cat output
         echo "expected the error: $1" >&2
@@ -20,6 +21,7 @@ expect_error() {
 
 expect_error 'never used' warning 'fn unused() {}' build
 expect_error needless_return lint 'pub fn one() -> u8 { return 1; }' build --tests
+MANIFEST=$'[lib]\ntest = false' expect_error needless_return untested 'pub fn one() -> u8 { return 1; }' build
 RUSTDOC=$ci/rustdoc expect_error 'unresolved link' link '//! [Missing]' test --doc
 for pair in dml:tests dml-core:compute-tests; do
     expect_error '1 failed' "${pair%:*}" '#[test] fn fails() { panic!() }' \
