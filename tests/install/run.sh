@@ -8,7 +8,8 @@ trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 cd "$work"
 
 # All builds use one profile and share their dependencies. This tests packaging, so nothing needs optimizing.
-export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_STRIP=true
+source "$root/tests/unoptimized.sh"
+export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_STRIP=true
 
 # Trains a model with the programs installed in directory $1: first with `dml` alone, then on a db node and a worker.
 try_out() {

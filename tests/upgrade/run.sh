@@ -11,11 +11,13 @@ while read -r -u 3 version commit; do
     release=$DML_RELEASES/$version
     [[ ! -x $release/db || ! -x $release/worker ]] || continue
     mkdir -p "$release/source"
-    git archive "$commit" | tar -x -C "$release/source"
+    # The releases share their dependencies. Current file times make Cargo compile each release's own crates.
+    git archive "$commit" | tar -x --touch -C "$release/source"
     # The load is light, so nothing needs optimizing.
-    cargo build --locked --manifest-path "$release/source/Cargo.toml" --target-dir "$release/target" \
+    cargo build --locked --manifest-path "$release/source/Cargo.toml" --target-dir "$DML_RELEASES/target" \
         --config profile.dev.opt-level=0 --config 'profile.dev.package."*".opt-level=0' --workspace --bin db --bin worker
-    cp "$release"/target/debug/{db,worker} "$release"
-    rm -r "$release"/{source,target}
+    cp "$DML_RELEASES"/target/debug/{db,worker} "$release"
+    rm -r "$release/source"
 done 3<tests/compat/releases.txt
+rm -rf "$DML_RELEASES/target"
 run_tests --test programs ledger::upgrade:: -- --ignored

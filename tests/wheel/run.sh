@@ -58,7 +58,8 @@ if [[ ${has_rust:-} ]]; then
     echo "== install dml-cluster from a git URL"
     python3 -m venv from-git
     # This tests packaging, so nothing needs optimizing.
-    CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0 from-git/bin/pip install --no-deps "git+file://$root"
+    source "$root/tests/unoptimized.sh"
+    CARGO_TARGET_DIR=$work/target from-git/bin/pip install --no-deps "git+file://$root"
     without_rust from-git/bin/python -c 'import dml._native; assert dml.local().kinds()'
     from-git/bin/python "$root/tests/release/try_program.py" from-git/bin/dml
 fi
