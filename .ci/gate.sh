@@ -3,11 +3,8 @@ GATE=(
     "compiler runner format"
     "build, tools"
     "tests, python-lint dependencies compute-tests"
-    # The first two lanes keep about one core busy each, and the third has a low priority. Lanes must not share fixed ports.
-    "console external-tools s3 storage transfers onnx fuzz book manifests,
-     openapi python clients examples balancer sso import,
-     clippy docs portability simulation"
-    "fair-scaling"
+    # The third lane has a low priority. Lanes must not share fixed ports.
+    "python, examples portability fuzz book manifests, clippy docs simulation"
 )
 
 gate_runner() { bash .ci/test-stages.sh && bash .ci/test-wrappers.sh; }
@@ -20,13 +17,9 @@ gate_compiler() {
 # Installs everything that later steps use, because two lanes cannot install at once.
 gate_tools() {
     python3 -c 'import ensurepip' || packages python3-venv
-    packages bsdutils chromium-driver curl nginx-light openssl prometheus qemu-user systemd tinyproxy-bin
-    database_servers
-    conda_tools seaweedfs=4.18
+    packages bsdutils curl openssl qemu-user systemd
     conda_tools actionlint=1.7.12
     conda_tools mdbook=0.5.2
-    bash tests/clients/venv.sh clients tests/clients/requirements.txt
-    bash tests/import/previous.sh
     python_tools
 }
 
@@ -103,30 +96,8 @@ gate_examples() {
     done
 }
 
-# The ignored tests that need an extra tool, but not root.
-gate_external-tools() {
-    (python_tools && run_tests --test sql -- --ignored)
-    run_tests --test it workflow_commands::datasets_and_results -- --ignored
-    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade:: \
-        --skip deployments::query_rates
-}
-
-gate_fair-scaling() {
-    run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
-}
-
 gate_book() { conda_tools mdbook=0.5.2 && docs/build.sh; }
 gate_portability() { bash tests/baseline/run.sh; }
-gate_onnx() { bash tests/onnx/run.sh; }
-gate_import() { bash tests/import/run.sh; }
-gate_clients() { bash tests/clients/run.sh; }
-gate_console() { bash tests/console/run.sh; }
-gate_openapi() { bash tests/openapi/run.sh 10; }
-gate_s3() { packages tinyproxy-bin && conda_tools seaweedfs=4.18 && bash tests/s3/run.sh; }
-gate_storage() { conda_tools seaweedfs=4.18 && bash tests/s3/storage.sh; }
-gate_transfers() { bash tests/transfers/run.sh; }
-gate_balancer() { bash tests/balancer/run.sh && bash tests/balancer/proxies.sh; }
-gate_sso() { bash tests/sso/run.sh; }
 gate_python() { bash clients/python/run.sh; }
 
 gate_manifests() {

@@ -1,0 +1,39 @@
+# Sourced by .ci/run: the stages of the suite `integrations`, which tests the gate's build against other programs.
+INTEGRATIONS=(
+    "compiler"
+    "build, tools integration-tools"
+    # Lanes must not share fixed ports.
+    "console external-tools s3 storage transfers onnx, openapi clients balancer sso import"
+    "fair-scaling"
+)
+
+gate_integration-tools() {
+    packages chromium-driver nginx-light prometheus tinyproxy-bin
+    database_servers
+    conda_tools seaweedfs=4.18
+    bash tests/clients/venv.sh clients tests/clients/requirements.txt
+    bash tests/import/previous.sh
+}
+
+# The ignored tests that need an extra tool, but not root.
+gate_external-tools() {
+    (python_tools && run_tests --test sql -- --ignored)
+    run_tests --test it workflow_commands::datasets_and_results -- --ignored
+    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade:: \
+        --skip deployments::query_rates
+}
+
+gate_fair-scaling() {
+    run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
+}
+
+gate_onnx() { bash tests/onnx/run.sh; }
+gate_import() { bash tests/import/run.sh; }
+gate_clients() { bash tests/clients/run.sh; }
+gate_console() { bash tests/console/run.sh; }
+gate_openapi() { bash tests/openapi/run.sh 10; }
+gate_s3() { packages tinyproxy-bin && conda_tools seaweedfs=4.18 && bash tests/s3/run.sh; }
+gate_storage() { conda_tools seaweedfs=4.18 && bash tests/s3/storage.sh; }
+gate_transfers() { bash tests/transfers/run.sh; }
+gate_balancer() { bash tests/balancer/run.sh && bash tests/balancer/proxies.sh; }
+gate_sso() { bash tests/sso/run.sh; }
