@@ -17,7 +17,7 @@ use dml::{
         link::Link,
         worker::{Options, Resources},
     },
-    view::{TrainingRequest, TrainingView},
+    view::{Note, TrainingRequest, TrainingView},
 };
 use serde_json::{Value as Json, json};
 
@@ -230,6 +230,35 @@ async fn a_worker_has_room_for_one_unit_of_a_sharded_fit() {
         let reserved = requirements.of_job(role).memory;
         assert!(memory / 2 < reserved && reserved < memory / 5 * 3, "{role}: {reserved} of {memory} bytes");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_shards_than_workers_get_a_warning() {
+    let warning = |notes: &[Note]| {
+        notes.iter().find(|note| note.warning && note.code == "more-shards-than-workers").cloned()
+    };
+    let mut models = json!([{"kind": "gradient_boosting", "params": {"n_estimators": 2}}]);
+    let training = request("number", json!({"models": models}));
+    let submit = async |fixture: &Fixture| {
+        let created = fixture.client.create_training(&training).await.unwrap();
+        fixture.client.cancel(&created.id.to_string()).await.unwrap();
+        (created.id, warning(&created.notes))
+    };
+    let large = Fixture::new(1, 2048 * MIB).await;
+    let (id, unsharded) = submit(&large).await;
+    assert_eq!(unsharded, None);
+
+    let memory = large.too_little_for(id).await;
+    let small = Fixture::new(1, memory).await;
+    let message = submit(&small).await.1.unwrap().message;
+    let shards = small.requirements(id).await.sharded_plan("fit/0").unwrap().units as usize;
+    assert!(message.contains(&format!("in {shards} shards on 1 worker,")), "{message}");
+    assert!(message.contains(&format!("add {} worker", shards - 1)), "{message}");
+    assert_eq!(submit(&Fixture::new(shards, memory).await).await.1, None);
+
+    models[0]["space"] = json!({"max_leaves": [2, 3]});
+    let study = small.client.create_study(&request("number", json!({"models": models}))).await.unwrap();
+    assert!(warning(&study.notes).is_some(), "{:?}", study.notes);
 }
 
 #[tokio::test(flavor = "multi_thread")]

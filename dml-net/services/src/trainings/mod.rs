@@ -4,6 +4,7 @@ mod admission;
 pub(super) mod long_running;
 pub(crate) mod predictions;
 mod recipe_version;
+mod shard_warning;
 pub(super) mod stored_report;
 pub(crate) mod studies;
 pub(super) mod study_status;
@@ -22,7 +23,10 @@ use dml_net_protocol::{
 };
 use dml_net_sql::FeatureSetVersion;
 
-use self::{long_running::LongRunning, recipe_version::build_with_recipe, training_status::TrainingSnapshot};
+use self::{
+    long_running::LongRunning, recipe_version::build_with_recipe, shard_warning::shard_warning,
+    training_status::TrainingSnapshot,
+};
 use crate::{
     Context, Requester, Services,
     datasets::{dataset_record::record_notes, import::resolve_dataset},
@@ -52,10 +56,14 @@ impl Trainings<'_> {
         request: TrainingRequest,
     ) -> Result<Created<TrainingDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Write)?;
-        let StartedTraining { id, replicas, note, is_joined } = start(&cx, key, request).await?;
+        let StartedTraining { id, replicas, note, shard_warning, is_joined } =
+            start(&cx, key, request).await?;
         let mut view = TrainingSnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
         if is_joined && !view.state.is_final() {
             view.notes.push(Note::info("training-joined", "an identical training was already running"));
+        }
+        if !view.state.is_final() {
+            view.notes.extend(shard_warning);
         }
         view.notes = warnings_first(note.into_iter().chain(view.notes));
         Ok(Created { view, replicas })
@@ -119,6 +127,8 @@ pub(super) struct StartedTraining {
     replicas: u32,
     /// The reason why the recipe differs from the one that was asked for.
     note: Option<Note>,
+    /// Not stored, because it describes the current workers.
+    shard_warning: Option<Note>,
     /// Set if the request has a budget and neither created nor resumed the training, so a time limit must not cancel it.
     is_joined: bool,
 }
@@ -145,12 +155,13 @@ pub(super) async fn start(
     // Register the request before admission, which may adapt it to the current workers.
     cx.idempotency.register(key, &("training", body.id(), &name))?;
     let (requirements, warnings) = admission::admit_training(cx, &mut body, &request).await?;
+    let shard_warning = shard_warning(cx, &body, &requirements).await?;
     let is_joined = request.options.budget.is_some() && is_submitted(cx, &body).await?;
     let (id, replicas) = long_running::create(cx, body, name, &requirements).await?;
     if !warnings.is_empty() {
         record_notes(cx, id, &warnings).await?;
     }
-    Ok(StartedTraining { id, replicas, note, is_joined })
+    Ok(StartedTraining { id, replicas, note, shard_warning, is_joined })
 }
 
 /// Returns `true` if a training exists and is not cancelled.

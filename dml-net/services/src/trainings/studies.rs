@@ -15,6 +15,7 @@ use super::{
     admission, default_name,
     long_running::{self, LongRunning, Updates},
     recipe_version::build_with_recipe,
+    shard_warning::shard_warning,
     study_status::StudySnapshot,
     training_table,
 };
@@ -59,8 +60,12 @@ impl Studies<'_> {
         };
         cx.idempotency.register(key, &("study", body.id(), &name))?;
         let requirements = admission::admit(&cx, &mut body, &request.options.requires).await?;
+        let shard_warning = shard_warning(&cx, &body, &requirements).await?;
         let (id, replicas) = long_running::create(&cx, body, name, &requirements).await?;
         let mut view = StudySnapshot::fetch(&cx, id, 0, 0).await?.view(&cx).await?;
+        if !view.state.is_final() {
+            view.notes.extend(shard_warning);
+        }
         view.notes = warnings_first(note.into_iter().chain(view.notes));
         Ok(Created { view, replicas })
     }
