@@ -36,6 +36,13 @@ fn takes_for_active(host: &Host, other: &Host) -> bool {
         && members.any(|(member, is_active)| is_active && member.id == other.me.id)
 }
 
+/// Returns `true` if a host has an upload without [`REUSED_NAME`]. A crash can lose an unacknowledged upload, which the
+/// client then repeats without a name.
+fn holds_unnamed(host: &Host, id: &Digest) -> bool {
+    let record = host.node.as_ref().and_then(|node| node.record(id));
+    record.is_some_and(|record| record.names.assigned_at(REUSED_NAME).is_none())
+}
+
 impl World<'_> {
     /// Reads a change that `writer` is acknowledging through each node that takes the writer for active.
     pub(super) fn read_everywhere(&mut self, writer: usize, change: ExpectedChange) {
@@ -99,7 +106,9 @@ impl World<'_> {
         let Some(node) = self.hosts[host].node.as_ref().filter(|_| text == REUSED_NAME) else { return };
         let uploads =
             self.resources.iter().filter(|resource| resource.name == REUSED_NAME).map(|resource| resource.id);
-        let known = uploads.filter(|id| self.hosts.iter().any(|holder| node.routes_to(holder.me.id, id)));
+        let known = uploads.filter(|id| {
+            self.hosts.iter().any(|holder| node.routes_to(holder.me.id, id) && !holds_unnamed(holder, id))
+        });
         self.history.reads.insert(*ticket, ExpectedRead::Bearers(known.collect()));
     }
 

@@ -114,3 +114,8 @@ fn a_seed_is_reproducible() {
         assert_eq!(run(seed, &Setup::default()), run(seed, &Setup::default()));
     }
 }
+
+#[test]
+fn a_name_that_was_lost_before_its_acknowledgement_need_not_resolve() {
+    assert_eq!(run(54_839_451_032_464, &Setup::default()).err(), None);
+}
