@@ -4,7 +4,7 @@
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
-use dml_core::{ErrorCode, Params, Plan, Recipe, Task, Value};
+use dml_core::{ErrorCode, Params, Plan, Recipe, Task, Value, sort::SharedSort};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
@@ -226,7 +226,7 @@ impl Registry {
     /// Returns all algorithms, sorted by name with the default ones first.
     pub fn algorithms(&self) -> Vec<Algorithm> {
         let mut kinds: Vec<Algorithm> = self.learners.values().map(|learner| learner.kind()).collect();
-        kinds.sort_by_key(|kind| !kind.default);
+        kinds.shared_sort_by_key(|kind| !kind.default);
         kinds
     }
 

@@ -78,6 +78,8 @@ pub mod schedule;
 mod seeded_rng;
 pub mod serving;
 pub mod sim;
+#[doc(hidden)]
+pub mod sort;
 pub mod split;
 mod stored;
 #[doc(hidden)]

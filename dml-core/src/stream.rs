@@ -14,6 +14,7 @@ use crate::{
     id::Digest,
     node::{Cursor, Request},
     record::RecordKind,
+    sort::SharedSort,
 };
 
 /// The start of the column name that marks a segment. It is the [stamp](crate::ledger::Stamp) of a ledger that does not
@@ -138,7 +139,7 @@ pub fn plan_merges(segments: &BTreeMap<Digest, Segment>, now_ms: i64) -> Vec<Vec
     }
     let mut merges = Vec::new();
     for (((_, tier), ..), mut ids) in classes {
-        ids.sort_by_key(|id| segments[id].last_ms());
+        ids.shared_sort_by_key(|id| segments[id].last_ms());
         let most_chunks = ids.iter().map(|id| segments[id].chunks.len()).fold(1, usize::max);
         let least = if tier.is_some() { FAN_IN } else { 2 };
         let groups = ids.chunks(MAX_MERGED_CHUNKS / most_chunks);

@@ -4,7 +4,7 @@
 
 use std::cmp::Reverse;
 
-use dml_core::rng;
+use dml_core::{rng, sort::SharedSort};
 use serde::{Deserialize, Serialize};
 
 use super::ValidationRow;
@@ -134,7 +134,7 @@ impl BinnedInput {
         let mut counts = vec![0_usize; categories.len()];
         input.values.iter().filter(|value| !value.is_nan()).for_each(|value| counts[*value as usize] += 1);
         let mut frequent = Vec::from_iter(0..categories.len());
-        frequent.sort_by_key(|index| Reverse(counts[*index]));
+        frequent.shared_sort_by_key(|index| Reverse(counts[*index]));
         frequent.truncate(CONDITIONS);
         let bin = |value: &f64| {
             frequent.iter().position(|index| *index as f64 == *value).unwrap_or(CONDITIONS) as u8

@@ -2,6 +2,7 @@
 
 use dml_core::{
     ColumnType, Dataset, JobKind, JobSpec, Recipe, Split, Task, Work, job::LearningProblem, recipe::Stage,
+    sort::SharedSort,
 };
 
 use super::{
@@ -244,7 +245,7 @@ fn spread_inputs(model: &Model, registry: &Registry) -> Result<Vec<SpreadInput>,
     if used.len() > MAX_FEATURES {
         let importance = model.predictor(registry)?.importance().unwrap_or_default();
         let share = |feature: usize| importance.get(&model.features[feature].0).copied().unwrap_or(0.0);
-        used.sort_by(|a, b| share(*b).total_cmp(&share(*a)));
+        used.shared_sort_by(|a, b| share(*b).total_cmp(&share(*a)));
         used.truncate(MAX_FEATURES);
     }
     let input = |feature: usize| {

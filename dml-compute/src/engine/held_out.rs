@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use dml_core::{Dataset, Method, Params, Split, job::LearningProblem, rng};
+use dml_core::{Dataset, Method, Params, Split, job::LearningProblem, rng, sort::SharedSort};
 use ndarray::Array1;
 
 use super::{
@@ -187,7 +187,7 @@ impl Sample {
         let order_seed = sampling_seed(dataset.id(), "held-out");
         let stacking_seed = sampling_seed(dataset.id(), "stacking");
         let mut chunks: Vec<usize> = (0..dataset.chunks.len()).collect();
-        chunks.sort_by_key(|chunk| rng::draw(order_seed, *chunk as u64));
+        chunks.shared_sort_by_key(|chunk| rng::draw(order_seed, *chunk as u64));
         let rows_per_chunk = most.div_ceil(chunks.len().clamp(1, SAMPLED_CHUNKS));
         let mut rows = Vec::new();
         let mut truth = Vec::new();

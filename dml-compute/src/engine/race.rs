@@ -7,6 +7,7 @@ use dml_core::{
     Digest, JobSpec, Params, Recipe, Split, TrainingSpec, Value, Work,
     job::LearningProblem,
     recipe::{Candidate, Race, Stage},
+    sort::SharedSort,
 };
 use serde::{Deserialize, Serialize};
 
@@ -199,14 +200,14 @@ struct Standing<'a> {
 
 /// Returns the indices of the finalists in ascending order.
 fn finalists(mut standings: Vec<Standing<'_>>, race: Race) -> Vec<u32> {
-    standings.sort_by(|a, b| a.loss.total_cmp(&b.loss));
+    standings.shared_sort_by(|a, b| a.loss.total_cmp(&b.loss));
     let Some(&best) = standings.first() else { return Vec::new() };
     // Boosting gains the most from more rows and iterations, so its best trial always advances.
     let best_boosted = standings.iter().find(|model| model.kind == BOOSTING).map(|model| model.index);
     let is_seeded = |index: u32| index == best.index || Some(index) == best_boosted;
     // The sorts are stable, so the loss decides between equal weights.
-    standings.sort_by(|a, b| b.weight.total_cmp(&a.weight));
-    standings.sort_by_key(|model| !is_seeded(model.index));
+    standings.shared_sort_by(|a, b| b.weight.total_cmp(&a.weight));
+    standings.shared_sort_by_key(|model| !is_seeded(model.index));
     let mut finalists = Vec::new();
     let mut costly = 0;
     for model in standings {

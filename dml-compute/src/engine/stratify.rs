@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::{Split, rng};
+use dml_core::{Split, rng, sort::SharedSort};
 use serde::{Deserialize, Serialize};
 
 use super::permutation::shuffled;
@@ -44,7 +44,7 @@ impl RareClasses {
     /// Returns the keys of each rare class, the rarest first. No key is listed twice.
     pub(super) fn keys(self) -> Vec<Vec<u32>> {
         let mut classes = Vec::from_iter(self.0.into_values());
-        classes.sort_by_key(BTreeSet::len);
+        classes.shared_sort_by_key(BTreeSet::len);
         let mut seen = BTreeSet::new();
         let mut listed = Vec::new();
         for keys in classes {

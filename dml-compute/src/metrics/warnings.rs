@@ -1,5 +1,7 @@
 //! Warnings about models that are suspiciously good or no better than the baseline.
 
+use dml_core::sort::SharedSort;
+
 use super::{PermutationImportance, Report, compare};
 use crate::table::Note;
 
@@ -27,7 +29,7 @@ pub(crate) fn joint_leakage_warning(
         _ => report.get("accuracy").map_or(0.0, |accuracy| 1.0 - accuracy),
     };
     let mut ranked = Vec::from_iter(importance);
-    ranked.sort_by(|a, b| b.1.total_cmp(a.1));
+    ranked.shared_sort_by(|a, b| b.1.total_cmp(a.1));
     let count = (1..ranked.len().min(max_columns + 1)).find(|count| {
         let value: f64 = ranked[..*count].iter().map(|(_, value)| **value).sum();
         value >= LEAKAGE_THRESHOLD * total && value > errors

@@ -6,7 +6,7 @@ use std::{cmp::Reverse, collections::BTreeMap, io, ops::Deref};
 use arrow_array::{Array, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
 use arrow_select::take::{take, take_record_batch};
-use dml_core::{ColumnType, Recipe, rng::uniform};
+use dml_core::{ColumnType, Recipe, rng::uniform, sort::SharedSort};
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -131,7 +131,7 @@ fn grid_rows(column: &dyn Array) -> Vec<usize> {
     }
     if numbers.is_empty() {
         let mut by_frequency: Vec<Vec<usize>> = categories.into_values().collect();
-        by_frequency.sort_by_key(|rows| Reverse(rows.len()));
+        by_frequency.shared_sort_by_key(|rows| Reverse(rows.len()));
         return by_frequency.iter().take(MAX_POINTS).map(|rows| rows[0]).collect();
     }
     numbers.sort_by(|a, b| a.0.total_cmp(&b.0));

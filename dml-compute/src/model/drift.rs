@@ -15,7 +15,7 @@ mod tests;
 use std::{borrow::Cow, collections::BTreeMap, ops::Deref};
 
 use arrow_array::{RecordBatch, UInt32Array};
-use dml_core::{ColumnType, rng, serving::BinCounts};
+use dml_core::{ColumnType, rng, serving::BinCounts, sort::SharedSort};
 use serde::{Deserialize, Serialize};
 
 use self::{
@@ -281,7 +281,7 @@ impl Baseline {
             feature.importance =
                 share.filter(|share| share.is_finite()).map(|share| (share * 1e4).round() / 1e4);
         }
-        features.sort_by(|a, b| b.importance.unwrap_or(0.0).total_cmp(&a.importance.unwrap_or(0.0)));
+        features.shared_sort_by(|a, b| b.importance.unwrap_or(0.0).total_cmp(&a.importance.unwrap_or(0.0)));
 
         predictor.with_columns(&rows, None, |columns| {
             let by_name = columns_by_name(model, columns);

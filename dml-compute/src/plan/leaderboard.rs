@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dml_core::{
     Effort, Params, Recipe, Task, TrainingSpec,
+    sort::SharedSort,
     training::{ModelStatus, State},
 };
 use serde::de::DeserializeOwned;
@@ -62,8 +63,8 @@ impl Leaderboard {
         // The sort is stable, so ties keep the order of the request. The ensemble's score is cross-fitted, and thus not
         // comparable with the best of many validation scores.
         let mut order: Vec<usize> = (0..statuses.len()).collect();
-        order.sort_by(|a, b| metrics::rank(metric, |name| value(*a, name), |name| value(*b, name)));
-        order.sort_by_key(|index| Some(*index) != ensemble);
+        order.shared_sort_by(|a, b| metrics::rank(metric, |name| value(*a, name), |name| value(*b, name)));
+        order.shared_sort_by_key(|index| Some(*index) != ensemble);
 
         let is_decided = statuses.iter().all(|status| status.report.is_some() || status.state.is_final());
         let winner =

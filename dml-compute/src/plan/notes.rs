@@ -1,6 +1,6 @@
 //! The notes of a training or study: on its columns, and on its results.
 
-use dml_core::{Dataset, Recipe, TrainingSpec, Validation};
+use dml_core::{Dataset, Recipe, TrainingSpec, Validation, sort::SharedSort};
 
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
@@ -105,6 +105,6 @@ pub fn race_note(spec: &TrainingSpec, shortlist: &[u8]) -> Result<Option<Note>, 
 /// Moves the warnings to the front.
 pub fn warnings_first(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
     let mut notes = Vec::from_iter(notes);
-    notes.sort_by_key(|note| !note.warning);
+    notes.shared_sort_by_key(|note| !note.warning);
     notes
 }

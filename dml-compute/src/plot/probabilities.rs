@@ -1,5 +1,7 @@
 //! Precision-recall and calibration curves.
 
+use dml_core::sort::SharedSort;
+
 use super::{
     CURVES, Frame,
     axes::{Axes, AxisRange},
@@ -22,7 +24,9 @@ pub(super) fn precision_recall(
     }
     let mut shown: Vec<&PrecisionRecallCurve> = curves.iter().collect();
     let order = super::roc::shown(roc);
-    shown.sort_by_key(|curve| order.iter().position(|roc| roc.class == curve.class).unwrap_or(usize::MAX));
+    shown.shared_sort_by_key(|curve| {
+        order.iter().position(|roc| roc.class == curve.class).unwrap_or(usize::MAX)
+    });
     shown.truncate(CURVES);
     for (k, curve) in shown.iter().enumerate() {
         // Each precision holds from the previous recall, so that the area is the average precision.

@@ -1,5 +1,7 @@
 //! Receiver operating characteristic (ROC) curves: true positive rate against false positive rate.
 
+use dml_core::sort::SharedSort;
+
 use super::{
     CURVES, Frame,
     axes::{Axes, AxisRange},
@@ -10,7 +12,7 @@ use crate::metrics::RocCurve;
 /// Returns the curves that are drawn, in the order of their colors.
 pub(super) fn shown(curves: &[RocCurve]) -> Vec<&RocCurve> {
     let mut worst: Vec<&RocCurve> = curves.iter().collect();
-    worst.sort_by(|a, b| a.auc.total_cmp(&b.auc));
+    worst.shared_sort_by(|a, b| a.auc.total_cmp(&b.auc));
     worst.truncate(CURVES);
     worst
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dml_core::Value;
+use dml_core::{Value, sort::SharedSort};
 
 use super::{
     Frame,
@@ -51,7 +51,7 @@ pub fn draw_study(
     let scores: Vec<f64> = scored.iter().filter_map(|trial| trial.score).collect();
     let axes: Vec<ParallelAxis> = axes.chain([ParallelAxis::numeric(metric, &scores)]).collect();
     let mut shares: Vec<_> = importance.iter().collect();
-    shares.sort_by(|a, b| b.1.total_cmp(a.1));
+    shares.shared_sort_by(|a, b| b.1.total_cmp(a.1));
     shares.truncate(MAX_AXES);
     let bars_height = if shares.is_empty() { 0.0 } else { 56.0 + BARS_FRAME.height * shares.len() as f64 };
     let mut svg = Svg::new(908.0, 464.0 + bars_height, title);

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use dml_core::StudySpec;
+use dml_core::{StudySpec, sort::SharedSort};
 
 use super::{History, Trial, by_score};
 
@@ -50,7 +50,7 @@ pub(crate) fn rung_trials(
         let reached_rung = |trial: &&Trial| trial.rounds >= fit_budget(spec, round - 1, trial.of_rounds);
         let trials = history.trials.iter().filter(|trial| trial.score.is_some());
         let mut ranked: Vec<&Trial> = trials.filter(reached_rung).collect();
-        ranked.sort_by(|a, b| by_score(&spec.metric, a, b));
+        ranked.shared_sort_by(|a, b| by_score(&spec.metric, a, b));
         ranked.into_iter().take(count).map(|trial| trial.number).collect()
     };
     numbers.sort_unstable();

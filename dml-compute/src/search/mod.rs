@@ -7,7 +7,7 @@ use std::{
     ops::Range,
 };
 
-use dml_core::{Digest, Params, Strategy, StudySpec, rng};
+use dml_core::{Digest, Params, Strategy, StudySpec, rng, sort::SharedSort};
 use serde::{Deserialize, Serialize};
 
 use crate::{error::WorkError, metrics};
@@ -121,7 +121,7 @@ impl History {
     /// trials come last.
     pub fn ranked(&self, metric: &str) -> Vec<&Trial> {
         let mut trials: Vec<&Trial> = self.trials.iter().collect();
-        trials.sort_by(|a, b| by_progress_then_score(metric, a, b));
+        trials.shared_sort_by(|a, b| by_progress_then_score(metric, a, b));
         trials
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use dml_core::sort::SharedSort;
+
 pub use dml_core::Note;
 
 /// Maximum number of notes per table.
@@ -14,7 +16,7 @@ const MAX_LISTED_COLUMNS: usize = 8;
 #[doc(hidden)]
 pub fn condense(notes: impl IntoIterator<Item = Note>) -> Vec<Note> {
     let mut notes: Vec<Note> = notes.into_iter().collect();
-    notes.sort_by_key(|note| !note.warning);
+    notes.shared_sort_by_key(|note| !note.warning);
     let mut merged: Vec<Note> = Vec::new();
     let mut omitted = Vec::new();
     for note in notes {

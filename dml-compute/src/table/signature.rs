@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dml_core::{Column, ColumnType, Note, Summary};
+use dml_core::{Column, ColumnType, Note, Summary, sort::SharedSort};
 use serde::{Deserialize, Serialize};
 
 use super::{InputColumn, InputFormats, ValueFormat, error::NameList, names::match_names, value};
@@ -231,7 +231,7 @@ impl InputSignature {
             return self.columns.iter().map(Some).collect();
         }
         let mut all: Vec<&SignatureColumn> = self.columns.iter().chain(&self.outcomes).collect();
-        all.sort_by_key(|column| !column.required);
+        all.shared_sort_by_key(|column| !column.required);
         let wanted: Vec<&str> = all.iter().map(|column| column.name.as_str()).collect();
         let mut identified = vec![None; names.len()];
         for (found, column) in match_names(&wanted, names).into_iter().zip(all) {

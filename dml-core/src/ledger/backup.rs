@@ -8,7 +8,10 @@ use super::{
     Actor, Batch, BatchTask, ContentRef, Deployment, Header, InvalidInput, Key, Ledger, LedgerData,
     MAX_PARTS, Namespace, Outcome, Quota, Rejection, Version, Workflow, run::workflow_key,
 };
-use crate::workflow::{AttemptLog, Run, RunState};
+use crate::{
+    sort::SharedSort,
+    workflow::{AttemptLog, Run, RunState},
+};
 
 /// Everything that the ledger holds under one key.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -54,7 +57,7 @@ impl SavedItem {
             SavedState::Workflow(mut workflow) => {
                 let mut versions = core::mem::take(&mut workflow.versions);
                 versions.reverse();
-                versions.sort_by_key(|version| Some(version.number) != workflow.applied);
+                versions.shared_sort_by_key(|version| Some(version.number) != workflow.applied);
                 let part = |version| {
                     let mut part = workflow.clone();
                     part.versions.push(version);
@@ -190,7 +193,7 @@ impl Ledger {
             expiries: _,
         } = &self.data;
         let mut tasks = Vec::from_iter(tasks);
-        tasks.sort_by_key(|(_, task)| task.number);
+        tasks.shared_sort_by_key(|(_, task)| task.number);
         let entries = entries
             .iter()
             .map(|(key, entry)| (key, SavedState::Versions(entry.header.clone(), entry.versions.clone())));

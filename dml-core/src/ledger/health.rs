@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Key, Ledger, Workflow, run::workflow_key};
 use crate::{
     level::Feature,
+    sort::SharedSort,
     workflow::{Calendar, Cause, GRACE_MS, Overlap, Run, RunState, StepState},
 };
 
@@ -128,7 +129,7 @@ impl Ledger {
             return workflow.outcomes.clone();
         }
         let mut runs = Vec::from_iter(self.runs_of(key, u64::MAX));
-        runs.sort_by_key(|run| (run.finished_ms, run.number));
+        runs.shared_sort_by_key(|run| (run.finished_ms, run.number));
         runs.into_iter().fold(RunOutcomes::default(), RunOutcomes::with)
     }
 
@@ -142,7 +143,7 @@ impl Ledger {
             .take_while(|run| !matches!(run.state, RunState::Succeeded | RunState::Failed))
             .filter(|run| run.state == RunState::Cancelled && definition.triggers.overlap == Overlap::Cancel);
         let mut runs = Vec::from_iter(scheduled().filter(|run| !run.state.is_final()).chain(cancelled));
-        runs.sort_by_key(|run| run.number);
+        runs.shared_sort_by_key(|run| run.number);
         runs.into_iter().find_map(|run| {
             let mut later = schedule.after(calendar, run.request.interval.end_ms);
             let deadline = later.nth(definition.max_active_runs as usize - 1)?;

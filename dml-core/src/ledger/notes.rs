@@ -2,7 +2,7 @@
 
 use alloc::{format, vec::Vec};
 
-use crate::note::Note;
+use crate::{note::Note, sort::SharedSort};
 
 /// The estimated memory from which further notes of a command are omitted.
 const MAX_BYTES: u64 = 12 << 10;
@@ -19,7 +19,7 @@ pub(crate) fn notes_bytes(notes: &[Note]) -> u64 {
 
 /// Returns the notes that fit, with warnings first, and one that counts the others.
 pub(super) fn within_limit(mut notes: Vec<Note>) -> Vec<Note> {
-    notes.sort_by_key(|note| !note.warning);
+    notes.shared_sort_by_key(|note| !note.warning);
     let mut free = MAX_BYTES;
     let (mut kept, omitted): (Vec<Note>, Vec<Note>) = notes.into_iter().partition(|note| {
         let rest = free.checked_sub(note_bytes(note));

@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 
 use super::Node;
-use crate::{id::Digest, member::NodeId};
+use crate::{id::Digest, member::NodeId, sort::SharedSort};
 
 /// The maximum number of resources in an inventory. Further ones are left to later plans.
 const MAX_INVENTORY: usize = 10_000;
@@ -69,7 +69,8 @@ impl Node {
         };
         let mut resources: Vec<Placement> = movable.map(placement).collect();
         // Surplus replicas come first, then the resources whose move has the most effect.
-        resources.sort_by_key(|it| (it.holders.len() <= it.factor as usize, Reverse(it.weight), it.root));
+        resources
+            .shared_sort_by_key(|it| (it.holders.len() <= it.factor as usize, Reverse(it.weight), it.root));
         resources.truncate(MAX_INVENTORY);
         let load = live().map(|root| weight(&root)).fold(0, u64::saturating_add);
         Inventory { free: u64::MAX, is_writable: !self.declines_writes(), load, resources }
@@ -104,7 +105,7 @@ impl Node {
 pub fn plan_rebalance(mut nodes: BTreeMap<NodeId, Inventory>) -> BTreeMap<NodeId, Vec<ReplicaMove>> {
     let listed = nodes.values_mut().flat_map(|node| core::mem::take(&mut node.resources));
     let mut before: Vec<Placement> = listed.collect();
-    before.sort_by_key(|resource| (Reverse(resource.weight), resource.root));
+    before.shared_sort_by_key(|resource| (Reverse(resource.weight), resource.root));
     // Two nodes may both believe that they own a resource.
     before.dedup_by_key(|resource| resource.root);
     for resource in &mut before {

@@ -9,6 +9,7 @@ use crate::{
     id::Digest,
     member::{Member, NodeId},
     routing::ReplicaState,
+    sort::SharedSort,
 };
 
 /// The state of replication according to one node.
@@ -49,7 +50,7 @@ impl Node {
     pub fn replica_report(&self) -> ReplicaReport {
         let peers = || self.peers.values().filter(|peer| peer.active);
         let mut active: Vec<Member> = peers().map(|peer| peer.member).chain([self.me]).collect();
-        active.sort_by_key(|member| member.id);
+        active.shared_sort_by_key(|member| member.id);
         let creations = self
             .pending_writes
             .iter()

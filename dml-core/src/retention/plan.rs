@@ -13,6 +13,7 @@ use crate::{
     id::Digest,
     ledger::{DEFAULT_OWNER, Key, Namespace},
     record::RecordKind,
+    sort::SharedSort,
 };
 
 /// The time for which a user's [`Mark::Used`] holds off a cleanup. By then, the user's request has created what depends
@@ -123,7 +124,7 @@ impl Plan {
                 }
             }
         }
-        removals.sort_by_key(|removal| (removal.stage, removal.used_ms));
+        removals.shared_sort_by_key(|removal| (removal.stage, removal.used_ms));
         let count = removals.len() as u64;
         let bytes = removals.iter().filter_map(|removal| removal.bytes).sum();
         removals.truncate(Self::MAX_REMOVALS);

@@ -9,6 +9,8 @@
 
 use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 
+use crate::sort::SharedSort;
+
 /// The relative difference between two query rates, `(max - min) / max`, from which the lower one lags.
 pub const TOLERANCE: f64 = 0.2;
 
@@ -97,7 +99,7 @@ pub(super) fn balance(capacity: &[f64], demands: &mut [Demand]) {
         allotment.trim(demand);
     }
     let mut neediest_first: Vec<usize> = (0..allotment.demands.len()).collect();
-    neediest_first.sort_by(|a, b| allotment.fill(*a).total_cmp(&allotment.fill(*b)));
+    neediest_first.shared_sort_by(|a, b| allotment.fill(*a).total_cmp(&allotment.fill(*b)));
     for demand in neediest_first {
         allotment.grow(demand);
     }
@@ -117,7 +119,7 @@ fn targets(capacity: &[f64], demands: &[Demand]) -> Vec<f64> {
     }
     let usable = |indices: &[usize]| indices.iter().map(|index| demands[*index].limit(capacity)).sum::<f64>();
     let mut owners: Vec<Vec<usize>> = by_owner.into_values().collect();
-    owners.sort_by(|a, b| usable(a).total_cmp(&usable(b)));
+    owners.shared_sort_by(|a, b| usable(a).total_cmp(&usable(b)));
     let mut targets = vec![0.0; demands.len()];
     let mut slots: f64 = capacity.iter().sum();
     for (served, indices) in owners.iter().enumerate() {
@@ -145,7 +147,7 @@ fn divide(mut slots: f64, capacity: &[f64], demands: &[&Demand]) -> Vec<f64> {
         .enumerate()
         .map(|(index, demand)| (index, weight(demand), demand.limit(capacity)))
         .collect();
-    open.sort_by(|(_, weight_a, limit_a), (_, weight_b, limit_b)| {
+    open.shared_sort_by(|(_, weight_a, limit_a), (_, weight_b, limit_b)| {
         (limit_a / weight_a).total_cmp(&(limit_b / weight_b))
     });
     let mut targets = vec![0.0; demands.len()];
@@ -186,7 +188,7 @@ impl Allotment<'_> {
         let min_share = self.min_share(index);
         let demand = &mut self.demands[index];
         let mut workers: Vec<usize> = (0..self.capacity.len()).collect();
-        workers.sort_by_key(|worker| demand.affinity[*worker]);
+        workers.shared_sort_by_key(|worker| demand.affinity[*worker]);
         let mut usable = demand.max_slots;
         for worker in workers {
             let share = demand.shares[worker].min(usable).min(self.free[worker]);
@@ -205,7 +207,9 @@ impl Allotment<'_> {
         let affinity = self.demands[taker].affinity.clone();
         let mut workers: Vec<usize> = (0..self.capacity.len()).collect();
         workers.retain(|worker| affinity[*worker] != Affinity::Unable);
-        workers.sort_by(|a, b| affinity[*a].cmp(&affinity[*b]).then(self.free[*b].total_cmp(&self.free[*a])));
+        workers.shared_sort_by(|a, b| {
+            affinity[*a].cmp(&affinity[*b]).then(self.free[*b].total_cmp(&self.free[*a]))
+        });
         let (assigned, others) =
             workers.split_at(workers.partition_point(|w| affinity[*w] < Affinity::Available));
 
@@ -259,12 +263,12 @@ impl Allotment<'_> {
     fn take(&mut self, taker: usize, workers: &[usize], spare: impl Fn(&Self, usize) -> f64) {
         let donors = (0..self.demands.len()).filter(|donor| *donor != taker && spare(self, *donor) > 0.0);
         let mut donors: Vec<(usize, f64)> = donors.map(|donor| (donor, self.fill(donor))).collect();
-        donors.sort_by(|(_, a), (_, b)| b.total_cmp(a));
+        donors.shared_sort_by(|(_, a), (_, b)| b.total_cmp(a));
         for (donor, _) in donors {
             let shares = &self.demands[donor].shares;
             let mut largest_first: Vec<usize> =
                 workers.iter().copied().filter(|w| shares[*w] > 0.0).collect();
-            largest_first.sort_by(|a, b| shares[*b].total_cmp(&shares[*a]));
+            largest_first.shared_sort_by(|a, b| shares[*b].total_cmp(&shares[*a]));
             for worker in largest_first {
                 let offered = self.demands[donor].shares[worker].min(spare(self, donor));
                 self.demands[donor].shares[worker] -= self.accept(taker, worker, offered);

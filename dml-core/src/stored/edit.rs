@@ -8,6 +8,8 @@ use alloc::{
 
 use serde::{Deserialize, de::IgnoredAny};
 
+use crate::sort::SharedSort;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Edit {
@@ -26,7 +28,7 @@ struct ChangedFields {
 pub(super) fn overridden<'a>(edits: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut edits: Vec<(Edit, &str)> =
         edits.filter_map(|json| Some((serde_json::from_str::<Edit>(json).ok()?, json))).collect();
-    edits.sort_by_key(|(edit, json)| (edit.sequence, *json));
+    edits.shared_sort_by_key(|(edit, json)| (edit.sequence, *json));
     // `None` stands for the description.
     let mut fields: BTreeSet<Option<String>> = BTreeSet::new();
     let mut overridden = Vec::new();

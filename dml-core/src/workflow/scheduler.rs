@@ -25,6 +25,7 @@ use crate::{
     ledger::{Key, Ledger, MAX_QUEUED_RUNS, Namespace, Operation, RunChange, WorkflowChange},
     resources::{Requirements, UnitCounts, WorkerResources},
     retention::RunStamp,
+    sort::SharedSort,
 };
 
 /// The time without a claim after which a worker counts as lost, and its attempts are repeated.
@@ -237,7 +238,7 @@ impl Scheduler {
         }
         let mut queues = BTreeMap::new();
         for (owner, mut steps) in by_owner {
-            steps.sort_by_key(|(_, definition, step)| Reverse(definition.steps[*step].priority));
+            steps.shared_sort_by_key(|(_, definition, step)| Reverse(definition.steps[*step].priority));
             let items = steps.into_iter().flat_map(|(run, definition, index)| {
                 let ready = self.ready_items(wall_ms, run, &definition.steps[index], index);
                 ready.map(move |item| (run, definition, index, item))

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use dml_core::rng;
+use dml_core::{rng, sort::SharedSort};
 
 use crate::{
     error::WorkError, features::inner_fold, learner::Rows, learners::trees::early_stopping::StoppingSplit,
@@ -123,7 +123,7 @@ fn output_classes(class_rows: &[u64]) -> Vec<Option<u32>> {
         2 => vec![Some(1)],
         count => {
             let mut classes: Vec<u32> = (0..count as u32).collect();
-            classes.sort_by_key(|class| Reverse(class_rows[*class as usize]));
+            classes.shared_sort_by_key(|class| Reverse(class_rows[*class as usize]));
             classes.into_iter().take(MAX_CLASSES).map(Some).collect()
         }
     }

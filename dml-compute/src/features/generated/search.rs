@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use dml_core::ColumnType;
+use dml_core::{ColumnType, sort::SharedSort};
 
 use super::{
     Generated, GeneratedColumns, GenerationOptions, Key, Lookup, Operator,
@@ -54,7 +54,7 @@ pub(crate) fn generate(
     let mut sources = read_sources(pipeline, &sample);
     fit_additive_model(&mut sources, &mut residuals, rows)?;
     sources.retain(|source| !options.excluded.contains(&source.feature.name));
-    sources.sort_by(|a, b| b.importance.total_cmp(&a.importance));
+    sources.shared_sort_by(|a, b| b.importance.total_cmp(&a.importance));
 
     let search = Search { sample: &sample, sources: &sources, residuals, rows };
     let mut generated = search.select(search.arithmetic(), options.arithmetic)?;
@@ -319,7 +319,7 @@ impl<'a> Search<'a> {
         // A selection mostly lowers the other gains, so only the proposals that seem best are scored again.
         while selected.len() < limit && !queue.is_empty() {
             self.rows.check_interrupt()?;
-            queue.sort_by(|a, b| a.0.total_cmp(&b.0));
+            queue.shared_sort_by(|a, b| a.0.total_cmp(&b.0));
             let mut best = None;
             let mut best_gain = min_gain;
             for (gain, at) in queue.iter_mut().rev().take(MAX_RESCORED) {

@@ -3,6 +3,8 @@
 //! A selection of ordinary rows has no novel values, and moves all features that depend on its criterion. A shift, another
 //! unit or a renamed category yields novel values, or moves one feature alone.
 
+use dml_core::sort::SharedSort;
+
 use super::{
     ColumnTest, Comparison, Distribution, Sample, WINDOW_QUERIES, bins::Bins, comparison::MODERATE,
     order::Trend,
@@ -69,7 +71,7 @@ impl ColumnTest<'_> {
     /// Returns `true` if the values cover only some of the bins, but those in their expected proportions.
     fn is_slice(&self) -> bool {
         let mut covered: Vec<(f64, f64)> = self.bins().filter(|(a, b)| a * b > 0.0).collect();
-        covered.sort_by(|a, b| (b.1 / b.0).total_cmp(&(a.1 / a.0)));
+        covered.shared_sort_by(|a, b| (b.1 / b.0).total_cmp(&(a.1 / a.0)));
         // The bins at both ends of a slice are only partly covered.
         covered.truncate(covered.len().saturating_sub(2));
         let expected: f64 = covered.iter().map(|bin| bin.0).sum();

@@ -11,7 +11,7 @@ mod tests;
 
 use std::{io::Seek, ops::RangeInclusive};
 
-use dml_core::ColumnType;
+use dml_core::{ColumnType, sort::SharedSort};
 
 use self::scan::{RowFields, ScannedRows, Visitor};
 use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
@@ -155,7 +155,7 @@ impl<'a> SpooledRows<'a> {
                 assumed: Conventions::default(),
             }));
         }
-        plan.sort_by_key(|column| column.source);
+        plan.shared_sort_by_key(|column| column.source);
         if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
     }
 

@@ -7,6 +7,8 @@
 
 use std::ops::Range;
 
+use dml_core::sort::SharedSort;
+
 use super::{check_sheet_count, corrupt, encrypted, sheets::FormulaCounts};
 use crate::table::error::TableError;
 
@@ -125,7 +127,7 @@ pub(super) fn prepare(stream: &mut [u8]) -> Result<StreamSummary, TableError> {
         }
     };
     let mut in_stream_order: Vec<&mut SheetSummary> = sheets.iter_mut().collect();
-    in_stream_order.sort_by_key(|sheet| sheet.start);
+    in_stream_order.shared_sort_by_key(|sheet| sheet.start);
     for sheet in in_stream_order {
         stream[sheet.pointer..][..4].copy_from_slice(&globals_eof.to_le_bytes());
         if sheet.start == 0 {
