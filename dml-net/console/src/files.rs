@@ -3,10 +3,10 @@
 use axum::{
     Form, Router,
     extract::{DefaultBodyLimit, Extension, Path},
-    routing::{get, post},
 };
 use dml_net_client::Client;
 use dml_net_protocol::{
+    handlers::{get, post},
     literal,
     routes::escape,
     view::{Collection, FileQuery, FileReplicas, FileView, NameQuery, UploadOptions},

@@ -57,15 +57,17 @@ use axum::{
     http::header,
     middleware,
     response::{IntoResponse, Response},
-    routing::{get, post},
 };
-use dml_net_protocol::permission::Permission;
+use dml_net_protocol::{
+    handlers::{get, post},
+    permission::Permission,
+};
 
 /// Returns the console's routes, by the permission that they need. Each request must have a `Client` for its user as an
 /// extension. Pages stream live updates until the worker stops.
 pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
     // Predicting a row stores nothing.
-    let try_model = Router::new().route("/models/{id}", get(models::page).post(models::predict_row));
+    let try_model = Router::new().route("/models/{id}", get(models::page).merge(post(models::predict_row)));
     let logs = Router::new()
         .route("/logs", get(logs::page))
         .route("/audit", get(audit::page))
@@ -78,13 +80,13 @@ pub fn routers(stopping: live::Stopping) -> [(Permission, Router); 3] {
 fn pages() -> Router {
     Router::new()
         .route("/", get(overview::page))
-        .route("/datasets", get(datasets::list).post(upload::submit))
+        .route("/datasets", get(datasets::list).merge(post(upload::submit)))
         .route("/datasets/{id}", get(dataset_detail::page))
         .route("/datasets/{id}/delete", post(datasets::delete))
         .route("/datasets/{id}/retype", post(retype::submit))
-        .route("/train", get(training_form::page).post(training_form::submit_training))
+        .route("/train", get(training_form::page).merge(post(training_form::submit_training)))
         .route("/train/features", post(training_form::apply_feature_set))
-        .route("/tune", get(training_form::tuning_page).post(training_form::submit_study))
+        .route("/tune", get(training_form::tuning_page).merge(post(training_form::submit_study)))
         .route("/studies", get(studies::list))
         .route("/studies/{id}", get(studies::page))
         .route("/studies/{id}/plot.svg", get(studies::plot))
@@ -102,7 +104,7 @@ fn pages() -> Router {
         .route("/models/{id}/dependence", get(dependence::page))
         .route("/models/{id}/inputs", post(predictions::create_from_file))
         .route("/models/{id}/plot.svg", get(models::plot))
-        .route("/predictions", get(predictions::list).post(predictions::create))
+        .route("/predictions", get(predictions::list).merge(post(predictions::create)))
         .route("/predictions/{id}", get(predictions::page))
         .route("/predictions/{id}/delete", post(predictions::delete))
         .route("/bulk/{collection}", post(bulk::submit))

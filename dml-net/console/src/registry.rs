@@ -4,10 +4,10 @@ use axum::{
     Form, Router,
     extract::{Extension, Path},
     response::Response,
-    routing::{get, post},
 };
 use dml_net_client::{Client, ClientError};
 use dml_net_protocol::{
+    handlers::{get, post},
     literal,
     routes::escape,
     view::{
@@ -31,14 +31,17 @@ use crate::{
 
 pub(super) fn router() -> Router {
     Router::new()
-        .route("/registry", get(list).post(registration::submit))
-        .route("/registry/{name}", get(page).post(annotate))
+        .route("/registry", get(list).merge(post(registration::submit)))
+        .route("/registry/{name}", get(page).merge(post(annotate)))
         .route("/registry/{name}/purge", post(purge))
         .route("/registry/{name}/readers", post(share))
         .route("/registry/{name}/aliases", post(set_alias))
         .route("/registry/{name}/aliases/{alias}/rollback", post(roll_back))
         .route("/registry/{name}/aliases/{alias}/remove", post(remove_alias))
-        .route("/registry/{name}/versions/{version}", get(model_version::page).post(model_version::annotate))
+        .route(
+            "/registry/{name}/versions/{version}",
+            get(model_version::page).merge(post(model_version::annotate)),
+        )
         .route("/registry/{name}/versions/{version}/purge", post(model_version::purge))
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use axum::{
     Form, Router,
     extract::{Extension, Path},
-    routing::{get, post},
 };
 use dml_core::ErrorCode;
 use dml_net_client::Client;
 use dml_net_protocol::{
+    handlers::{get, post},
     literal,
     problem::Problem,
     routes::escape,

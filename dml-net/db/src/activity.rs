@@ -5,9 +5,8 @@ use axum::{
     body::Bytes,
     extract::{DefaultBodyLimit, Query, State},
     http::StatusCode,
-    routing::post,
 };
-use dml_net_protocol::{json::Json, problem::Problem};
+use dml_net_protocol::{handlers::post, json::Json, problem::Problem};
 use dml_net_transport::{
     identity::Caller,
     rpc::{JSON, RpcRequest, call},

@@ -2,14 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use axum::{
-    Router,
-    extract::State,
-    routing::{get, post},
-};
+use axum::{Router, extract::State};
 use dml_core::{Requirements, node::Request, resources::UnitCounts, swim::Health};
 use dml_net_protocol::{
     backlog::{CLUSTER_BACKLOG, NODE_BACKLOG, NodeBacklog, WorkerCapacity, summarize},
+    handlers::{get, post},
     json::Json,
     literal,
     problem::Problem,

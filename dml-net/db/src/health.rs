@@ -12,10 +12,11 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, extract::State, routing::post};
+use axum::{Router, extract::State};
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
     clock::now,
+    handlers::post,
     health::{HealthReport, OwnerUse, REPORT, SNAPSHOT_COMPLETED, select_owners},
     json::Json,
     view::SpaceQuery,

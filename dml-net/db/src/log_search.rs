@@ -7,7 +7,6 @@ use axum::{
     body::{Body, Bytes},
     extract::{DefaultBodyLimit, State},
     http::{HeaderMap, Request as HttpRequest, StatusCode, header},
-    routing::post,
 };
 use dml_core::{
     ErrorCode,
@@ -15,6 +14,7 @@ use dml_core::{
     swim::Health,
 };
 use dml_net_protocol::{
+    handlers::post,
     json::Json,
     problem::Problem,
     routes::{CLUSTER_LOG_SEARCH, NODE_LOG_SEARCH},

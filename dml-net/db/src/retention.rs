@@ -10,7 +10,6 @@ use axum::{
     Router,
     extract::{DefaultBodyLimit, State},
     http::StatusCode,
-    routing::post,
 };
 use dml_core::{
     Digest, Node, NodeId,
@@ -19,6 +18,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     clock::now,
+    handlers::post,
     json::Json,
     ledger::level_too_low,
     problem::Problem,

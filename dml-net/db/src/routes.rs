@@ -7,7 +7,6 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response as HttpResponse},
-    routing::{get, post, put},
 };
 use dml_core::{
     ErrorCode,
@@ -17,6 +16,7 @@ use dml_net_protocol::{
     allgather::{MAX_BYTES as MAX_GATHER_BYTES, PATH as ALLGATHER},
     audit::OUTBOX,
     format::size,
+    handlers::{get, post, put},
     json::Json,
     problem::Problem,
     routes::{
@@ -99,7 +99,10 @@ fn base_router(db: Db) -> Router {
         .route(OWNED, post(handle_owned).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(ISOLATION, get(isolation::show))
         .route(MESSAGES, post(receive_messages))
-        .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)))
+        .route(
+            "/v1/blobs/{digest}",
+            put(put_blob).merge(get(blob)).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)),
+        )
         .route(
             &format!("{ALLGATHER}/{{job}}"),
             post(allgather::gather).layer(DefaultBodyLimit::max(MAX_GATHER_BYTES)),

@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use axum::{Router, extract::State, http::StatusCode, routing::post};
+use axum::{Router, extract::State, http::StatusCode};
 use dml_core::{
     Digest, Note, Record, RecordKind,
     ledger::{DEFAULT_OWNER, Stamp},
@@ -16,6 +16,7 @@ use dml_core::{
     swim::Health,
 };
 use dml_net_protocol::{
+    handlers::post,
     json::Json,
     ledger::level_too_low,
     problem::Problem,

@@ -6,11 +6,14 @@ use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
-use dml_core::ErrorCode;
+use dml_core::{
+    ErrorCode,
+    node::{self, Extended},
+};
 use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::problem::Problem;
+use crate::{ledger::ReadResponse, problem::Problem};
 
 /// A JSON response, or the JSON body of a request from another node.
 pub struct Json<T>(pub T);
@@ -35,9 +38,29 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
         let body = body.map_err(|error| {
             Problem::of(ErrorCode::BadBody, error.body_text()).with_status(error.status())
         })?;
-        // `axum::Json` tracks the path of each field, which would compile a second deserializer for every `T`.
-        serde_json::from_slice(&body).map(Self).map_err(|error| malformed(&error))
+        decode(&body).map(Self)
     }
+}
+
+/// Decodes JSON that DML wrote. Unlike [`parse`], it does not track the path of each field, which would compile a second
+/// deserializer for every `T`.
+pub fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(json).map_err(|error| malformed(&error))
+}
+
+/// Decodes a db node's response.
+///
+/// This function and [`decode_read_response`] are not generic, so that the parsers of records and of the ledger's items are
+/// compiled in this crate. The db node and the client then share them.
+#[inline(never)]
+pub fn decode_response(json: &[u8]) -> Option<Extended<node::Response>> {
+    serde_json::from_slice(json).ok()
+}
+
+/// Decodes the response to a read of the ledger.
+#[inline(never)]
+pub fn decode_read_response(json: &[u8]) -> Option<ReadResponse> {
+    serde_json::from_slice(json).ok()
 }
 
 fn malformed(error: &serde_json::Error) -> Problem {

@@ -20,6 +20,8 @@ mod compute_errors;
 #[doc(hidden)]
 pub mod format;
 #[doc(hidden)]
+pub mod handlers;
+#[doc(hidden)]
 pub mod health;
 #[doc(hidden)]
 pub mod inference;

@@ -8,7 +8,7 @@ use axum::{
 };
 use dml_core::ErrorCode;
 use dml_net_protocol::{
-    json::{JsonBody, parse},
+    json::{JsonBody, decode, parse},
     problem::Problem,
 };
 use dml_net_services::{Requester, idempotency::IdempotencyKey};
@@ -44,6 +44,18 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WellFormed<T> {
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
         let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
         parse(body.get()).map(Self)
+    }
+}
+
+/// Like [`JsonBody`], for an item of a backup. Its errors give a position instead of a path; see [`decode`].
+pub(crate) struct SavedJson<T>(pub(crate) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for SavedJson<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
+        decode(body.get().as_bytes()).map(Self)
     }
 }
 

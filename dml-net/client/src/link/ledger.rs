@@ -12,6 +12,7 @@ use dml_core::{
 use dml_net_protocol::{
     backup::{self, ExportRequest, LedgerExport},
     compile_once,
+    json::decode_read_response,
     ledger::{self, Consistency, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, upgrade_incomplete},
     problem::Problem,
     random::jitter,
@@ -57,7 +58,7 @@ impl Link {
         let others = self.lock().by_preference().into_iter().skip(1);
         for node in others.filter(|node| node.active) {
             if let Ok((StatusCode::OK, bytes)) = self.attempt(&node, &rpc, IDLE_TIMEOUT).await
-                && let Ok(response @ ReadResponse { level: Some(_), .. }) = serde_json::from_slice(&bytes)
+                && let Some(response @ ReadResponse { level: Some(_), .. }) = decode_read_response(&bytes)
             {
                 self.lock().mark_preferred(node.key);
                 return Ok(response);

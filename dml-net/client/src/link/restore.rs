@@ -6,7 +6,7 @@ use dml_core::{
     node::{Extended, Extension, Request, Response},
     replication::write_transfer_time,
 };
-use dml_net_protocol::{backup::SavedResource, compile_once, routes::OWNED};
+use dml_net_protocol::{backup::SavedResource, compile_once, json::decode_response, routes::OWNED};
 use dml_net_transport::rpc::{JSON, RpcRequest};
 use hyper::header::HeaderValue;
 
@@ -41,9 +41,8 @@ impl Link {
             let json = Bytes::from(serde_json::to_vec(&request).expect("requests have string keys"));
             let wait = write_transfer_time(bytes);
             let rpc = RpcRequest { wait, credential, ..RpcRequest::post(OWNED, JSON, json) };
-            let response =
-                serde_json::from_slice::<Extended<Response>>(&self.call(&rpc, RETRY_TIMEOUT).await?);
-            response.map(|response| response.value).map_err(|_| LinkError::Garbled("a malformed message"))
+            let response = decode_response(&self.call(&rpc, RETRY_TIMEOUT).await?);
+            response.map(|response| response.value).ok_or(LinkError::Garbled("a malformed message"))
         };
         upload.submit(chunks, is_dataset, create).await
     }

@@ -13,10 +13,12 @@ use axum::{
     Router,
     extract::Extension,
     http::{HeaderMap, header},
-    routing::{get, post},
 };
 use dml_net_client::Client;
-use dml_net_protocol::view::{Collection, DeploymentState, DeploymentView};
+use dml_net_protocol::{
+    handlers::{get, post},
+    view::{Collection, DeploymentState, DeploymentView},
+};
 use maud::{Markup, html};
 
 use crate::{
@@ -29,7 +31,7 @@ use crate::{
 
 pub(super) fn router() -> Router {
     Router::new()
-        .route("/deployments", get(list).post(forms::deploy))
+        .route("/deployments", get(list).merge(post(forms::deploy)))
         .route("/deployments/{name}", get(detail::page))
         .route("/deployments/{name}/drift", get(drift::page))
         .route("/deployments/{name}/comparison", get(comparison::page))

@@ -7,13 +7,10 @@ mod grid;
 mod run;
 mod step;
 
-use axum::{
-    Router,
-    extract::Extension,
-    routing::{get, post},
-};
+use axum::{Router, extract::Extension};
 use dml_net_client::Client;
 use dml_net_protocol::{
+    handlers::{get, post},
     routes::escape,
     view::{Collection, RunState, StepState, WorkflowView},
 };
@@ -27,7 +24,7 @@ use crate::{
 
 pub(super) fn router() -> Router {
     Router::new()
-        .route("/workflows", get(list).post(forms::apply))
+        .route("/workflows", get(list).merge(post(forms::apply)))
         .route("/workflows/{name}", get(detail::page))
         .route("/workflows/{name}/runs", post(forms::start))
         .route("/workflows/{name}/pause", post(forms::pause))

@@ -12,11 +12,11 @@ pub(super) mod tracker;
 
 use std::sync::atomic::Ordering;
 
-use axum::{
-    Router,
-    routing::{get, post},
+use axum::Router;
+use dml_net_protocol::{
+    handlers::{get, post},
+    routes::{CHANGE_PEER, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION},
 };
-use dml_net_protocol::routes::{CHANGE_PEER, REBALANCE, REMOVE_NODE, REPLICATED, REPLICATION};
 
 use crate::Db;
 

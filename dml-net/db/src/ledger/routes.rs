@@ -7,7 +7,6 @@ use axum::{
     body::Bytes,
     extract::{DefaultBodyLimit, State},
     response::{IntoResponse, Response},
-    routing::{get, post},
 };
 use dml_core::{
     Digest, ErrorCode, FeatureLevel,
@@ -17,6 +16,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     backup::{EXPORT, ExportRequest, LedgerExport, MAX_ITEM_BYTES, REFERS},
+    handlers::{get, post},
     json::Json,
     ledger::{
         LedgerStage, PEER, READ, RECOVER, ReadRequest, ReadResponse, STAGE, STATUS, level_too_low,

@@ -21,13 +21,18 @@ use axum::{
     body::Bytes,
     extract::{DefaultBodyLimit, Query, State},
     http::StatusCode,
-    routing::{get, post},
 };
 use dml_core::{
     member::{Member, NodeId},
     swim::{Event, Health, MemberStatus, Settings, sender},
 };
-use dml_net_protocol::{compile_once, json::Json, problem::Problem, routes::SWIM};
+use dml_net_protocol::{
+    compile_once,
+    handlers::{get, post},
+    json::Json,
+    problem::Problem,
+    routes::SWIM,
+};
 use dml_net_transport::{
     discovery::{Discovered, Discovery},
     handshake::{self, ClusterId, Hello},

@@ -12,13 +12,14 @@ use std::{
     time::Duration,
 };
 
-use axum::{Extension, Router, extract::State, routing::post};
+use axum::{Extension, Router, extract::State};
 use dml_core::{
     Digest,
     lease::Lease,
     node::{Bulletin, Claim, Extended, Request, Response},
 };
 use dml_net_protocol::{
+    handlers::post,
     json::Json,
     problem::Problem,
     standby::{BULLETIN, MAX_WAIT, STANDBY, StandbyRequest, StandbyResponse},

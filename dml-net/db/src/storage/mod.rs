@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, extract::State, routing::get};
+use axum::{Router, extract::State};
 use dml_core::node::PrefixRef;
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +17,7 @@ use self::collector::Collector;
 pub(super) use self::directories::Directories;
 use dml_net_protocol::{
     compile_once,
+    handlers::get,
     json::Json,
     problem::Problem,
     storage::{REFERENCES, STATUS, StorageStatus, unavailable},

@@ -6,11 +6,11 @@ mod document;
 
 use std::collections::BTreeMap;
 
-use axum::{
-    handler::Handler,
-    routing::{self, MethodRouter},
+use axum::{handler::Handler, routing::MethodRouter};
+use dml_net_protocol::{
+    handlers::{self, ResponseFuture},
+    permission::Permission,
 };
-use dml_net_protocol::permission::Permission;
 use dml_net_services::Services;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
@@ -50,10 +50,10 @@ macro_rules! methods {
             &mut self,
             path: &'static str,
             permission: Permission,
-            handler: impl Handler<T, Services>,
+            handler: impl Handler<T, Services, Future = ResponseFuture>,
             summary: &str,
         ) -> Operation<'_> {
-            self.add(stringify!($method), path, permission, routing::$method(handler), summary)
+            self.add(stringify!($method), path, permission, handlers::$method(handler), summary)
         }
     )*};
 }

@@ -12,7 +12,7 @@ use dml_net_protocol::{
         RestoredRecord, SEGMENTS, SavedResource,
     },
     health::SNAPSHOT_COMPLETED,
-    json::{Json, JsonBody},
+    json::Json,
     permission::Permission::{Admin, Read},
     problem::Problem,
     view::Paging,
@@ -22,7 +22,7 @@ use serde_json::json;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams, StaleQuery},
+    extract::{Idempotent, QueryParams, SavedJson, StaleQuery},
     operations::{
         Operations,
         content::{FILE, binary, text},
@@ -127,7 +127,7 @@ async fn blob(
 async fn restore_item(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
-    JsonBody(item): JsonBody<SavedItem>,
+    SavedJson(item): SavedJson<SavedItem>,
 ) -> Result<StatusCode, Problem> {
     services.backup().restore_item(&user, &key, item).await.map(no_content)
 }

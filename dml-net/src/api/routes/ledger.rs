@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::api::{
     call::Call,
-    extract::{Idempotent, QueryParams},
+    extract::{Idempotent, QueryParams, SavedJson},
     operations::{
         Operations,
         content::{FILE, binary, text},
@@ -91,7 +91,7 @@ async fn store_content(
 async fn restore_entry(
     Call(services, user): Call,
     Idempotent(key): Idempotent,
-    JsonBody(item): JsonBody<BackupItem>,
+    SavedJson(item): SavedJson<BackupItem>,
 ) -> JsonResult<NamedVersion> {
     services.backup().restore_entry(&user, &key, item).await.map(Json)
 }
