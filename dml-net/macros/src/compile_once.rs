@@ -47,15 +47,17 @@ pub(crate) fn expand(item: &ImplItem) -> Option<[ImplItem; 3]> {
     let boxed = format_ident!("{}_boxed", sig.ident);
     let unboxed = format_ident!("{}_unboxed", sig.ident);
     let body = syn::Signature { ident: unboxed.clone(), ..sig.clone() };
+    // The marker implies `Self: 'call`. A `where` clause would give each type its own cache of trait proofs, and the
+    // compiler would prove again for each that all nested futures are `Send`.
     Some([
-        parse_quote!(#(#attrs)* pub #public { Self::#boxed(#(#names),*).await }),
+        parse_quote!(#(#attrs)* pub #public { Self::#boxed(#(#names,)* ::std::marker::PhantomData).await }),
         parse_quote! {
             #[inline(never)]
-            #[allow(clippy::needless_arbitrary_self_type, clippy::type_complexity)]
-            fn #boxed<'call>(#(#names: #types),*) -> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + 'call>>
-            where
-                Self: 'call,
-            {
+            #[allow(clippy::needless_arbitrary_self_type, clippy::too_many_arguments, clippy::type_complexity)]
+            fn #boxed<'call>(
+                #(#names: #types,)*
+                _: ::std::marker::PhantomData<&'call Self>,
+            ) -> ::std::pin::Pin<Box<dyn Future<Output = #output> + Send + 'call>> {
                 Box::pin(Self::#unboxed(#(#names),*))
             }
         },
