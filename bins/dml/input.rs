@@ -29,7 +29,7 @@ use crate::{
     console::{Console, count, counted, name_or_id},
     error::CliError,
     examples::Example,
-    progress,
+    progress, quick_build,
     transfer::{self, CHUNK_SIZE},
 };
 
@@ -78,6 +78,7 @@ pub(crate) async fn dataset_using(
         note.columns.is_empty() || note.more_columns > 0 || note.columns.iter().any(|name| is_used(name))
     });
     session.console.notes(&Interface::of_dataset().notes(&warnings));
+    note_large_table(session, dataset.bytes);
     Ok(dataset)
 }
 
@@ -136,6 +137,7 @@ async fn send(
         let mut retries = BusyRetries::default();
         loop {
             let (input, size) = open(session.console, file, &options.read)?;
+            note_large_table(session, size.unwrap_or(0));
             let send = |chunks| session.client.create_dataset(options, media_type, chunks);
             let uploaded = transfer::upload(session.console, display_name(file), input, size, send).await;
             // A pipe has no size, and cannot be read again.
@@ -253,6 +255,13 @@ fn announce(session: &Session<'_>, dataset: &DatasetDetails) {
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);
     session.console.eprint(&format!("dataset {name}: {}, {columns} columns", counted(*rows, "row")));
     session.console.notes(&dataset.notes);
+    note_large_table(session, dataset.bytes);
+}
+
+fn note_large_table(session: &Session<'_>, bytes: u64) {
+    if session.connection.is_embedded() {
+        quick_build::note_large_table(session.console, bytes);
+    }
 }
 
 /// Derives a dataset name by removing extensions and invalid characters: `houses.csv.gz` becomes `houses`.

@@ -42,6 +42,7 @@ mod predict;
 mod prediction_output;
 mod progress;
 mod prune;
+mod quick_build;
 mod registry;
 mod remedies;
 mod s3;

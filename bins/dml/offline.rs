@@ -16,6 +16,7 @@ use crate::{
     model_file,
     output::TableFile,
     prediction_output::{deliver, predicted_rows, target_name},
+    quick_build,
 };
 
 pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), CliError> {
@@ -43,13 +44,14 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     let feature_set = FeatureSetVersion::of_model(model);
     let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
     let read_options = options.read.options(&[&options.output.keep[..], marker.as_slice()].concat())?;
-    let (input, _) =
+    let (input, size) =
         input::open(console, &options.table, &read_options).map_err(|error| match error.is_not_found() {
             true => error.hint(
                 "a model file needs a table file; to predict a dataset, use a model stored in the cluster",
             ),
             false => error,
         })?;
+    quick_build::note_large_table(console, size.unwrap_or(0));
     let reader = predictor
         .decoder(read_options)
         .reader()

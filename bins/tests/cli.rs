@@ -10,6 +10,7 @@ mod lineage;
 mod names;
 mod parity;
 mod prune;
+mod quick_build;
 mod sql;
 mod tables;
 mod training;

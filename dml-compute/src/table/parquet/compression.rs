@@ -20,7 +20,9 @@ pub(super) fn decompress(codec: Compression, input: &[u8], out: &mut [u8]) -> io
         Compression::BROTLI(_) if input.first() == Some(&BROTLI_LARGE_WINDOW) => {
             Err(io::Error::other("large-window Brotli is not supported"))
         }
-        Compression::BROTLI(_) => fill(brotli::Decompressor::new(input, BROTLI_BUFFER_BYTES), out),
+        Compression::BROTLI(_) => {
+            fill(brotli_decompressor::Decompressor::new(input, BROTLI_BUFFER_BYTES), out)
+        }
         Compression::ZSTD(_) => zstd(input, out),
         Compression::LZ4_RAW => block::decompress_into(input, out).map_err(io::Error::other),
         // Writers have used this identifier for three different framings.

@@ -154,7 +154,6 @@ fn every_encoding_and_codec_gives_the_same_chunk() {
         Compression::UNCOMPRESSED,
         Compression::SNAPPY,
         Compression::GZIP(Default::default()),
-        Compression::BROTLI(Default::default()),
         Compression::LZ4,
         Compression::LZ4_RAW,
     ];
@@ -175,6 +174,13 @@ fn every_encoding_and_codec_gives_the_same_chunk() {
                 assert!(encode(&found[0]) == encode(&expected[0]), "{codec} {version:?} {strings}");
             }
         }
+    }
+    // The crate `parquet` is built without Brotli, so pyarrow wrote this table with both versions of data pages.
+    for bytes in [
+        &include_bytes!("files/pyarrow-v1-brotli.parquet")[..],
+        include_bytes!("files/pyarrow-v2-brotli.parquet"),
+    ] {
+        assert!(encode(&read(bytes).unwrap()[0]) == encode(&expected[0]));
     }
 }
 
