@@ -1,9 +1,8 @@
 #!/usr/bin/env bash
-# Compares the library crates with each release using cargo-semver-checks: `bash tests/compat/semver.sh`.
-# Needs the full git history. Checks the working tree, including uncommitted changes.
+# Compares the stable crates with each release using cargo-semver-checks: `bash tests/compat/semver.sh [VERSION…]`.
+# Needs python3 and the full git history. Checks the working tree, including uncommitted changes.
 set -euo pipefail
-# The tool reports what dml-net re-exports from its nested crates as removed. The frozen consumers cover that crate.
-crates=(dml dml-core dml-store dml-compute)
+crates=(dml dml-core dml-store dml-compute dml-net dml-net-client dml-net-db dml-net-transport dml-net-protocol)
 
 root=$(cd "$(dirname "$0")/../.." && pwd)
 cd "$root"
@@ -13,25 +12,47 @@ cache=$(cd "$target/semver" && pwd)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
+releases=$(<tests/compat/releases.txt)
+if (($#)); then
+    releases=$(for version; do
+        grep "^$version " <<<"$releases" || { echo "unknown release: $version" >&2 && exit 2; }
+    done)
+fi
+
 PATH=$PATH:$cache/tools/bin
 if ! command -v cargo-semver-checks >/dev/null; then
     # An unoptimized build compiles several times faster, and is fast enough for these crates.
-    cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' \
+    cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false \
         --version 0.51.0 --root "$cache/tools" cargo-semver-checks
 fi
 
-mkdir "$work/current"
+# Writes the rustdoc JSON of each library in the tar archive on standard input to a new directory: `document DIRECTORY`.
+document() {
+    rm -rf "$work/tree" "$cache/build/doc"
+    mkdir -p "$work/tree" "$(dirname "$1")"
+    # The trees share their dependencies. Current file times make Cargo analyze each tree's own crates.
+    tar -x --touch -C "$work/tree"
+    RUSTC_BOOTSTRAP=1 \
+        RUSTDOCFLAGS='-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow' \
+        cargo doc --locked --manifest-path "$work/tree/Cargo.toml" --target-dir "$cache/build" \
+        --no-deps --lib --workspace --exclude dml-compat --exclude dml-python
+    mv "$cache/build/doc" "$1"
+}
+
 git ls-files -z --cached --others --exclude-standard |
-    tar -c --null --ignore-failed-read --files-from - | tar -x -C "$work/current"
-
+    tar -c --null --ignore-failed-read --files-from - | document "$work/current"
 # The tool reports a hidden item as removed, although programs that use it still compile.
-find "$work/current" -name '*.rs' -exec sed -i 's/#!\?\[doc(hidden)\]//' {} +
+python3 tests/compat/freeze/merge.py --unhide "$work/current" "${crates[@]}" >"$work/current.json"
 
-cd "$work/current"
+# Both sides of a comparison must come from the same version of rustdoc.
+toolchain=$(rustdoc --version | sha256sum | cut -c1-12)
+status=0
 while read -r -u 3 version commit; do
-    git -C "$root" archive --prefix "$version/" "$commit" | tar -x -C "$work"
-    # dml-compute re-exports `Note` from dml-core, which the tool also takes for a removal.
-    find "$work/$version/dml-compute" -name notes.rs -exec sed -i 's/^pub struct Note /#[doc(hidden)] &/' {} +
-    CARGO_TARGET_DIR=$cache/build cargo semver-checks --baseline-root "$work/$version" --release-type minor \
-        "${crates[@]/#/--package=}"
-done 3<"$root/tests/compat/releases.txt"
+    echo "== release $version"
+    baseline=$cache/$toolchain/$commit
+    [[ -d $baseline ]] || git archive "$commit" | document "$baseline"
+    python3 tests/compat/freeze/merge.py "$baseline" "${crates[@]}" >"$work/baseline.json"
+    cargo semver-checks --baseline-rustdoc "$work/baseline.json" --current-rustdoc "$work/current.json" \
+        --release-type minor || status=1
+done 3<<<"$releases"
+exit $status
