@@ -22,8 +22,9 @@ fn send<T: Send>(future: T) -> T { future }
 """
 
 
-def generate(api: Api, crate: str) -> str:
-    lines = [HEADER]
+def generate(api: Api, crate: str, frozen: set[str]) -> str:
+    """Returns the consumer of a crate. Each line is independent, so those in `frozen` are left out."""
+    lines = []
     exports = [export for export in api.exports[crate] if not export.is_hidden]
     by_module = sorted(exports, key=lambda export: export.module)
     for module, group in itertools.groupby(by_module, lambda export: export.module):
@@ -32,7 +33,7 @@ def generate(api: Api, crate: str) -> str:
     for export in exports:
         if export.item and api.preferred[export.item.key] is export:
             lines.extend(map(scoped, uses(Printer(api, export.item.crate), export.item, export.path)))
-    return "\n".join(lines) + "\n"
+    return "\n".join([HEADER, *(line for line in lines if line not in frozen)]) + "\n"
 
 
 def scoped(items: str) -> str:
@@ -98,7 +99,8 @@ def structure(printer: Printer, item: Item, path: str) -> Iterator[str]:
     if item.kind == "enum":
         variants = item.crate.items(item.inner["variants"])
         for variant in variants:
-            yield from structure(printer, variant, f"{path}::{variant.name}")
+            if not variant.is_hidden:
+                yield from structure(printer, variant, f"{path}::{variant.name}")
         if item.is_exhaustive:
             yield f"match *x {{ {' '.join(f'{path}::{each.name} {{ .. }} => (),' for each in variants)} }}"
         return
@@ -107,7 +109,8 @@ def structure(printer: Printer, item: Item, path: str) -> Iterator[str]:
     is_named = isinstance(layout, dict)
     has_private_fields = layout["has_stripped_fields"] if is_named else None in layout
     items = item.crate.items(layout["fields"] if is_named else layout)
-    fields = {field.name: printer.type(field.inner) for field in items}
+    has_private_fields = has_private_fields or any(field.is_hidden for field in items)
+    fields = {field.name: field_type(printer, field) for field in items if not field.is_hidden}
     if item.is_exhaustive and not has_private_fields:
         values = ", ".join(f"{name}: " * is_named + f"v::<{type}>()" for name, type in fields.items())
         arguments = {"unit": "", "tuple": f"({values})"}.get(shape, f" {{ {values} }}")
@@ -116,6 +119,13 @@ def structure(printer: Printer, item: Item, path: str) -> Iterator[str]:
         bindings = "".join(f"{name}: f{index}, " for index, name in enumerate(fields))
         reads = "".join(f"let _: {type} = of(f{index}); " for index, type in enumerate(fields.values()))
         yield f"if let {path} {{ {bindings}.. }} = x {{ {reads}}}"
+
+
+def field_type(printer: Printer, field: Item) -> str:
+    try:
+        return printer.type(field.inner)
+    except Unnameable:
+        return "_"
 
 
 def trait(printer: Printer, item: Item, path: str, generics: Generics) -> Iterator[str]:

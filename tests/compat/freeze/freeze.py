@@ -14,19 +14,23 @@ import consumer
 import unfinished
 from rustdoc import Api, Crate
 
-CRATES = ["dml_core", "dml_store", "dml_compute", "dml_net", "dml"]
+RELEASES = pathlib.Path(__file__).resolve().parents[1] / "release"
+# The stable crates. The consumer names an item by the first one that exports it.
+NESTED = ["dml_net_protocol", "dml_net_transport", "dml_net_db", "dml_net_client"]
+CRATES = ["dml_core", "dml_store", "dml_compute", "dml_net", *NESTED, "dml"]
 # The examples and Python tests, and the files that they read.
 COPIED = [
     "examples/*.rs",
     "dml-*/examples/*.rs",
-    "dml-core/tests/membership/world.rs",
+    "dml-core/tests/**/membership/world.rs",
     "clients/python/README.md",
     "clients/python/tests/*.py",
-    "docs/**/python*.md",
     "data/README.md",
     "data/*.csv",
     "data/**/*.json",
 ]
+# This test reads the fixtures of all releases, so a copy would only repeat it.
+NOT_COPIED = "test_released_pickles.py"
 
 
 def write(file: pathlib.Path, text: str) -> None:
@@ -34,27 +38,36 @@ def write(file: pathlib.Path, text: str) -> None:
     file.write_text(text)
 
 
+def code_blocks(markdown: str) -> list[str]:
+    return re.findall(r"(?ms)^```.*?^```$", markdown)
+
+
 def freeze_rust(documents: pathlib.Path, out: pathlib.Path) -> None:
     crates = [Crate(documents / f"{name}.json") for name in CRATES]
-    parts = [Crate(file) for file in sorted(documents.glob("dml_net_*.json"))]
+    parts = [Crate(file) for file in sorted(documents.glob("dml_*.json")) if file.stem not in CRATES]
     api = Api(crates, parts)
+    # The code of earlier releases is still compiled, so only what differs from it is frozen.
+    lines = {line for file in RELEASES.glob("**/api/*.rs") for line in file.read_text().splitlines()}
     for name in CRATES:
-        write(out / f"api/{name}.rs", consumer.generate(api, name))
+        write(out / f"api/{name}.rs", consumer.generate(api, name, lines))
     modules = "".join(f"mod {name};\n" for name in sorted(CRATES))
     write(out / "api/mod.rs", f"#![allow(warnings)]\n\n{modules}")
 
     items = (item for crate in crates for item in crate.document["index"].values() if item["crate_id"] == 0)
-    blocks = {block for item in items for block in re.findall(r"(?ms)^```.*?^```$", item["docs"] or "")}
+    blocks = {block for item in items for block in code_blocks(item["docs"] or "")}
+    blocks -= {block for file in RELEASES.glob("*/doctests.md") for block in code_blocks(file.read_text())}
     rust = (block for block in sorted(blocks) if re.match(r"```(rust|no_run)?\n", block))
     write(out / "doctests.md", "\n\n".join(rust) + "\n")
 
 
 def freeze_sources(checkout: pathlib.Path, out: pathlib.Path) -> None:
-    for pattern in COPIED:
-        for file in checkout.glob(pattern):
-            copy = out / file.relative_to(checkout)
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(file, copy)
+    files = [file for pattern in COPIED for file in checkout.glob(pattern) if file.name != NOT_COPIED]
+    tests = "".join(file.read_text() for file in files if file.suffix == ".py")
+    files += [checkout / page for page in re.findall(r'"(docs/[\w/-]+\.md)"', tests)]
+    for file in files:
+        copy = out / file.relative_to(checkout)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(file, copy)
 
     pages = [checkout / f"docs/{page}.md" for page in ("reference", "reference/errors", "reference/metrics")]
     reference = "\n".join(page.read_text() for page in pages if page.exists())
@@ -89,7 +102,7 @@ def main() -> None:
     parser.add_argument("version")
     parser.add_argument("checkout", type=pathlib.Path, help="a checkout of the release, which is built")
     arguments = parser.parse_args()
-    out = pathlib.Path(__file__).resolve().parents[1] / "release" / arguments.version
+    out = RELEASES / arguments.version
     if (out / "api").exists():
         parser.error(f"release {arguments.version} is already frozen")
     checkout = arguments.checkout.resolve()
@@ -106,7 +119,8 @@ def main() -> None:
     freeze_sources(checkout, out)
     for program in ("dml", "db", "worker"):
         freeze_help(target / "debug", out, program)
-    unfinished.record(target / "debug", out / "fixtures")
+    if not (out / "fixtures/unfinished.tar.gz").exists():
+        unfinished.record(target / "debug", out / "fixtures")
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import pathlib
 from collections.abc import Iterator
@@ -59,7 +60,7 @@ class Export:
 
 
 class Api:
-    """The exports of some crates, which are given with dependencies first, and may re-export from `parts`."""
+    """The exports of some crates, which are given in order of preference, and may re-export from `parts`."""
 
     def __init__(self, crates: list[Crate], parts: list[Crate]) -> None:
         items = (Item(crate, item) for crate in crates + parts for item in crate.document["index"].values())
@@ -69,10 +70,12 @@ class Api:
         self.preferred: dict[Key, Export] = {}
         for crate in crates:
             [root] = crate.items([crate.document["root"]])
-            exports = sorted(self._walk(root, crate.name, False), key=lambda export: export.path)
-            self.exports[crate.name] = exports
-            for export in sorted(exports, key=lambda export: (export.is_hidden, export.module.count(":"))):
-                if export.item:
+            exports = self._walk(root, crate.name, False)
+            self.exports[crate.name] = sorted(exports, key=lambda export: export.path)
+        # A documented path in any crate comes before a hidden one.
+        for is_hidden, listed in itertools.product((False, True), self.exports.values()):
+            for export in sorted(listed, key=lambda export: export.module.count(":")):
+                if export.item and export.is_hidden == is_hidden:
                     self.preferred.setdefault(export.item.key, export)
 
     def _walk(self, module: Item, path: str, is_hidden: bool) -> Iterator[Export]:

@@ -17,12 +17,14 @@ PUBLIC_MODULES = {
     "axum_core::extract": "axum::extract",
     "axum_core::response": "axum::response",
     "futures_core": "futures_util::stream",
+    "futures_core::future": "futures_util::future",
     "http": "hyper::http",
     "http::header": "hyper::header",
     "hyper_util::client::legacy::connect": "hyper_util::client::legacy::connect",
     "object_store::aws": "object_store::aws",
     "object_store::path": "object_store::path",
     "rustls": "tokio_rustls::rustls",
+    "rustls::rand": "tokio_rustls::rustls::crypto",
     "rustls::webpki": "tokio_rustls::rustls::client",
     "rustls_pki_types": "tokio_rustls::rustls::pki_types",
     "rustls_pki_types::pem": "tokio_rustls::rustls::pki_types::pem",
@@ -98,7 +100,7 @@ class Printer:
         if key in self.api.preferred:
             return self.api.preferred[key].path
         _, *modules, name = key
-        if modules[0] in self.api.exports:
+        if modules[0].partition("_")[0] == "dml":
             raise Unnameable("::".join(key[1:]))
         for length in range(len(modules), 0, -1):
             if module := PUBLIC_MODULES.get("::".join(modules[:length])):
