@@ -15,4 +15,5 @@ mod rest;
 mod server;
 mod snapshot;
 mod stored;
+mod teams;
 mod unfinished;

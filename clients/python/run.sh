@@ -7,27 +7,34 @@ set -euo pipefail
 mkdir "$work/package"
 cp -r "$root/clients/python/dml" "$work/package"
 cp "$programs/libdml_python.so" "$work/package/dml/_native.abi3.so"
-export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$work/package
+export DML_TEST_URL=http://127.0.0.1:$(free_port) PYTHONPATH=$work/package
 VIRTUAL_ENV=$venv cluster "$DML_TEST_URL"
 cd "$work"
 DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "$root/clients/python/tests"
 
 # The frozen tests of release 0.1.0, against the current client without the program. They reuse names, so they need an empty cluster.
 mkdir release
-export DML_TEST_URL=http://127.0.0.1:7496
+export DML_TEST_URL=http://127.0.0.1:$(free_port)
 work=$work/release cluster "$DML_TEST_URL"
 PYTHONPATH=$root/clients/python "$python" -m pytest -q -p no:cacheprovider "$root/tests/compat/release/clients/python/tests"
 
-# The frozen tests of release 0.2.0. A file has just run if it, its fixtures and the pages that it reads are unchanged.
-frozen=$root/tests/compat/release/0.2.0
-changed=()
-for file in "$frozen"/clients/python/tests/test_*.py; do
-    for input in "${file#"$frozen/"}" clients/python/tests/conftest.py $(grep -oE '[a-z/-]+/[A-Za-z-]+\.md' "$file"); do
-        cmp -s "$frozen/$input" "$root/$input" || { changed+=("$file") && break; }
+# Prints one digest of a test file, its fixtures and the pages that it reads: `inputs TREE FILE`.
+inputs() {
+    (cd "$1" && cat "$2" clients/python/tests/conftest.py $(grep -oE '[a-z/-]+/[A-Za-z-]+\.md' "$2") | sha256sum)
+}
+
+# The frozen tests of the later releases. A file is left out if it has already run with the same inputs.
+declare -A has_run
+for tree in "$root" "$root"/tests/compat/release/[0-9]*; do
+    changed=()
+    for file in "$tree"/clients/python/tests/test_*.py; do
+        digest=$(inputs "$tree" "${file#"$tree/"}")
+        [[ -n ${has_run[$digest]:-} ]] || changed+=("$file")
+        has_run[$digest]=1
     done
+    [[ $tree != "$root" ]] && ((${#changed[@]})) || continue
+    mkdir "release-${tree##*/}"
+    export DML_TEST_URL=http://127.0.0.1:$(free_port)
+    work=$work/release-${tree##*/} cluster "$DML_TEST_URL"
+    DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "${changed[@]}"
 done
-((${#changed[@]})) || exit 0
-mkdir release-0.2.0
-export DML_TEST_URL=http://127.0.0.1:7497
-work=$work/release-0.2.0 cluster "$DML_TEST_URL"
-DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "${changed[@]}"

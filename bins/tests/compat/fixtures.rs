@@ -18,7 +18,8 @@ pub(super) const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/comp
 
 pub(super) static V0_1: Release = Release::new("0.1.0", "fixtures", 1);
 pub(super) static V0_2: Release = Release::new("0.2.0", "0.2.0/fixtures", 2);
-pub(super) static RELEASES: [&Release; 2] = [&V0_1, &V0_2];
+pub(super) static V0_3: Release = Release::new("0.3.0", "0.3.0/fixtures", 3);
+pub(super) static RELEASES: [&Release; 3] = [&V0_1, &V0_2, &V0_3];
 
 /// Makes a test for each release out of functions that take a [`Release`].
 macro_rules! test_each_release {
@@ -32,6 +33,11 @@ macro_rules! test_each_release {
             #[test]
             fn v0_2() {
                 super::$check(&crate::compat::fixtures::V0_2);
+            }
+
+            #[test]
+            fn v0_3() {
+                super::$check(&crate::compat::fixtures::V0_3);
             }
         }
     )+};
@@ -72,9 +78,15 @@ pub(super) struct Expected {
     /// Results of [`Inputs::changes`], by data directory.
     #[serde(default)]
     pub(super) changes: Value,
+    /// Requests to the clusters with authentication, by archive. Since release 0.3.0.
+    #[serde(default)]
+    pub(super) teams: Value,
+    /// The outcome of the interrupted training. Since release 0.3.0.
+    #[serde(default)]
+    pub(super) unfinished: Value,
 }
 
-/// The name of a table and the predictions for its test rows, by model file.
+/// The name of a table and the predictions for its test rows, by model file and options of `dml predict`.
 pub(super) type Predictions = BTreeMap<String, (String, Value)>;
 
 /// The requests that filled both data directories, and those that read them.

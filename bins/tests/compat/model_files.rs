@@ -1,6 +1,9 @@
-//! Model files written by the release make the same predictions without a cluster.
+//! Model files that the release wrote or imported make the same predictions without a cluster.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use super::{
     cli,
@@ -27,11 +30,16 @@ fn models_in_a_snapshot_predict_the_same(release: &Release) {
 fn check_predictions(release: &Release, models: &Path, expected: &Predictions) {
     for (name, (table, rows)) in expected {
         let directory = tempfile::tempdir().unwrap();
-        let model = models.join(name);
+        let mut words = name.split(' ');
+        let model = models.join(words.next().unwrap());
         let input = release.path(&format!("tables/{table}-new.csv"));
-        let arguments = ["predict", model.to_str().unwrap(), input.to_str().unwrap(), "-o", "output.csv"];
+        let output = directory.path().join("output.csv");
+        let [model, input, output] = [&model, &input, &output].map(|path| path.to_str().unwrap());
+        let mut arguments = ["predict", model, input, "-o", output].map(PathBuf::from).to_vec();
+        // The declaration of an imported model is a file beside it.
+        arguments
+            .extend(words.map(|word| if word.ends_with(".json") { models.join(word) } else { word.into() }));
         cli::run(DML, directory.path(), arguments);
-        let output = fs::read(directory.path().join("output.csv")).unwrap();
-        assert_preserved(rows, &csv_rows(&output), name);
+        assert_preserved(rows, &csv_rows(&fs::read(output).unwrap()), name);
     }
 }

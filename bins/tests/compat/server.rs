@@ -1,7 +1,9 @@
 //! Serves a data directory with the current programs, and sends requests to them.
 
-use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, time::Duration};
+use std::{collections::BTreeMap, error::Error, fs, net::SocketAddr, path::Path, time::Duration};
 
+use axum::body::Body;
+use dml_net::{Peer, transport::identity::Trust};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -15,39 +17,50 @@ use crate::support::{
     eprint_uncaptured, http,
 };
 
-const JSON: &str = "application/json";
+pub(super) const JSON: &str = "application/json";
 const ANY_PORT: &str = "127.0.0.1:0";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A running program, which is killed when dropped.
 pub(super) struct Server {
     _process: Process,
-    address: SocketAddr,
+    pub(super) address: SocketAddr,
     log: NamedTempFile,
+    /// The cluster's CA, if the program serves HTTPS.
+    trust: Option<Trust>,
 }
 
 impl Server {
     /// Starts `dml up`.
     pub(super) fn embedded(data: &Path) -> Self {
-        Self::start(DML, &["--data", data.to_str().unwrap(), "up", "--listen", ANY_PORT])
+        Self::start(DML, &["--data", data.to_str().unwrap(), "up"], None)
     }
 
     pub(super) fn db(data: &Path) -> Self {
-        Self::start(DB, &["--data", data.to_str().unwrap(), "--listen", ANY_PORT])
+        Self::start(DB, &["--data", data.to_str().unwrap()], None)
     }
 
     pub(super) fn worker(db: &Self) -> Self {
-        Self::start(WORKER, &["--listen", ANY_PORT, "--join", &db.address.to_string()])
+        Self::start(WORKER, &["--join", &db.address.to_string()], None)
     }
 
-    fn start(executable: &str, arguments: &[&str]) -> Self {
+    /// Starts a program on a free port. It requires authentication if `keys` is a directory from `dml cert init`.
+    pub(super) fn start(executable: &str, arguments: &[&str], keys: Option<&Path>) -> Self {
+        let identity = keys.map(|keys| format!("--identity={}", keys.join("cluster.pem").display()));
+        let trust = keys.map(|keys| Trust::cluster(&fs::read(keys.join("ca.pem")).unwrap()).unwrap());
+        let mut arguments = [arguments, &["--listen", ANY_PORT]].concat();
+        arguments.extend(identity.as_deref());
         let log = NamedTempFile::new().unwrap();
         // A program that rejects its data directory exits before it prints an address, and only its log says why.
-        let started = std::panic::catch_unwind(|| Process::serve(executable, arguments, log.path()));
+        let started = std::panic::catch_unwind(|| Process::serve(executable, &arguments, log.path()));
         let Ok((process, address)) = started else {
             panic!("{executable} did not start: {}", fs::read_to_string(log.path()).unwrap());
         };
-        let server = Self { _process: process, address, log };
+        let server = Self { _process: process, address, log, trust };
+        // The TLS client connects only to workers, which are not ready before their db node is.
+        if executable == DB && keys.is_some() {
+            return server;
+        }
         until(TIMEOUT, "the server is ready", || match server.send("GET", "/readyz", &[], &[]) {
             (200, _) => Ok(()),
             (status, _) => Err(format!("status {status}")),
@@ -56,7 +69,8 @@ impl Server {
     }
 
     pub(super) fn url(&self) -> String {
-        format!("http://{}", self.address)
+        let scheme = if self.trust.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", self.address)
     }
 
     /// Returns the status and body of the response.
@@ -67,8 +81,34 @@ impl Server {
         headers: &[(&str, &str)],
         body: &[u8],
     ) -> (u16, Vec<u8>) {
-        http::send_with_headers(self.address, method, path, headers, body, TIMEOUT)
-            .unwrap_or_else(|error| panic!("{method} {path}: {error}"))
+        let response = match &self.trust {
+            Some(trust) => self.send_over_tls(trust, method, path, headers, body),
+            None => http::send_with_headers(self.address, method, path, headers, body, TIMEOUT)
+                .map_err(Into::into),
+        };
+        response.unwrap_or_else(|error| panic!("{method} {path}: {error}"))
+    }
+
+    fn send_over_tls(
+        &self,
+        trust: &Trust,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<(u16, Vec<u8>), Box<dyn Error>> {
+        let mut request = hyper::Request::builder().method(method).uri(path);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let exchange = async {
+            let peer = Peer::https(&self.url(), trust)?;
+            let response = peer.call(request.body(Body::from(body.to_vec()))?).await?;
+            let status = response.status().as_u16();
+            Ok((status, axum::body::to_bytes(response.into_body(), usize::MAX).await?.into()))
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async { tokio::time::timeout(TIMEOUT, exchange).await? })
     }
 
     /// Returns the body of a successful response in the given media type.
@@ -80,11 +120,7 @@ impl Server {
 
     /// Sends `body` as JSON unless it is null, and returns the response in the given form.
     pub(super) fn request(&self, method: &str, path: &str, body: &Value, form: Form) -> Value {
-        let accept = match form {
-            Form::Json => JSON,
-            Form::Bytes => "*/*",
-            Form::Table => "text/csv",
-        };
+        let accept = form.media_type();
         let response = match body.is_null() {
             true => self.send(method, path, &[("accept", accept)], &[]),
             false => self.send(
@@ -94,11 +130,7 @@ impl Server {
                 body.to_string().as_bytes(),
             ),
         };
-        match (form, response) {
-            (Form::Bytes, (200, body)) => sha256(&body).into(),
-            (Form::Table, (200, body)) => csv_rows(&body),
-            (_, response) => parse(response),
-        }
+        form.read(response)
     }
 
     pub(super) fn get(&self, path: &str) -> Value {
@@ -149,6 +181,25 @@ impl Drop for Server {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprint_uncaptured(&fs::read_to_string(self.log.path()).unwrap_or_default());
+        }
+    }
+}
+
+impl Form {
+    pub(super) fn media_type(self) -> &'static str {
+        match self {
+            Self::Json => JSON,
+            Self::Bytes => "*/*",
+            Self::Table => "text/csv",
+        }
+    }
+
+    /// Converts the status and body of a response to this form.
+    pub(super) fn read(self, response: (u16, Vec<u8>)) -> Value {
+        match (self, response) {
+            (Self::Bytes, (200, body)) => sha256(&body).into(),
+            (Self::Table, (200, body)) => csv_rows(&body),
+            (_, response) => parse(response),
         }
     }
 }

@@ -10,6 +10,7 @@ use super::{
     fixtures::{Release, V0_2, sha256, test_each_release},
     ledger,
     server::Server,
+    stored::read_contents,
 };
 use crate::support::{
     cluster::{DML, program},
@@ -25,6 +26,11 @@ fn a_snapshot_restores(release: &Release) {
     cli::run(DML, directory.path(), ["--cluster", &server.url(), "restore", "snapshot"]);
 
     let original = &release.expected().embedded;
+    // Format 2 has an index, and holds every resource as it was stored.
+    if directory.path().join("snapshot/snapshot.json").exists() {
+        cli::run(DML, directory.path(), ["snapshot", "snapshot", "--verify"]);
+        assert_preserved(original, &read_contents(release, &server), "restored");
+    }
     for (path, id) in original["names"].as_object().unwrap() {
         let id = id.as_str().unwrap();
         let collection = path.split('/').nth(2).unwrap();
@@ -42,7 +48,7 @@ fn a_snapshot_restores(release: &Release) {
         }
     }
 
-    // A restore trains the models again. Another version may produce different bytes, so that is only reported.
+    // Format 1 trains the models again. Another version may produce different bytes, so that is only reported.
     let restored = server.list("models");
     for (id, model) in original["models"].as_object().unwrap() {
         let digest = restored.get(id).map(|model| &model["digest"]);

@@ -48,6 +48,11 @@ fn old_requests_with_their_recipe_get_the_same_ids_on_an_empty_cluster(release: 
     let directory = tempfile::tempdir().unwrap();
     let server = Server::embedded(directory.path());
     release.expected().inputs.uploads.keys().for_each(|table| drop(server.upload(release, table)));
+    // This table has a marker for missing values, which the recorded uploads cannot express.
+    if let Ok(flats) = fs::read(release.path("tables/flats.csv")) {
+        let headers = [("content-type", "text/csv")];
+        assert_eq!(server.send("POST", "/v1/datasets?name=flats&missing=-999", &headers, &flats).0, 201);
+    }
     for (path, body, id) in
         release.expected().inputs.requests.iter().filter(|(path, ..)| path != "/v1/predictions")
     {
@@ -85,7 +90,7 @@ fn check_contents(release: &Release, server: &Server, name: &str, expected: &Val
 }
 
 /// Reads everything that the API exposes of the stored resources, in the layout of `expected.json`.
-fn read_contents(release: &Release, server: &Server) -> Value {
+pub(super) fn read_contents(release: &Release, server: &Server) -> Value {
     let mut contents = json!({});
     for collection in ["datasets", "trainings", "studies", "models", "predictions"] {
         let ids: Vec<String> = server.list(collection).into_keys().collect();

@@ -175,6 +175,54 @@ fn from_0_2_0() {
     });
 }
 
+#[test]
+#[ignore = "needs the programs of the release: run tests/upgrade/run.sh"]
+fn from_0_3_0() {
+    // The features of level 3 work throughout, and each worker uses what the other has stored.
+    upgrade("0.3.0", |MixedCluster { old_api, new_api, acknowledged }, upgraded| {
+        wait_for_voters(*new_api, 3);
+        until(TIMEOUT, "the cluster has level 3", || {
+            let view: Value = http::get(*old_api, "/v1/cluster/level").map_err(|error| error.to_string())?;
+            if view["level"] == 3 { Ok(()) } else { Err(view.to_string()) }
+        });
+        for (index, [writer, reader]) in [[*old_api, *new_api], [*new_api, *old_api]].into_iter().enumerate()
+        {
+            let name = format!("step-{upgraded}-{index}");
+            acknowledged.put(writer, name.clone()).unwrap();
+            acknowledged.verify(reader);
+            put_feature_set(writer, "select lower(class) as x from input").unwrap();
+            send(writer, "PUT", "/v1/quotas/hr", &json!({"storage": 1 + upgraded}));
+
+            let booster = include_bytes!("../../../dml-compute/src/import/fixtures/mlflow/model.lgb");
+            request(writer, "POST", &format!("/v1/registry/imported-{name}/versions"), booster).unwrap();
+            request(reader, "GET", &format!("/v1/models/imported-{name}@1/download"), b"").unwrap();
+
+            let deployment = format!("/v1/deployments/{name}");
+            send(writer, "POST", &format!("/v1/registry/{name}/versions"), &json!({"model": "m0"}));
+            let logged =
+                json!({"model": format!("{name}@1"), "log_predictions": true, "strict_inputs": true});
+            send(writer, "PUT", &deployment, &logged);
+            request(reader, "GET", &format!("{deployment}?wait=80s"), b"").unwrap();
+            let rows = json!({"rows": [{"x": 3, "n": 0}]});
+            let served = send(reader, "POST", &format!("{deployment}/predict"), &rows);
+            let direct = send(writer, "POST", "/v1/models/m0/predict", &rows);
+            assert_eq!(served["predictions"][0]["prediction"], direct["predictions"][0]["prediction"]);
+            until(TIMEOUT, "the prediction is logged", || {
+                let quality = request(writer, "GET", &format!("{deployment}/quality"), b"")?;
+                let quality: Value = serde_json::from_slice(&quality).unwrap();
+                if quality["versions"][0]["predictions"] == 1 { Ok(()) } else { Err(quality.to_string()) }
+            });
+
+            let source = format!("name = '{name}'\ncleanup = true\nsteps.one.set.value = 1");
+            send(writer, "POST", "/v1/workflows", &json!({"source": source}));
+            let run = send(reader, "POST", "/v1/runs", &json!({"workflow": name}));
+            let run =
+                request(reader, "GET", &format!("/v1/runs/{}?wait=80s", run["id"].as_str().unwrap()), b"");
+            assert_eq!(serde_json::from_slice::<Value>(&run.unwrap()).unwrap()["state"], "succeeded");
+        }
+    });
+}
+
 fn send(worker: SocketAddr, method: &str, path: &str, body: &Value) -> Value {
     let (status, body) =
         http::send(worker, method, path, "application/json", body.to_string().as_bytes(), TIMEOUT).unwrap();

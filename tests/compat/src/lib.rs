@@ -49,6 +49,26 @@ mod v0_2 {
     mod simulate;
 }
 
+// The other examples of this release are identical to those of 0.2.0.
+#[rustfmt::skip]
+#[path = "../release/0.3.0"]
+mod v0_3 {
+    #[cfg(unix)]
+    mod api;
+    #[path = "dml-compute/examples/onnx_cases.rs"]
+    mod onnx_cases;
+    #[path = "dml-compute/examples/train.rs"]
+    mod train;
+    #[path = "dml-core/examples/membership.rs"]
+    mod membership;
+    #[path = "examples/custom_step.rs"]
+    mod custom_step;
+    #[path = "examples/monitoring.rs"]
+    mod monitoring;
+    #[path = "examples/registry.rs"]
+    mod registry;
+}
+
 /// The examples in the releases' API documentation.
 #[cfg(doctest)]
 mod doctests {
@@ -69,4 +89,7 @@ mod doctests {
 
     #[doc = include_str!("../release/0.2.0/doctests.md")]
     mod v0_2 {}
+
+    #[doc = include_str!("../release/0.3.0/doctests.md")]
+    mod v0_3 {}
 }
