@@ -37,6 +37,7 @@ mod isolation;
 mod log_search;
 mod openapi;
 mod outages;
+mod packaging;
 mod permissions;
 mod plan;
 mod prediction_log;

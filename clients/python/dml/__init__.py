@@ -47,4 +47,4 @@ __all__ = [
     "load",
     "local",
 ]
-__version__ = "0.2.0"
+__version__ = "0.4.0"
