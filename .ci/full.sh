@@ -1,11 +1,7 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(integrations simulation injected-bugs fuzz openapi fair-scaling drift disks chaos memory static release containers
+FULL=(simulation injected-bugs fuzz openapi fair-scaling drift disks chaos memory static release containers
     kubernetes install wheel upgrade aarch64 type-check semver advisories)
 source tests/platforms/toolchain.sh
-
-full_integrations() {
-    RUSTC_WORKSPACE_WRAPPER=$PWD/.ci/lint run_stages gate "${INTEGRATIONS[@]}"
-}
 
 full_simulation() {
     DML_SEEDS=5000 run_tests --test it cluster::

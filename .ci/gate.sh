@@ -1,13 +1,15 @@
 # Sourced by .ci/run: the stages of the gate; see stages.sh. Step NAME is the function gate_NAME.
 GATE=(
     "compiler runner format"
-    "build, tools"
-    "tests, python-lint dependencies compute-tests"
-    # The third lane has a low priority. Lanes must not share fixed ports.
-    "python, examples portability fuzz book manifests, clippy docs simulation"
+    "build, tools integration-tools"
+    # The last lane has a low priority. Steps must not share fixed ports.
+    "first-model tests external-tools transfers storage,
+     python console onnx import clients openapi s3 sso balancer examples,
+     python-lint dependencies book manifests compute-tests portability simulation fuzz docs clippy"
+    "fair-scaling"
 )
 
-gate_runner() { bash .ci/test-stages.sh && bash .ci/test-wrappers.sh; }
+gate_runner() { bash .ci/test-stages.sh && bash .ci/test-cache.sh; }
 
 gate_compiler() {
     command -v cc >/dev/null || packages gcc libc6-dev
@@ -40,6 +42,7 @@ gate_python-lint() {
 }
 
 gate_dependencies() {
+    lower_priority
     python_tools
     local tree
     tree=$(cargo tree --locked --edges normal --prefix none -p dml-core -p dml-store -p dml-compute)
@@ -55,7 +58,7 @@ gate_dependencies() {
     cargo deny --locked check licenses bans sources
 }
 
-# The build has linted everything else; see .ci/lint.
+# The build has linted everything else; see .ci/rustc.
 gate_clippy() {
     lower_priority
     cargo clippy --locked --target-dir "$target/planted" -p dml-core --features planted --lib --test planted -- -D warnings
@@ -68,7 +71,26 @@ gate_docs() {
 
 # `--all-targets` would also build a test harness for each target that has no tests.
 gate_build() {
-    cargo build --workspace --locked --lib --bins --tests --examples --bench '*'
+    deny_warnings cargo build --workspace --locked --lib --bins --tests --examples --bench '*'
+}
+
+# The README's first command trains a model, and its test command uses all that the first one has compiled.
+gate_first-model() {
+    local work unshared
+    work=$(mktemp -d)
+    compiled_files build --bin dml >"$work/run"
+    compiled_files test --workspace --no-run >"$work/test"
+    unshared=$(comm -23 "$work/run" "$work/test")
+    if [[ -n $unshared ]]; then
+        printf '%s\n' "$unshared" "the tests compile these again; enable their features in tests/features/Cargo.toml" >&2
+        return 1
+    fi
+    DML_DATA=$work/data cargo run --locked -- train data/penguins.csv --target species
+    rm -r "$work"
+}
+
+compiled_files() {
+    cargo "$@" --locked --quiet --message-format json | grep -oE '/deps/[^"/]+\.rlib' | sort -u
 }
 
 # The README's test command, whose binaries .ci/test-runner divides between two steps. It includes the compatibility suite
@@ -88,19 +110,18 @@ test_workspace() {
 
 gate_examples() {
     local example
-    for example in examples/*.rs dml-core/examples/building_blocks.rs dml-compute/examples/train.rs \
-        tests/compat/release/examples/*.rs; do
+    for example in examples/*.rs building_blocks train release_examples; do
         echo "-- $example"
-        case $example in tests/compat/*) example=release_$(basename "$example") ;; esac
         "$target/debug/examples/$(basename "$example" .rs)"
     done
 }
 
-gate_book() { conda_tools mdbook=0.5.2 && docs/build.sh; }
+gate_book() { lower_priority; conda_tools mdbook=0.5.2 && docs/build.sh; }
 gate_portability() { bash tests/baseline/run.sh; }
 gate_python() { bash clients/python/run.sh; }
 
 gate_manifests() {
+    lower_priority
     conda_tools actionlint=1.7.12
     actionlint .github/workflows/*.yml
 
@@ -132,5 +153,6 @@ gate_simulation() {
 }
 
 gate_fuzz() {
+    lower_priority
     DML_FUZZ_SECONDS=2 run_tests --test it corpus::
 }

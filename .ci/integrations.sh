@@ -1,11 +1,4 @@
-# Sourced by .ci/run: the stages of the suite `integrations`, which tests the gate's build against other programs.
-INTEGRATIONS=(
-    "compiler"
-    "build, tools integration-tools"
-    # Lanes must not share fixed ports.
-    "console external-tools s3 storage transfers onnx, openapi clients balancer sso import"
-    "fair-scaling"
-)
+# Sourced by .ci/run: the steps of the gate that test DML against other programs.
 
 gate_integration-tools() {
     packages chromium-driver nginx-light prometheus tinyproxy-bin

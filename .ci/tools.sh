@@ -57,3 +57,13 @@ run_tests() {
     grep -q '^test result: ok\. [1-9]' "$log" || { echo "no test matches: $*" >&2 && return 1; }
     rm "$log"
 }
+
+# Runs a Cargo command, and fails if the compiler warns. Cargo repeats the warnings of what it does not compile again. Unlike
+# `-D warnings`, this changes no flag, so daily work can share the build.
+deny_warnings() {
+    local log
+    log=$(mktemp)
+    "$@" 2>&1 | tee "$log"
+    if grep -E '^warning: .* generated [0-9]+ warning' "$log"; then return 1; fi
+    rm "$log"
+}

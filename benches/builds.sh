@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
-# Compares build times with those of an earlier commit, in CPU seconds and in the dev profile.
+# Compares build times with those of an earlier commit, in CPU seconds.
+#   benches/builds.sh first COMMIT     the README's first command, cold
+#   benches/builds.sh both COMMIT      that command and the README's test command
+#   benches/builds.sh release COMMIT   a cold release build of `dml`
 #   benches/builds.sh db COMMIT        a cold build of a program that embeds a db node
 #   benches/builds.sh handler COMMIT   a rebuild of all tests after an edit to one handler
 set -euo pipefail
 cd "$(dirname "$0")/.."
-measure=${1:?db or handler} baseline=${2:?a commit}
+measure=${1:?first, both, release, db or handler} baseline=${2:?a commit}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-export CARGO_PROFILE_DEV_DEBUG=0
 unset CARGO_TARGET_DIR CARGO_INCREMENTAL
 
 cpu_seconds() {
@@ -15,7 +17,12 @@ cpu_seconds() {
     { time "$@" 2>&3; } 3>&2 2>&1 | awk '{ print $1 + $2 }'
 }
 
+first() { cd "$1" && cpu_seconds bash -ec "{ $(grep -m1 '^cargo run' README.md); } >&2"; }
+both() { cd "$1" && cpu_seconds bash -ec "{ $(grep -E '^cargo (run|test)' README.md); } >&2"; }
+release() { cd "$1" && cpu_seconds cargo build --quiet --release -p dml --bin dml; }
+
 db() {
+    export CARGO_PROFILE_DEV_DEBUG=0
     local tree=$1 package=dml-net path=dml-net
     [[ -d $tree/dml-net/db ]] && package=dml-net-db path=dml-net/db
     cargo new --quiet --vcs none --name embedder "$tree.app"
@@ -34,6 +41,7 @@ TOML
 }
 
 handler() {
+    export CARGO_PROFILE_DEV_DEBUG=0
     cd "$1"
     cargo test --quiet --workspace --no-run
     grep -rlF '"datasets/{}"' dml-net/src/api | xargs sed -i 's|"datasets/{}"|"./datasets/{}"|'

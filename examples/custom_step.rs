@@ -2,7 +2,7 @@
 //!
 //! Besides `dml`, a step needs the crates `async-trait`, `serde` and `schemars`.
 //!
-//! `cargo run --release --example custom_step`
+//! `cargo run --example custom_step`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use async_trait::async_trait;

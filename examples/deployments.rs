@@ -1,7 +1,7 @@
 //! Shows fair scaling. One deployment works through a backlog, a second one with a much slower model arrives, and the
 //! cluster divides the workers' time so that both answer about the same number of queries per second.
 //!
-//! `cargo run --release --example deployments`
+//! `cargo run --example deployments`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::{

@@ -1,7 +1,7 @@
 //! A db node embedded in another program. It stores its data on disk, joins an existing cluster and holds replicas like
 //! any `db` process, while the host program serves its own routes on another port.
 //!
-//! `cargo run --release --example embed_db`
+//! `cargo run --example embed_db`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::{error::Error, future::pending, net::SocketAddr, path::Path, sync::Arc, time::Duration};

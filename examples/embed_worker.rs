@@ -1,6 +1,6 @@
 //! A worker embedded in an existing axum app. DML's API is served under `/ml`, next to the app's own routes.
 //!
-//! `cargo run --release --example embed_worker` serves on a free port, sends itself a few requests and exits.
+//! `cargo run --example embed_worker` serves on a free port, sends itself a few requests and exits.
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use axum::{Router, body::Body, routing::get};

@@ -1,6 +1,6 @@
 //! Runs a whole cluster in this process: uploads a table, trains two models on it and makes a prediction.
 //!
-//! `cargo run --release --example local_cluster`
+//! `cargo run --example local_cluster`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{

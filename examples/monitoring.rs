@@ -1,7 +1,7 @@
 //! Deploys a model of delivery times, detects its decay from outcomes, retrains it on its prediction log, and promotes
 //! the new version after a trial as a shadow. The cluster runs in this process.
 //!
-//! `cargo run --release --example monitoring`
+//! `cargo run --example monitoring`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::{error::Error, ops::Range, time::Duration};

@@ -3,7 +3,7 @@
 //! Each work unit computes per-class sums over some chunks of the table. The reduce step (`Learner::fold`) adds these
 //! partial results in unit order, so the model is bit-identical on any cluster.
 //!
-//! `cargo run --release --example own_learner`
+//! `cargo run --example own_learner`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{

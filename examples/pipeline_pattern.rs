@@ -4,7 +4,7 @@
 //! watches the study's state. The stages can start in any order, none keeps its own queue, and no trial is lost when a
 //! consumer dies.
 //!
-//! `cargo run --release --example pipeline_pattern`
+//! `cargo run --example pipeline_pattern`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -1,7 +1,7 @@
 //! Takes a model from a versioned file to production and back: trains on two versions of a table, registers both models,
 //! promotes the second, and rolls back.
 //!
-//! `cargo run --release --example registry`
+//! `cargo run --example registry`
 #![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{
