@@ -18,7 +18,3 @@ cluster() {
     "$programs/dml" --data "$work/data" up --listen "${1#http://}" >"$work/log" 2>&1 &
     for _ in $(seq 100); do curl -sf "$1/readyz" >/dev/null && break || sleep 0.1; done
 }
-
-free_port() {
-    python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])'
-}

@@ -7,14 +7,14 @@ set -euo pipefail
 mkdir "$work/package"
 cp -r "$root/clients/python/dml" "$work/package"
 cp "$programs/libdml_python.so" "$work/package/dml/_native.abi3.so"
-export DML_TEST_URL=http://127.0.0.1:$(free_port) PYTHONPATH=$work/package
+export DML_TEST_URL=http://127.0.0.1:7495 PYTHONPATH=$work/package
 VIRTUAL_ENV=$venv cluster "$DML_TEST_URL"
 cd "$work"
 DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "$root/clients/python/tests"
 
 # The frozen tests of release 0.1.0, against the current client without the program. They reuse names, so they need an empty cluster.
 mkdir release
-export DML_TEST_URL=http://127.0.0.1:$(free_port)
+export DML_TEST_URL=http://127.0.0.1:7496
 work=$work/release cluster "$DML_TEST_URL"
 PYTHONPATH=$root/clients/python "$python" -m pytest -q -p no:cacheprovider "$root/tests/compat/release/clients/python/tests"
 
@@ -25,6 +25,7 @@ inputs() {
 
 # The frozen tests of the later releases. A file is left out if it has already run with the same inputs.
 declare -A has_run
+port=7497
 for tree in "$root" "$root"/tests/compat/release/[0-9]*; do
     changed=()
     for file in "$tree"/clients/python/tests/test_*.py; do
@@ -34,7 +35,7 @@ for tree in "$root" "$root"/tests/compat/release/[0-9]*; do
     done
     [[ $tree != "$root" ]] && ((${#changed[@]})) || continue
     mkdir "release-${tree##*/}"
-    export DML_TEST_URL=http://127.0.0.1:$(free_port)
+    export DML_TEST_URL=http://127.0.0.1:$((port++))
     work=$work/release-${tree##*/} cluster "$DML_TEST_URL"
     DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "${changed[@]}"
 done

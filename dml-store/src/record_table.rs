@@ -199,7 +199,7 @@ impl RecordTable {
             // `PreviousIo` reports another operation's failure, so this one may succeed on the reopened database.
             let is_inherited = matches!(error, redb::Error::PreviousIo);
             if is_inherited || matches!(error, redb::Error::Io(_)) {
-                *self.database.write().unwrap_or_else(PoisonError::into_inner) = None;
+                self.close();
             }
             if !is_inherited || retries == 0 {
                 return Err(self.convert_error(error));
@@ -221,6 +221,16 @@ impl RecordTable {
         }
         *database = Some(self.run_guarded(|| self.open_database(file))?);
         Ok(())
+    }
+
+    /// Closes the database. redb commits once more when it is dropped, and may panic there too if the file is corrupt.
+    fn close(&self) {
+        let mut database = self.database.write().unwrap_or_else(PoisonError::into_inner);
+        // Nothing depends on that commit, and the operation that needs a corrupt page reports it.
+        let _ = catch_corruption_panic(|| {
+            drop(database.take());
+            Ok(())
+        });
     }
 
     fn open_database(&self, file: Arc<dyn DiskFile>) -> Result<Database, redb::Error> {
@@ -263,6 +273,12 @@ impl RecordTable {
             Some((found, value)) if *found == checksum(key, value) => Ok(value.to_vec()),
             Some(_) | None => Err(self.corrupt("a record does not match its checksum".into())),
         }
+    }
+}
+
+impl Drop for RecordTable {
+    fn drop(&mut self) {
+        self.close();
     }
 }
 

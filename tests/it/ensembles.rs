@@ -436,7 +436,8 @@ async fn reported_intervals_cover_the_error_of_degraded_ensembles() {
         let fitted = post(&cluster.api, "fit", &fit_request).await;
         for (blob, covered) in member_digests(&cluster, &fitted).await.into_iter().zip(&mut covered) {
             remove_blob(&cluster, blob);
-            let response = post(&fresh_worker(&cluster.db), "predict", &feature_rows(&fresh)).await.json;
+            let response =
+                send_as("text/csv", &fresh_worker(&cluster.db), "predict", fresh.clone()).await.json;
             let each = predictions(&response).into_iter().zip(&truth);
             let square: f64 =
                 each.map(|(prediction, truth)| (prediction - truth) * (prediction - truth)).sum();

@@ -195,7 +195,7 @@ fn wire(kind: &str) -> Vec<Value> {
 /// Returns `good` and variants of it with one absurd field each: the largest number of its type, an address
 /// that no peer can have, or a very long list. All of them deserialize as `T`.
 fn absurd<T: DeserializeOwned>(good: &Value, own: SocketAddr) -> Vec<Value> {
-    let reads = |value: &Value| serde_json::from_value::<T>(value.clone()).is_ok();
+    let reads = |value: &Value| T::deserialize(value).is_ok();
     assert!(reads(good), "{good}");
     let mut all = vec![good.clone()];
     for pointer in pointers(good) {

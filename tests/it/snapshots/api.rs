@@ -181,6 +181,7 @@ impl Api {
     pub(crate) async fn everything(&self) -> (Responses, BTreeSet<String>) {
         let mut responses = Responses::new();
         let mut empty = BTreeSet::new();
+        let mut keys = BTreeMap::new();
         for (route, methods) in self.get("/openapi.json").await["paths"].as_object().unwrap() {
             // Event streams repeat the resource with a counter of the node.
             if methods["get"].is_null()
@@ -190,7 +191,7 @@ impl Api {
                 continue;
             }
             empty.insert(route.clone());
-            for path in self.paths(route).await {
+            for path in self.paths(route, &mut keys).await {
                 let (status, mut body) = self.call("GET", &path, Value::Null).await;
                 assert!(status < 500 && body["next_cursor"].is_null(), "{path}: {body}");
                 if status == 200 && body["items"] != json!([]) {
@@ -203,7 +204,8 @@ impl Api {
         (responses, empty)
     }
 
-    async fn paths(&self, route: &str) -> Vec<String> {
+    /// Returns the paths of a route for all resources. `keys` caches the keys of each collection.
+    async fn paths(&self, route: &str, keys: &mut BTreeMap<String, Vec<String>>) -> Vec<String> {
         let route = match route {
             "/v1/lineage" => "/v1/lineage?deployment={name}",
             "/v1/files" | "/v1/workflows" => &format!("{route}?all_owners=true"),
@@ -223,11 +225,12 @@ impl Api {
         };
         let mut paths = Vec::new();
         for collection in collections {
-            for key in
-                self.keys(&format!("/v1/{collection}")).await.into_iter().chain(NAMES.map(String::from))
-            {
+            if !keys.contains_key(collection) {
+                keys.insert(collection.into(), self.keys(&format!("/v1/{collection}")).await);
+            }
+            for key in keys[collection].iter().map(String::as_str).chain(NAMES) {
                 let path =
-                    route.replace("{collection}", collection).replace("{id}", &key).replace("{name}", &key);
+                    route.replace("{collection}", collection).replace("{id}", key).replace("{name}", key);
                 paths.extend((1..8).map(|number| {
                     path.replace("{version}", &number.to_string()).replace("{alias}", "champion")
                 }));
