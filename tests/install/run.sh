@@ -38,7 +38,8 @@ git clone --quiet "$root" repository
 (
     cd repository
     cargo vendor --quiet --locked --versioned-dirs "$work/registry" >/dev/null
-    cargo package --quiet --workspace --exclude dml-compat --exclude dml-python --locked --no-verify
+    cargo package --quiet --workspace --locked --no-verify \
+        --exclude=dml-{compat,core-unit-tests,features,python}
 )
 for crate in target/package/*.crate; do
     tar -xzf "$crate" -C registry
