@@ -52,7 +52,7 @@ struct Step {
     response: Value,
 }
 
-/// What a step waits for, and how its response is recorded.
+/// The form of a step's result, which also decides when the step is complete.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum StepForm {
