@@ -122,6 +122,8 @@ pub enum AckBug {
     ForgetsLocatedHolders,
     /// A name resolves among the reachable resources alone.
     IgnoresUnreachableNames,
+    /// A deletion also removes the creations that it has not observed.
+    DeletesUnobserved,
 }
 
 impl AckBug {

@@ -1,6 +1,7 @@
 //! Records: the CRDTs that db nodes store and replicate, each keyed by the ID of what it describes.
 
 mod compaction;
+mod creations;
 mod names;
 mod owner;
 mod prefix;
@@ -248,7 +249,8 @@ impl Body {
 /// `life` is the record's generation, which every creation and deletion increments. It is odd while the resource exists
 /// and even for a tombstone, and the higher generation wins a merge. A deletion therefore overrides every replica that
 /// it has observed. A stale replica cannot restore the resource, but creating it again can. (This is a causal-length
-/// set: Yu, Rostad 2020, "A low-cost set CRDT based on causal lengths".)
+/// set: Yu, Rostad 2020, "A low-cost set CRDT based on causal lengths".) Before a db node merges, it moves a replica past
+/// any deletion that has not observed all its creations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The format version.

@@ -90,6 +90,11 @@ impl Segment {
         Dataset { rows: 0, columns: vec![marker], chunks: self.chunks.clone() }
     }
 
+    /// Returns the owner of the stream, which is empty for the cluster's own.
+    pub fn owner(&self) -> &str {
+        self.stream.split(':').next().unwrap_or_default()
+    }
+
     /// Returns `true` if all rows are older than the retention period.
     pub fn has_expired(&self, now_ms: i64) -> bool {
         self.last_ms().saturating_add(self.retention_ms) < now_ms

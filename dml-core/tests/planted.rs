@@ -113,6 +113,7 @@ fn every_injected_acknowledgement_bug_is_detected() {
         (AckBug::CountsAnyBatch, "acknowledged a change on"),
         (AckBug::ForgetsLocatedHolders, "lacks the acknowledged"),
         (AckBug::IgnoresUnreachableNames, "although it knows of"),
+        (AckBug::DeletesUnobserved, "which no one deleted"),
     ] {
         bug.inject();
         let mut violations = (0..5 * BATCH_SIZE).filter_map(|seed| sim::run(seed, &setup).err());

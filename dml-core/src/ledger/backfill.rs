@@ -4,10 +4,11 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use serde_json::Value;
 
-use super::{Batch, Key, Ledger, Rejection, Workflow, run::NewRun};
+use super::{Batch, Key, Ledger, Rejection, Workflow, WorkflowChange, run::NewRun};
 use crate::{
+    id::Digest,
     level::Feature,
-    workflow::{Cause, Coverage, Interval, Run, RunRequest, RunState},
+    workflow::{Cause, Coverage, Interval, Run, RunRequest, RunState, resolve_parameters},
 };
 
 impl Ledger {
@@ -42,6 +43,27 @@ impl Ledger {
             NewRun { key: Workflow::run_key(key, &interval.end_ms), request, author }
         });
         Ok(runs.collect())
+    }
+
+    /// Returns the change that runs a scheduled time which a wrong clock has passed over, unless that time has had a run.
+    pub(crate) fn start_passed_over(&self, key: &Key, interval: Interval) -> Option<WorkflowChange> {
+        let workflow = self.workflow(key)?;
+        let (version, definition) = workflow.triggered()?;
+        let seed = Digest::of_value(&interval.end_ms);
+        let run_keys = [Workflow::run_key(key, &interval.end_ms), Workflow::run_key(key, &seed)];
+        if workflow.coverage.state(interval).is_some() || run_keys.iter().any(|run| self.run(run).is_some()) {
+            return None;
+        }
+        let params = resolve_parameters(&definition.params, &BTreeMap::new()).unwrap_or_default();
+        let request = RunRequest {
+            version,
+            cause: Cause::Schedule,
+            params,
+            event: Value::Null,
+            interval,
+            is_rerun: false,
+        };
+        Some(WorkflowChange::Start { seed, request })
     }
 
     /// Records the outcome of an interval. `None` stands for an unknown one.

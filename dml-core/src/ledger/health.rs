@@ -9,7 +9,7 @@ use super::{Key, Ledger, Workflow, run::workflow_key};
 use crate::{
     level::Feature,
     sort::SharedSort,
-    workflow::{Calendar, Cause, GRACE_MS, Overlap, Run, RunState, StepState},
+    workflow::{Calendar, Cause, GRACE_MS, MAX_SKEW_MS, Overlap, Run, RunState, StepState},
 };
 
 /// The time for which a failed run counts as recent.
@@ -79,6 +79,9 @@ pub struct WorkflowHealth {
     pub failed_run: Option<String>,
     /// The milliseconds since the oldest deadline that has passed, and its reason.
     pub overdue: Option<(u64, Delay)>,
+    /// The next scheduled time, if it already has a run because a clock was ahead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub premature_ms: Option<u64>,
 }
 
 impl Ledger {
@@ -105,10 +108,26 @@ impl Ledger {
                     .max_by_key(|run| (run.finished_ms, run.number))
                     .map(|run| run.key.name().into()),
                 overdue: passed.max_by_key(|(overdue_ms, _)| *overdue_ms),
+                premature_ms: self.premature_time(key, workflow, now_ms, calendar),
                 outcomes,
             }
         };
         self.workflows().map(health).collect()
+    }
+
+    fn premature_time(
+        &self,
+        key: &Key,
+        workflow: &Workflow,
+        now_ms: u64,
+        calendar: &dyn Calendar,
+    ) -> Option<u64> {
+        let schedule = workflow.triggered()?.1.triggers.schedule.as_ref()?;
+        let next = schedule
+            .after(calendar, now_ms + MAX_SKEW_MS)
+            .next()
+            .filter(|next| *next <= workflow.handled_ms)?;
+        self.start_passed_over(key, schedule.interval(calendar, next)).is_none().then_some(next)
     }
 
     /// Counts a run that has just ended. It must not be among the kept runs yet.

@@ -121,6 +121,9 @@ pub struct Extension {
     /// With a training that was found by a reused name: the last few that received the name, latest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub bearers: Vec<Digest>,
+    /// With a page of a list: set if unreachable nodes may have resources that belong in it.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub is_incomplete: bool,
     /// With a write that has too few replicas: the nodes that did not acknowledge it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lagging: Vec<NodeId>,

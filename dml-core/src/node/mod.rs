@@ -13,6 +13,7 @@ mod bucket;
 mod bulletin;
 mod catalog;
 mod claim_queue;
+mod deletions;
 mod disk_state;
 mod dispatch;
 mod extension;
@@ -42,6 +43,7 @@ mod segments;
 mod space;
 mod stats;
 mod tombstone_gc;
+mod unreachable;
 mod watches;
 mod workers;
 mod write_quorum;
@@ -129,6 +131,8 @@ pub struct Node {
     first_version: u64,
     /// The sequence number of the last change, incremented with each write.
     change_seq: u64,
+    /// The number of the last creation. It exceeds those of earlier incarnations.
+    creations: u64,
     claims: ClaimQueue,
     watches: BTreeMap<Ticket, PendingWatch>,
     recovery: Recovery,
@@ -220,6 +224,7 @@ impl Node {
             versions: DigestMap::default(),
             first_version: first + 1,
             change_seq: first + 1,
+            creations: u64::from(me.generation) << 32,
             claims: ClaimQueue::default(),
             watches: BTreeMap::new(),
             recovery: Recovery::default(),
@@ -251,6 +256,7 @@ impl Node {
             me,
         };
         node.catalog = node.journal.replay(records);
+        node.note_segments_before_absence();
         let roots: Vec<Digest> = node.catalog.roots().collect();
         for root in roots {
             let is_alive = node.catalog.body(&root).is_some();
@@ -403,8 +409,10 @@ impl Node {
     /// Returns the number of nodes that should hold a resource.
     fn replication_factor(&self, root: &Digest) -> u32 {
         match self.catalog.body(root) {
-            // Every node must be able to reject a revoked certificate, even while it is isolated.
+            // Every node must be able to reject a revoked certificate and to accept a token, even while it is isolated.
+            // A join token must not be redeemed on each side of a partition.
             Some(Body::Revocation(_)) => u32::MAX,
+            Some(Body::Token(token)) if !token.scope.is_join() => u32::MAX,
             Some(_) if self.catalog.is_content(root) => self.settings.replication.max(ledger::REPLICAS),
             Some(Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Job(_) | Body::Token(_))
             | None => self.settings.replication,

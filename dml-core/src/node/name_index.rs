@@ -184,6 +184,25 @@ impl Node {
         }
     }
 
+    /// Returns `true` if any replica of a resource is known to have had a name.
+    pub(super) fn is_named(&self, root: &Digest) -> bool {
+        self.names.by_root.contains_key(root)
+    }
+
+    /// Returns `true` if an unreachable replica of a resource has a name that the local one has never had.
+    pub(super) fn has_unreachable_name(&self, root: &Digest) -> bool {
+        let Some(record) = self.catalog.get(root).filter(|record| record.is_users_data()) else {
+            return false;
+        };
+        let local = NameDigests::of(*root, record).map(|local| local.names).unwrap_or_default();
+        let is_unknown = |(key, _): (NameKey, Bearer)| local.iter().all(|(own, ..)| *own != key);
+        let is_unreachable = |(holder, held): &(NodeId, ReplicaState)| {
+            *held == ReplicaState::Alive && !self.is_active(*holder)
+        };
+        self.routing.holders(root).iter().any(is_unreachable)
+            && self.names.by_root.get(root).is_some_and(|known| known.assigned().any(is_unknown))
+    }
+
     /// Returns the time to record for giving a name to `root`, so that it becomes the latest bearer even if another node's
     /// clock was ahead.
     pub(super) fn assignment_time(

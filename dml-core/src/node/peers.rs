@@ -164,22 +164,6 @@ impl Node {
         self.routing.load(node) - segments as u64
     }
 
-    /// Returns `true` if some resource may be only on inactive nodes, other than those that a new node has replaced.
-    pub fn may_lack_resources(&self) -> bool {
-        let active = self.peers.values().filter(|peer| peer.active).map(|peer| peer.member.address);
-        let addresses: BTreeSet<_> = active.chain([self.me.address]).collect();
-        let absent = self.peers.values().filter(|peer| !addresses.contains(&peer.member.address));
-        let absent: BTreeSet<NodeId> = absent.map(|peer| peer.member.id).collect();
-        let is_unreachable = |root: &Digest| {
-            let holders = self.routing.holders(root);
-            holders.iter().all(|(holder, held)| !self.is_active(*holder) && *held == ReplicaState::Alive)
-                && holders.iter().any(|(holder, _)| absent.contains(holder))
-        };
-        let without_row = absent.iter().filter(|id| self.routing.version(**id).is_none()).count();
-        !absent.is_empty()
-            && (without_row >= self.write_copies() as usize || self.routing.roots().any(is_unreachable))
-    }
-
     /// Returns `true` if the routing table lists a replica of `root` on `node`.
     pub(crate) fn routes_to(&self, node: NodeId, root: &Digest) -> bool {
         self.routing.replica_state(node, root).is_some()
@@ -310,6 +294,7 @@ impl Node {
     pub(super) fn on_peer_inactive(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.active) else { return };
         peer.active = false;
+        self.note_segments_before_absence();
         self.changed_peers.get_or_insert_default().insert(id);
         self.update_excuses();
         self.on_contact_lost(id);
@@ -438,7 +423,11 @@ impl Node {
             Message::Want { roots } => self.queue_full_replicas(from, roots),
             Message::MayBury { dead } => self.on_tombstone_gc_proposal(from, dead),
             Message::Buriable { dead } => self.on_tombstone_gc_vote(from, dead),
-            Message::Bury { dead } => self.collect_tombstones(dead),
+            Message::Bury { mut dead } => {
+                // The sender may have received the segment later.
+                dead.retain(|(id, _)| !self.predates_absence(id));
+                self.collect_tombstones(dead);
+            }
         }
     }
 

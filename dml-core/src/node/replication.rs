@@ -258,6 +258,7 @@ impl Node {
             self.queue_full_replicas(from, [root]);
             return false;
         }
+        let mut replaced = None;
         if life > local {
             // A later generation replaces the local one, which requires its root record.
             let later = records.iter().find(|(id, record)| *id == root && record.life == life);
@@ -265,7 +266,8 @@ impl Node {
                 self.send(from, Message::Want { roots: alloc::vec![root] });
                 return false;
             };
-            if !self.outlive_removal(from, root, later) {
+            if !self.outlive_deletion(from, root, later) {
+                replaced = self.catalog.get(&root).map(|record| record.names.clone());
                 self.drop_children(root);
             }
         }
@@ -283,6 +285,8 @@ impl Node {
             }
         }
         let mut has_changed = false;
+        let has_root_changed =
+            merged.iter().any(|(id, _, outcome)| *id == root && *outcome == MergeOutcome::Changed);
         for (id, delta, outcome) in merged {
             has_changed |= outcome == MergeOutcome::Changed;
             // A drain does not start over for the progress of running jobs, or it would never end. Their owner
@@ -304,6 +308,9 @@ impl Node {
         }
         if !self.pending_deltas.is_empty() {
             self.queue_deltas(Some(from));
+        }
+        if has_root_changed {
+            self.apply_deletions(root, replaced.as_ref());
         }
         if has_changed {
             // A resource that appeared finished may be unfinished again.

@@ -28,6 +28,7 @@ impl Node {
         saved.v = record::VERSION;
         saved.names.clear_prefixes();
         saved.names.clear_horizon();
+        saved.names.clear_creations();
         let old = self.catalog.get(&root);
         let new = old.is_none_or(|old| old.body.is_none());
         let mut merged = match old {
@@ -36,6 +37,7 @@ impl Node {
                 let mut merged = old.clone();
                 // Saved names may lie before the horizon, so only a new generation can give them their own times.
                 if old.names.horizon().is_some_and(|horizon| horizon > 0) {
+                    merged.observe_creations();
                     merged.life += 2;
                     merged.names.clear_horizon();
                 }
@@ -51,13 +53,15 @@ impl Node {
             Some(old) => Record { life: old.life + 1, ..saved },
             None => Record { life: 1, ..saved },
         };
+        let is_new_generation = old.is_some_and(|old| old.life < merged.life);
         self.adopt_prefix(ticket, &mut merged.names, time_ms);
+        self.count_creation(&root, &mut merged);
+        merged.names.renew_deleted_names();
         if merged.names.horizon().is_some() {
             merged.names.compact();
         }
         Marks::add_restoration(&mut merged.names, time_ms);
         let life = merged.life;
-        let is_new_generation = old.is_some_and(|old| old.life < life);
         self.catalog.put(root, merged);
         if is_new_generation {
             // The other holders drop their jobs with the earlier generation.

@@ -160,36 +160,10 @@ impl Node {
         }
         self.drop_children(root);
         self.close_job(root);
-        self.catalog.update(root, |record| {
-            record.delete();
-            observed.store_as_removed(&mut record.names);
-        });
+        self.delete_record(root);
+        self.catalog.update(root, |tombstone| observed.store_as_removed(&mut tombstone.names));
         self.record_change(root, None);
         self.collect_tombstone_soon(root);
-        true
-    }
-
-    /// Moves the local replica past a removal that did not observe all its marks, and returns `true` if it did so.
-    /// `later` is the tombstone, or the generation after it.
-    ///
-    /// Two nodes can both act as a resource's owner, as in a partition. This is what keeps an upload that one of them has
-    /// acknowledged from being lost to a cleanup on the other.
-    pub(super) fn outlive_removal(&mut self, from: NodeId, root: Digest, later: &Record) -> bool {
-        let Some(observed) = Marks::removed(&later.names) else { return false };
-        if self.removable(&root).is_none_or(|local| observed.includes(&Marks::of(&local.names))) {
-            return false;
-        }
-        self.catalog.update(root, |record| {
-            record.life = later.life | 1;
-            observed.store_as_removed(&mut record.names);
-        });
-        // The other holders have dropped the jobs.
-        for id in self.catalog.resource_records(root) {
-            self.record_change(id, None);
-        }
-        self.on_record_changed(root);
-        self.queue_full_replicas(from, [root]);
-        self.queue_deltas(None);
         true
     }
 }

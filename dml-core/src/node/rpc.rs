@@ -76,7 +76,9 @@ impl RpcState {
 
     /// Returns `true` if a deletion of this resource is waiting for the other nodes' dependents.
     pub(super) fn is_deleting(&self, root: Digest) -> bool {
-        self.gathers.values().any(|gather| matches!(gather.then, Continuation::Delete(_, id) if id == root))
+        self.gathers
+            .values()
+            .any(|gather| matches!(gather.then, Continuation::Delete(_, id, _) if id == root))
     }
 
     /// Returns `true` if an outbound request references this blob.
@@ -363,7 +365,7 @@ impl Node {
                 Continuation::Respond(ticket, _)
                 | Continuation::Resume(ticket, ..)
                 | Continuation::Create(ticket, ..)
-                | Continuation::Delete(ticket, _) => Some(*ticket),
+                | Continuation::Delete(ticket, ..) => Some(*ticket),
             },
             RpcPurpose::Claim(_) | RpcPurpose::Notice => None,
         }

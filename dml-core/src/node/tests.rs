@@ -4,6 +4,7 @@ mod bucket;
 mod changes;
 mod classes;
 mod cluster;
+mod deletions;
 mod dispatch;
 mod growth;
 mod guarantees;

@@ -64,10 +64,17 @@ impl Names {
     /// Removes `name` and returns `true`, or returns `false` if the resource has no other visible name.
     pub fn unassign(&mut self, name: &str) -> bool {
         let has_other = self.all().any(|other| other != name);
-        if has_other && let Some(assigned) = self.assigned_at(name) {
-            self.0.insert(removal_key(name), assigned);
+        if has_other {
+            self.remove(name);
         }
         has_other
+    }
+
+    /// Removes `name`, even if it is the last.
+    pub(crate) fn remove(&mut self, name: &str) {
+        if let Some(assigned) = self.assigned_at(name) {
+            self.0.insert(removal_key(name), assigned);
+        }
     }
 
     /// Adds the entries of `other`, keeping the latest assignment time of each name and the earliest creation time.

@@ -3,7 +3,9 @@
 use alloc::{format, string::String};
 use core::time::Duration;
 
-use super::{Invariant, disk::SimulatedDisk, invariants::MAX_RESPONSE_DELAY, world::World};
+use super::{
+    Invariant, disk::SimulatedDisk, invariants::MAX_RESPONSE_DELAY, reads::REUSED_NAME, world::World,
+};
 use crate::{
     id::Digest,
     member::NodeId,
@@ -99,6 +101,9 @@ impl World<'_> {
         let root = self.hosts[host].node.as_ref().and_then(|node| node.record(&change.root));
         if matches!(response, Response::Refused(_)) || root.is_none_or(|root| root.life != change.life) {
             return;
+        }
+        if change.name.as_deref() == Some(REUSED_NAME) {
+            self.history.named.insert(change.root);
         }
         let stated = if let Response::Created { replicas, .. } = response {
             // A rebalance may have trimmed surplus replicas since they acknowledged the write.

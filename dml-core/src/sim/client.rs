@@ -6,6 +6,7 @@ use core::time::Duration;
 
 use super::{
     convergence::Phase,
+    copies::Copies,
     fault::Fault,
     network::Endpoint,
     reads::REUSED_NAME,
@@ -53,7 +54,7 @@ pub(super) struct SimClient {
     watched_version: u64,
 }
 
-/// Number of clients.
+/// Number of clients, apart from the one that uploads [`Copies`].
 const CLIENTS: usize = 2;
 
 /// Maximum number of new datasets that take over [`REUSED_NAME`].
@@ -67,7 +68,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl World<'_> {
     /// Generates the clients and the resources that they operate on.
-    pub(super) fn generate_workload(&mut self) {
+    pub(super) fn generate_workload(&mut self, seed: u64) {
         let client = |_| SimClient { host: 0, operation: None, ticket: None, watched_version: 0 };
         self.clients = (0..CLIENTS).map(client).collect();
         let tables = 1 + self.rng.below(2);
@@ -99,6 +100,12 @@ impl World<'_> {
             let study = study(&mut self.rng, table);
             let jobs = reference::jobs_of(study.spec.id(), Parent::Study(&study));
             self.add_resource(Body::Study(study), "study".into(), jobs);
+        }
+        if seed % 2 == 1 {
+            let table = Body::Dataset(dataset(&mut self.rng));
+            self.add_resource(table.clone(), "copy".into(), Vec::new());
+            self.copies = Some(Copies::new(table));
+            self.clients.push(client(CLIENTS));
         }
     }
 
@@ -181,6 +188,11 @@ impl World<'_> {
             return;
         }
         self.clients[client_index].ticket = None;
+        if let (Some(copies), Some(operation), RequestResult::Response(response)) =
+            (&mut self.copies, &self.clients[client_index].operation, &result)
+        {
+            copies.on_response(&operation.request, response);
+        }
         let retry = match result {
             RequestResult::NoResponse | RequestResult::BlobsMissing => true,
             RequestResult::Response(Response::Refused(refusal)) => match refusal {
@@ -224,11 +236,16 @@ impl World<'_> {
 
     /// Returns a random operation for the fault phase.
     fn random_operation(&mut self, client_index: usize) -> ClientOperation {
+        if let Some(copies) = self.copies.as_mut().filter(|_| client_index == CLIENTS) {
+            let request = copies.next_request(self.rng.below(2));
+            self.clients[client_index].host = self.rng.below(self.hosts.len());
+            return ClientOperation { uploads: request.blobs(), request, attempts: 0 };
+        }
         let initial = self.resources.partition_point(|resource| resource.name != REUSED_NAME);
         if self.rng.one_in(6) {
             return self.reused_name_operation(initial);
         }
-        let index = self.rng.below(initial);
+        let index = self.rng.below(initial - usize::from(self.copies.is_some()));
         let id = self.resources[index].id;
         let kind = self.resources[index].body.kind();
         let is_deleted = self.history.acked.get(&id).is_some_and(|acked| !acked.alive);

@@ -66,6 +66,7 @@ impl World<'_> {
                 }
                 Ok(()) => {
                     self.check_acknowledged();
+                    self.check_copies();
                     self.choose_final_resources();
                     self.enter_phase(Phase::Finishing, FINISH_TIMEOUT);
                 }

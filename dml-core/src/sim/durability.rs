@@ -95,7 +95,8 @@ impl World<'_> {
     /// Returns `true` if a host's disk can be lost without breaking a guarantee: every acknowledged write is also on
     /// another disk, no blob is corrupt, and the nodes that lost their disks earlier know the other members again.
     pub(super) fn can_lose_disk(&mut self, host: usize) -> bool {
-        if self.hosts.iter().any(|host| host.disk.has_corruption()) || self.could_split_without(host) {
+        let has_corruption = self.hosts.iter().any(|host| host.disk.has_corruption());
+        if has_corruption || self.could_split_without(host) || self.has_only_copy(host) {
             return false;
         }
         let wanted = (self.settings.replication as usize).min(self.hosts.len());

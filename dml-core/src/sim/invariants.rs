@@ -74,6 +74,8 @@ pub(super) struct ClusterHistory {
     pub(super) deletions: BTreeMap<Digest, Duration>,
     /// The earliest and the latest time that any node has recorded for giving the reused name to each upload.
     pub(super) assignments: BTreeMap<Digest, (u64, u64)>,
+    /// The uploads for which any node has acknowledged that name.
+    pub(super) named: BTreeSet<Digest>,
     /// Lost disks, each with the time of its loss.
     pub(super) lost_disks: Vec<(Duration, SimulatedDisk)>,
     /// Leases granted while the cluster was stable.
@@ -419,7 +421,10 @@ pub(super) fn has_grown(before: &Record, now: &Record) -> bool {
     let names = before.names.0.iter().all(|(name, at)| match now.names.0.get(name) {
         Some(now) if name.is_empty() => now <= at,
         Some(now) => now >= at,
-        None => false,
+        // Compaction drops the removal of a name that has been assigned again.
+        None => {
+            name.strip_prefix("!-").and_then(|name| now.names.0.get(name)).is_some_and(|again| again > at)
+        }
     });
     let content = match (&before.body, &now.body) {
         (None, None) => true,

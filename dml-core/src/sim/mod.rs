@@ -24,6 +24,7 @@ mod acknowledgements;
 mod changes;
 mod client;
 mod convergence;
+mod copies;
 mod coverage;
 mod detector;
 mod disk;

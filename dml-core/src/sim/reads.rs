@@ -107,7 +107,8 @@ impl World<'_> {
         let uploads =
             self.resources.iter().filter(|resource| resource.name == REUSED_NAME).map(|resource| resource.id);
         let known = uploads.filter(|id| {
-            self.hosts.iter().any(|holder| node.routes_to(holder.me.id, id) && !holds_unnamed(holder, id))
+            let is_excused = |holder| holds_unnamed(holder, id) && !self.history.named.contains(id);
+            self.hosts.iter().any(|holder| node.routes_to(holder.me.id, id) && !is_excused(holder))
         });
         self.history.reads.insert(*ticket, ExpectedRead::Bearers(known.collect()));
     }

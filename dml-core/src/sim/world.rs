@@ -13,6 +13,7 @@ use super::{
     changes::{ChangeEvent, Operator},
     client::{SimClient, SimResource},
     convergence::Phase,
+    copies::Copies,
     coverage::CoveragePoint,
     detector::Detector,
     fault::Fault,
@@ -104,6 +105,8 @@ pub(super) struct World<'a> {
     pub(super) workers: Vec<SimWorker>,
     pub(super) clients: Vec<SimClient>,
     pub(super) resources: Vec<SimResource>,
+    /// The history of the last client, in runs with an odd seed.
+    pub(super) copies: Option<Copies>,
     pub(super) requests: BTreeMap<Ticket, InFlightRequest>,
     last_id: u64,
     /// The types of fault that are injected.
@@ -170,6 +173,7 @@ impl<'a> World<'a> {
             workers: Vec::new(),
             clients: Vec::new(),
             resources: Vec::new(),
+            copies: None,
             requests: BTreeMap::new(),
             last_id: 1 << 40,
             fault_interval_ms: 4_000 + rng.below(8_000) as u64,
@@ -191,11 +195,11 @@ impl<'a> World<'a> {
             trail: traced.then(VecDeque::new),
             rng,
         };
-        world.initialize();
+        world.initialize(seed);
         world
     }
 
-    fn initialize(&mut self) {
+    fn initialize(&mut self, seed: u64) {
         self.detector = Detector::random(&mut self.rng, self.setup);
         for host in 0..self.hosts.len() {
             if self.enabled_faults.contains(&Fault::ClockDrift) {
@@ -210,7 +214,7 @@ impl<'a> World<'a> {
             let start = self.rng.millis_between(0, 3_000);
             self.schedule_in(start, SimEvent::Recover(Recovery::Start(host)));
         }
-        self.generate_workload();
+        self.generate_workload(seed);
         (0..self.setup.workers).for_each(|_| self.start_worker());
         for client in 0..self.clients.len() {
             let first = self.rng.millis_between(1_000, 5_000);

@@ -29,8 +29,8 @@ pub use parameter::{MAX_INPUT_BYTES, Parameter, ParameterError, ParameterType, r
 pub use run::{
     Attempt, AttemptLog, Cause, ItemRun, MAX_INLINE_LOG_BYTES, Run, RunRequest, RunState, StepRun, StepState,
 };
-pub(crate) use schedule::GRACE_MS;
 pub use schedule::{Calendar, CatchUp, Interval, Schedule};
+pub(crate) use schedule::{GRACE_MS, MAX_SKEW_MS};
 pub use scheduler::{LEASE, Scheduler, Ticket};
 
 use serde_json::Value;

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 use super::{
     definition::{Definition, StepDefinition},
     fields_bytes,
-    schedule::Interval,
+    schedule::{Interval, MAX_SKEW_MS},
     value_bytes,
 };
 use crate::{
@@ -257,6 +257,12 @@ impl ItemRun {
     /// Returns `true` if an attempt is to start, now or after a delay.
     pub fn needs_attempt(&self) -> bool {
         matches!(self.state, StepState::Queued | StepState::Retrying)
+    }
+
+    /// Returns `true` if an attempt is to start now. A delay that began on a clock which was ahead counts as over.
+    pub(super) fn is_ready(&self, wall_ms: u64) -> bool {
+        let delayed_from_ms = self.attempts.last().and_then(|attempt| attempt.finished_ms).unwrap_or(0);
+        self.needs_attempt() && (self.not_before_ms <= wall_ms || delayed_from_ms > wall_ms + MAX_SKEW_MS)
     }
 
     fn bytes(&self) -> u64 {

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 /// The delay beyond which a scheduled time counts as missed. An election or a restart takes less.
 pub(crate) const GRACE_MS: u64 = 5 * 60_000;
 
+/// The distance beyond which a recorded time in the future came from a wrong clock.
+pub(crate) const MAX_SKEW_MS: u64 = 30_000;
+
 /// The times at which a workflow runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

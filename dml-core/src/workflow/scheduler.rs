@@ -17,7 +17,7 @@ use super::{
     definition::{Definition, StepDefinition},
     message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason},
     run::{AttemptLog, Run, StepState},
-    schedule::Calendar,
+    schedule::{Calendar, GRACE_MS, MAX_SKEW_MS},
     shares::Shares,
 };
 use crate::{
@@ -52,6 +52,8 @@ pub struct Scheduler {
     leases: BTreeMap<AttemptId, Lease>,
     /// For each workflow, the version and the handled time from which its next scheduled time was computed.
     next_times: BTreeMap<Key, ((u64, u64), Option<u64>)>,
+    /// The workflows whose handled time is in the future, because a clock was ahead.
+    ahead: BTreeSet<Key>,
     tickets: u64,
     shares: Shares,
     is_isolated: bool,
@@ -128,6 +130,7 @@ impl Scheduler {
             workers: BTreeMap::new(),
             leases: BTreeMap::new(),
             next_times: BTreeMap::new(),
+            ahead: BTreeSet::new(),
             tickets: 0,
             shares: Shares::default(),
             is_isolated: false,
@@ -289,9 +292,7 @@ impl Scheduler {
         let room = step.max_parallel.map_or(usize::MAX, |limit| {
             (limit as usize).saturating_sub((0..items.len()).filter(is_taken).count())
         });
-        let ready = (0..items.len()).filter(move |item| {
-            items[*item].needs_attempt() && items[*item].not_before_ms <= wall_ms && !is_granted(*item)
-        });
+        let ready = (0..items.len()).filter(move |item| items[*item].is_ready(wall_ms) && !is_granted(*item));
         ready.take(room)
     }
 
@@ -354,10 +355,26 @@ impl Scheduler {
     /// Returns the changes that start the runs whose scheduled times have come. Commit them in order.
     pub fn fire(&mut self, wall_ms: u64, ledger: &Ledger, calendar: &dyn Calendar) -> Vec<(Key, Operation)> {
         self.next_times.retain(|key, _| ledger.workflow(key).is_some());
+        self.ahead.retain(|key| ledger.workflow(key).is_some());
         let mut changes = Vec::new();
         for (key, workflow) in ledger.workflows() {
             let Some((version, definition)) = workflow.triggered() else { continue };
             let Some(schedule) = &definition.triggers.schedule else { continue };
+            if workflow.handled_ms > wall_ms + MAX_SKEW_MS {
+                self.ahead.insert(key.clone());
+            }
+            if self.ahead.contains(key) {
+                if workflow.handled_ms <= wall_ms {
+                    self.ahead.remove(key);
+                }
+                let latest = schedule.before(calendar, wall_ms.min(workflow.handled_ms) + 1);
+                let interval = latest
+                    .filter(|time| wall_ms - time <= GRACE_MS)
+                    .map(|time| schedule.interval(calendar, time));
+                let start = interval.and_then(|interval| ledger.start_passed_over(key, interval));
+                changes.extend(start.map(|start| (key.clone(), Operation::Workflow(start))));
+                continue;
+            }
             let basis = (version, workflow.handled_ms);
             let known = self.next_times.get(key).filter(|(known, _)| *known == basis);
             if known.is_some_and(|(_, next)| next.is_none_or(|next| wall_ms < next)) {
@@ -397,7 +414,7 @@ impl Scheduler {
                 let has_slot =
                     |item: &usize| self.report(run, index, *item).is_none_or(|report| !report.is_waiting);
                 let running = begun.filter(has_slot).count();
-                let ready = items.iter().filter(|item| item.needs_attempt() && item.not_before_ms <= wall_ms);
+                let ready = items.iter().filter(|item| item.is_ready(wall_ms));
                 let available = running + ready.take(room).count();
                 if available > 0 {
                     let mut capabilities = step.capabilities.clone();

@@ -90,7 +90,13 @@ impl Node {
         };
         self.adopt_prefix(ticket, &mut merged.names, time_ms);
         let named_ms = self.mark_creation(ticket, id, &mut merged.names, name.as_deref(), time_ms);
+        if new || !name.as_deref().is_some_and(Metadata::is_annotation) {
+            self.count_creation(&id, &mut merged);
+        }
         if let Some(name) = name.filter(|name| !name.is_empty()) {
+            // A concurrent deletion recognizes an assignment by its time.
+            let previous_ms = merged.names.assigned_at(&name).filter(|_| !name.starts_with('!'));
+            let named_ms = named_ms.max(previous_ms.map_or(0, |at| at.saturating_add(1)));
             let named_ms = named_ms.max(merged.names.earliest_assignment());
             let at = self.assignment_time(id, kind, merged.owner(), &name, named_ms);
             merged.names.assign(name, at);
@@ -177,7 +183,7 @@ impl Node {
         if self.catalog.segments.contains(&id) {
             return self.delete_segment(ticket, id);
         }
-        if name.is_some_and(|name| self.remove_name(id, &name)) {
+        if name.as_ref().is_some_and(|name| self.remove_name(id, name)) {
             return self.respond_when_replicated(ticket, Response::Found(id), id);
         }
         let Some(body) = self.catalog.body(&id) else {
@@ -209,14 +215,15 @@ impl Node {
             }
             Body::Study(_) | Body::Job(_) | Body::Token(_) => Vec::new(),
         };
-        self.delete_unless_used(ticket, id, needs);
+        self.delete_unless_used(ticket, id, name, needs);
     }
 
     /// Removes a name from a resource that has other names. Returns `false` if it has none.
     pub(in crate::node) fn remove_name(&mut self, id: Digest, name: &str) -> bool {
-        let mut has_other = false;
-        self.catalog.update(id, |record| has_other = record.names.unassign(name));
+        let Some(record) = self.catalog.get(&id) else { return false };
+        let has_other = record.names.all().any(|other| other != name) || self.has_unreachable_name(&id);
         if has_other {
+            self.catalog.update(id, |record| record.names.remove(name));
             self.on_record_changed(id);
         }
         has_other
@@ -228,7 +235,7 @@ impl Node {
             self.drop_children(id);
             self.close_job(id);
             let is_content = self.catalog.is_content(&id);
-            self.catalog.update(id, Record::delete);
+            self.delete_record(id);
             self.record_change(id, None);
             if is_content {
                 self.collect_tombstone_soon(id);

@@ -1,6 +1,10 @@
 //! Scatter-gather: requests that go to several db nodes, and the actions that follow once all have responded.
 
-use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
+use alloc::{
+    collections::BTreeMap,
+    string::{String, ToString},
+    vec::Vec,
+};
 
 use super::{HolderSearch, MAX_CACHED_ROOTS, RpcPurpose, resource_type};
 use crate::{
@@ -47,8 +51,8 @@ pub(super) enum Continuation {
     Resume(Ticket, Digest, Request, u64),
     /// Perform this creation, if a part reports that this dataset exists.
     Create(Ticket, Digest, Request, u64),
-    /// Delete the resource, unless a part reports that it is in use.
-    Delete(Ticket, Digest),
+    /// Delete the resource, which had no other name than this one, unless a part reports that it is in use.
+    Delete(Ticket, Digest, Option<String>),
 }
 
 impl Node {
@@ -89,12 +93,18 @@ impl Node {
     }
 
     /// Deletes a resource, unless a node reports that any of `needs`, which are deleted with it, is in use.
-    pub(in crate::node) fn delete_unless_used(&mut self, ticket: Ticket, id: Digest, needs: Vec<Digest>) {
+    pub(in crate::node) fn delete_unless_used(
+        &mut self,
+        ticket: Ticket,
+        id: Digest,
+        name: Option<String>,
+        needs: Vec<Digest>,
+    ) {
         if needs.is_empty() {
             return self.delete_now(ticket, id);
         }
         let user = self.request_user(ticket).cloned();
-        self.gather(Request::Users { of: needs, except: id }, user, Continuation::Delete(ticket, id));
+        self.gather(Request::Users { of: needs, except: id }, user, Continuation::Delete(ticket, id, name));
     }
 
     /// Returns this node's part of the response to a scatter-gather request, if it has one.
@@ -167,6 +177,9 @@ impl Node {
                     parts.clear();
                     extension.denial = Some(Denial::Hidden);
                 }
+                if let Request::List { kind, .. } = request {
+                    extension.is_incomplete = kind.can_be_private() && self.may_list_incompletely();
+                }
                 let mut response = merge_responses(&request, parts);
                 if let Response::Refused(Refusal::NotFound { what, text }) = response {
                     response = Response::Refused(self.not_found_refusal(&what, text, has_gap));
@@ -210,7 +223,11 @@ impl Node {
                     self.create_now(ticket, body, name, time_ms);
                 }
             }
-            Continuation::Delete(ticket, id) => {
+            Continuation::Delete(ticket, id, name) => {
+                // An upload may have added a name meanwhile.
+                if name.is_some_and(|name| self.remove_name(id, &name)) {
+                    return self.respond_when_replicated(ticket, Response::Found(id), id);
+                }
                 let used =
                     parts.into_iter().find_map(|part| if let Response::Users(by) = part { by } else { None });
                 match used {

@@ -141,7 +141,7 @@ fn edits_and_metadata_are_compacted_once_all_nodes_can() {
         net.now += Duration::from_millis(1);
         let edit = format!(r#"{{"sequence":{day},"change":{{"tags":{{"day":"{day}"}}}}}}"#);
         let marks = if day == 0 { 0 } else { 2 };
-        assert_eq!(names(&net, 2).0.len(), 2 + marks + 2 * day);
+        assert_eq!(names(&net, 2).0.len(), 3 + marks + 2 * day);
         for name in [Metadata::edit_name(&edit), Metadata::notes_name(&[day])] {
             let peer = net.nodes.get_mut(&1).unwrap().peers.get_mut(&NodeId::new(2)).unwrap();
             peer.level = Some(if day < 40 { FeatureLevel::UNSTATED } else { FeatureLevel::CURRENT });
@@ -151,8 +151,8 @@ fn edits_and_metadata_are_compacted_once_all_nodes_can() {
     let names = names(&net, 2);
     assert_eq!(
         names.0.len(),
-        7,
-        "the creation time, the name, an edit with its two marks, the notes and the marker"
+        8,
+        "the creation with its time, the name, an edit with its two marks, the notes and the marker"
     );
     assert_eq!(names.metadata().notes::<Vec<u32>>(), [40]);
     net.assert_converged(2);

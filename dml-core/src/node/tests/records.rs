@@ -6,8 +6,11 @@ fn responses_wait_for_durability() {
     let mut fixture = TestNode::new();
     let body = Body::Dataset(sample_dataset(0));
     let id = sample_dataset(0).id();
-    let create = || Request::Create { body: body.clone(), name: Some("t".into()) };
-    let names = crate::record::Names([("t".into(), 1000), ("".into(), 1000)].into());
+    // Repeating a plain name would count as another creation.
+    let notes = crate::record::Metadata::notes_name(&[1]);
+    let create = || Request::Create { body: body.clone(), name: Some(notes.clone()) };
+    let creation = ("!@created=db-000000000001.100000001".into(), 0x1_0000_0001);
+    let names = crate::record::Names([(notes.clone(), 1000), ("".into(), 1000), creation].into());
     let record = Record { names, ..Record::new(body.clone()) };
     let persist = Effect::Persist { write: 1, records: vec![(id, Some(record))] };
     assert_eq!(fixture.send(create()), (1, vec![persist]));

@@ -1,6 +1,7 @@
 //! Workflows in the real ledger and scheduler: single scenarios here, and random faults in [`simulation`].
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod clocks;
 mod format;
 mod health;
 mod model;
