@@ -26,6 +26,9 @@ pub enum ImportError {
         /// The largest supported number.
         limit: usize,
     },
+    /// The memory for the model was refused.
+    #[error("{0}")]
+    Memory(String),
     /// A value does not suit its input.
     #[error("column {input:?} has the value {value:?}, but {why}")]
     Value {

@@ -19,4 +19,4 @@ mod xgboost;
 pub use detect::{DETECT_BYTES, detect, refusal};
 pub use error::ImportError;
 pub use input::{Categories, Input, InputKind};
-pub use model::{Library, Link, MAX_FILE_BYTES, TreeModel};
+pub use model::{INPUT_BYTES, Library, Link, MAX_FILE_BYTES, TreeModel};

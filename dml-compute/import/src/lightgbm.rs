@@ -9,7 +9,7 @@ use crate::{
     ImportError, Library, Link, TreeModel,
     error::check_limit,
     forest::{Forest, Precision},
-    model::{MAX_INPUTS, MAX_OUTPUTS, numbered_classes},
+    model::{MAX_OUTPUTS, check_inputs, numbered_classes},
     tree::{MAX_NODES, Node, Test, Tree, ZERO},
 };
 
@@ -41,7 +41,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<TreeModel, ImportError> {
         ));
     }
     let width = header.one::<usize>("max_feature_idx")?.saturating_add(1);
-    check_limit(width, MAX_INPUTS, "features")?;
+    check_inputs(width)?;
     let outputs = header.one("num_tree_per_iteration")?;
     check_limit(outputs, MAX_OUTPUTS, "classes")?;
     let count = sections.clone().count();

@@ -2,6 +2,7 @@
 
 use std::{collections::HashSet, fmt};
 
+use dml_memory_limit::meter::{self, Purpose};
 use rayon::prelude::*;
 
 use crate::{
@@ -16,6 +17,16 @@ pub const MAX_FILE_BYTES: usize = 512 << 20;
 
 /// The maximum number of inputs.
 pub(crate) const MAX_INPUTS: usize = 1 << 20;
+
+/// The memory that one input takes while a model is imported or loaded. A file may state no more than their number.
+pub const INPUT_BYTES: u64 = 768;
+
+/// Checks the number of inputs against the limit and the available memory. Call it before they are created.
+pub(crate) fn check_inputs(count: usize) -> Result<(), ImportError> {
+    check_limit(count, MAX_INPUTS, "features")?;
+    meter::require(Purpose::Metadata, count as u64 * INPUT_BYTES)
+        .map_err(|error| ImportError::Memory(error.to_string()))
+}
 
 /// The maximum number of raw scores per row.
 pub(crate) const MAX_OUTPUTS: usize = 4096;

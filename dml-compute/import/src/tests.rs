@@ -205,6 +205,22 @@ fn malformed_trees_are_refused() {
 }
 
 #[test]
+fn the_columns_that_a_small_file_states_are_reserved_before_they_are_created() {
+    use dml_memory_limit::meter::{Demand, Meter};
+    let reserve = |demand: Demand| {
+        if demand.data > 400 << 20 { Err(std::io::Error::other("no memory")) } else { Ok(()) }
+    };
+    Meter::run(Box::new(reserve), || {
+        parse(STUMP);
+        assert_refused(STUMP.replace("idx=2", "idx=1048575"), "no memory");
+        assert_refused(
+            xgboost_with("/learner/learner_model_param/num_feature", json!("1048576")),
+            "no memory",
+        );
+    });
+}
+
+#[test]
 fn sizes_and_depths_are_limited() {
     assert_refused(STUMP.replace("num_leaves=2", "num_leaves=4000000000"), "nodes, which is the limit");
     assert_refused(STUMP.replace("idx=2", "idx=4000000000"), "features, which is the limit");

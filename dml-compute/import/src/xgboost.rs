@@ -10,7 +10,7 @@ use crate::{
     error::check_limit,
     forest::{Forest, Precision},
     input::MAX_CATEGORIES,
-    model::{MAX_INPUTS, MAX_OUTPUTS, numbered_classes},
+    model::{MAX_OUTPUTS, check_inputs, numbered_classes},
     tree::{MAX_NODES, Node, Test, Tree, float32_bound},
 };
 
@@ -239,7 +239,7 @@ fn inputs(
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Input>, ImportError> {
     let Number(width) = learner.learner_model_param.num_feature;
-    check_limit(width, MAX_INPUTS, "features")?;
+    check_inputs(width)?;
     let encodings = &ensemble.cats.enc;
     let lengths = [learner.feature_names.len(), learner.feature_types.len(), encodings.len()];
     if lengths.iter().any(|length| ![0, width].contains(length)) {

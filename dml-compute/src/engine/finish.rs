@@ -83,6 +83,7 @@ impl ValidationModels {
                 &Vec::from_iter(models.iter().map(|model| (model, 1.0 / count as f64))),
             )?,
         };
+        drop(models);
         model.params = self.recipe.apply(&model.params);
         Ok(model.to_bytes())
     }
@@ -114,8 +115,9 @@ pub(super) fn assemble(
             None => members.push((model, weight)),
         }
     }
-    let members: Vec<_> = members.iter().map(|(model, weight)| (model, *weight)).collect();
-    let mut ensemble = Model::ensemble(Method::Stacking, &members)?;
+    let weighted: Vec<_> = members.iter().map(|(model, weight)| (model, *weight)).collect();
+    let mut ensemble = Model::ensemble(Method::Stacking, &weighted)?;
+    drop(members);
     let assessment = Selection::assessment(&report)?;
     ensemble.params = final_recipe(recipe, &assessment).apply(&ensemble.params);
     ensemble.pipeline.sections = Selection::sections(&report)?;

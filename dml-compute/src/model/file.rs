@@ -66,6 +66,16 @@ impl Model {
         bytes.starts_with(MAGIC)
     }
 
+    /// Estimates the memory that the columns of a model file take when it is loaded, without parsing them.
+    #[doc(hidden)]
+    pub fn column_bytes(file: &[u8]) -> u64 {
+        // The fields of `Model` up to the length of `features`.
+        type Start<'a> = (dml_core::Task, &'a str, Vec<&'a str>, &'a str, &'a str, u64, u64, usize);
+        let content = file.get(HEADER_LEN..).filter(|_| Self::has_magic(file)).unwrap_or_default();
+        let columns = postcard::take_from_bytes::<Start<'_>>(content).map_or(0, |((.., columns), _)| columns);
+        columns.min(file.len()) as u64 * dml_import::INPUT_BYTES
+    }
+
     /// Parses and verifies a model in the native format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let corrupt = |why: String| WorkError::Corrupt { what: "a model", why };

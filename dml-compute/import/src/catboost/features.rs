@@ -11,7 +11,7 @@ use super::{
     stored::{self, Ctr, Feature},
     trees::{Bin, Split},
 };
-use crate::{ImportError, Input, InputKind, error::check_limit, model::MAX_INPUTS};
+use crate::{ImportError, Input, InputKind, error::check_limit, model::check_inputs};
 
 /// The maximum number of columns, which bounds a block of rows to 32 MiB.
 const MAX_COLUMNS: usize = 1 << 18;
@@ -263,7 +263,7 @@ fn width(stored: &stored::Features) -> Result<usize> {
     let features = stored.float_features.iter().chain(&stored.categorical_features);
     let mut positions: Vec<_> = features.map(|feature| feature.flat_feature_index).collect();
     let width = positions.len();
-    check_limit(width, MAX_INPUTS, "features")?;
+    check_inputs(width)?;
     positions.sort_unstable();
     positions.dedup();
     ensure(positions.len() == width, "two features have the same position")?;

@@ -13,8 +13,8 @@ use crate::{
     memory::GROWTH,
 };
 
-/// Number of copies of a member while models are combined: fetched, parsed, embedded, serialized, and sent.
-const MEMBER_COPIES: f64 = 5.0;
+/// The most copies of a member at one time while models are combined: in a file, embedded in a model, and decoded from that.
+const MEMBER_COPIES: f64 = 3.0;
 
 impl MemoryEstimator<'_> {
     /// Returns the estimate for the job that selects the winner or fits the weights of the ensemble.
