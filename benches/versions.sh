@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compares two builds of `dml` on one-row requests, a CSV upload and the offline prediction of that file. Needs wrk.
+# Compares two builds of `dml` on one-row requests, small writes, a CSV upload and the offline prediction of that file. Needs wrk.
 #   benches/versions.sh NEW OLD [ROUNDS]
 # The programs alternate, and each line has the median of the rounds' ratios. Above 1, NEW is faster.
 set -euo pipefail
@@ -24,12 +24,20 @@ for side in 0 1; do
     dml=("${programs[side]}" --cluster "$url")
     "${dml[@]}" train small.csv --target y --name m --model gradient_boosting:n_estimators=100,max_leaves=31
     "${dml[@]}" deploy m --name m
+    "${dml[@]}" deploy m@1 --name logged --log-predictions
     "${dml[@]}" model download m -o "model$side.dml"
 done >&2
 
 # Each measurement prints a rate for the program $side.
 requests() {
     printf 'wrk.method = "POST"\nwrk.headers["Content-Type"] = "application/json"\nwrk.body = [==[%s]==]\n' "$2" >post.lua
+    rate "$1"
+}
+small_writes() {
+    echo "n = 0; function request() n = n + 1; return wrk.format('POST', nil, { ['Content-Type'] = 'text/csv' }, 'a,b\\n$round,' .. n) end" >post.lua
+    rate /v1/datasets
+}
+rate() {
     wrk -t1 -c32 -d2s -s post.lua "http://127.0.0.1:739$side$1" | awk '/Non-2xx|Socket errors/ { exit 1 } /Requests.sec/ { print $2 }'
 }
 runs_per_second() {
@@ -58,5 +66,7 @@ tensor='{"name":"x","datatype":"FP64","shape":[1,10],"data":[0.1,0.2,0.3,0.4,0.5
 compare "own protocol" requests /v1/deployments/m/predict "{\"rows\":[$row]}"
 compare "MLflow's protocol" requests /v1/deployments/m/invocations "{\"dataframe_records\":[$row]}"
 compare "Open Inference Protocol" requests /v2/models/m/infer "{\"inputs\":[$tensor]}"
+compare "logged requests" requests /v1/deployments/logged/predict "{\"rows\":[$row]}"
+compare "small writes" small_writes
 compare "CSV upload" upload
 compare "offline prediction" offline

@@ -18,6 +18,7 @@ mod predictions;
 mod prune;
 mod quotas;
 mod requirements;
+mod snapshot;
 mod sql;
 mod study;
 mod table;
@@ -52,6 +53,7 @@ pub(crate) use self::{
     prune::PruneArgs,
     quotas::{QuotaCommand, UsageArgs},
     requirements::RequirementArgs,
+    snapshot::{RestoreArgs, SnapshotArgs},
     sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
@@ -339,40 +341,9 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
     Up(UpArgs),
     /// Back up the whole cluster to a directory or a bucket
-    #[command(after_help = "Examples:
-  dml --cluster http://127.0.0.1:7300 snapshot backup
-  dml snapshot s3://backups/dml && dml snapshot s3://backups/dml --verify
-  dml --data old snapshot backup && dml --data new restore backup
-
-Snapshots are incremental: reusing a place transfers only new data.")]
-    Snapshot {
-        /// The output directory, created if missing, or s3://BUCKET/PREFIX
-        #[arg(value_name = "DIR")]
-        directory: PathBuf,
-        /// Remove resources from the snapshot that are no longer in the cluster
-        #[arg(long)]
-        prune: bool,
-        /// Check every file of an existing snapshot instead of taking one; needs no cluster
-        #[arg(long, conflicts_with = "prune")]
-        verify: bool,
-    },
+    Snapshot(SnapshotArgs),
     /// Restore a snapshot into the same or another cluster
-    #[command(after_help = "Examples:
-  dml --cluster http://127.0.0.1:7300 restore backup
-  dml --data drill restore backup --paused
-
-The snapshot is verified first. What the cluster already has is left unchanged.")]
-    Restore {
-        /// The snapshot directory, or s3://BUCKET/PREFIX
-        #[arg(value_name = "DIR")]
-        directory: PathBuf,
-        /// Pause the restored workflows and cancel their unfinished runs, as for a drill
-        #[arg(long)]
-        paused: bool,
-        /// Restore the intact part of a damaged snapshot, and list the rest
-        #[arg(long)]
-        skip_damaged: bool,
-    },
+    Restore(RestoreArgs),
     /// Generate a shell completion script
     #[command(
         after_help = "Example:\n  dml completions bash > ~/.local/share/bash-completion/completions/dml"
@@ -419,7 +390,7 @@ impl Command {
             | Self::Run { command: RunCommand::Start(_) }
             | Self::Workflow { command: WorkflowCommand::Apply { .. } | WorkflowCommand::Run(_) }
             | Self::Quota { command: QuotaCommand::Set { .. } }
-            | Self::Restore { .. } => true,
+            | Self::Restore(_) => true,
             Self::Dataset { .. }
             | Self::Features { .. }
             | Self::File { .. }
@@ -444,7 +415,7 @@ impl Command {
             | Self::Usage(_)
             | Self::Prune(_)
             | Self::Quota { .. }
-            | Self::Snapshot { .. }
+            | Self::Snapshot(_)
             | Self::Autoscale(_)
             | Self::Top(_)
             | Self::Logs(_)

@@ -101,6 +101,8 @@ impl ConnectOptions {
     }
 
     fn session<'a>(&'a self, console: &'a Console, client: Client, embedded: Option<Cluster>) -> Session<'a> {
+        let printer = console.clone();
+        let client = client.on_notes(move |notes| printer.notes(notes));
         Session { client, console, connection: self, embedded, is_cleaning_up: AtomicBool::new(false) }
     }
 

@@ -140,7 +140,8 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             certificate::join(console, &token, &at, &certificate.initial_options(), &out).await
         }
         // These commands do not need a cluster.
-        Command::Snapshot { directory, verify: true, .. } => snapshot::verify(console, &directory).await,
+        Command::Snapshot(args) if args.verify => snapshot::verify(console, &args).await,
+        Command::Snapshot(args) if args.list => snapshot::list(console, &args.directory).await,
         Command::Workflow { command: WorkflowCommand::Check(options) } => {
             workflow::definition::check(console, &options.file)
         }
@@ -172,8 +173,8 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Model { .. }
         | Command::Prediction { .. }
         | Command::Cluster { .. }
-        | Command::Snapshot { .. }
-        | Command::Restore { .. }
+        | Command::Snapshot(_)
+        | Command::Restore(_)
         | Command::Token { .. }
         | Command::Login { .. }
         | Command::Logout
@@ -251,10 +252,8 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
             Some(ClusterCommand::Recover { keep }) => ledger::recover(session, keep.as_deref()).await,
             Some(ClusterCommand::Cert(_)) | None => cluster::show(session).await,
         },
-        Command::Snapshot { directory, prune, .. } => snapshot::create(session, &directory, prune).await,
-        Command::Restore { directory, paused, skip_damaged } => {
-            snapshot::restore(session, &directory, paused, skip_damaged).await
-        }
+        Command::Snapshot(args) => snapshot::create(session, &args).await,
+        Command::Restore(args) => snapshot::restore(session, &args).await,
         Command::Token { command } => token::run(session, command).await,
         Command::Login { owner } => login::login(session, owner).await,
         Command::Logout => login::logout(session),

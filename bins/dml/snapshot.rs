@@ -4,11 +4,13 @@ use std::path::Path;
 
 use dml_net::{
     Storage,
+    protocol::format::{exact_time, plain_value},
     snapshot::{Report, RestoreOptions, SaveOptions, Snapshot, SnapshotError},
 };
 use serde_json::json;
 
 use crate::{
+    args::{RestoreArgs, SnapshotArgs},
     connect::Session,
     console::{Console, counted},
     error::CliError,
@@ -18,30 +20,53 @@ use crate::{
 /// The number of omissions that the error itself names. All of them are printed before it.
 const MAX_NAMED: usize = 5;
 
-pub(crate) async fn create(session: &Session<'_>, place: &Path, prune: bool) -> Result<(), CliError> {
+pub(crate) async fn create(session: &Session<'_>, args: &SnapshotArgs) -> Result<(), CliError> {
     let mut options = SaveOptions::default();
-    options.prune = prune;
+    options.prune = args.prune;
+    options.keep = args.keep;
+    options.take_over = args.take_over;
+    let snapshot = open(&args.directory, None)?;
     let report =
-        run(session.console, place, async |snapshot| snapshot.save(&session.client, options).await).await?;
-    show_contents(session.console, place, &report, "")
+        run(session.console, snapshot, async |snapshot| snapshot.save(&session.client, options).await)
+            .await?;
+    show_contents(session.console, &args.directory, &report, "")
 }
 
-pub(crate) async fn verify(console: &Console, place: &Path) -> Result<(), CliError> {
-    let report = run(console, place, async |snapshot| snapshot.verify().await).await?;
-    show_contents(console, place, &report, "; all files are intact")
+pub(crate) async fn verify(console: &Console, args: &SnapshotArgs) -> Result<(), CliError> {
+    let report =
+        run(console, open(&args.directory, args.at)?, async |snapshot| snapshot.verify().await).await?;
+    show_contents(console, &args.directory, &report, "; all files are intact")
 }
 
-pub(crate) async fn restore(
-    session: &Session<'_>,
-    place: &Path,
-    paused: bool,
-    skip_damaged: bool,
-) -> Result<(), CliError> {
+pub(crate) async fn list(console: &Console, place: &Path) -> Result<(), CliError> {
+    let snapshots = open(place, None)?.list().await.map_err(explain)?;
+    console.show(&json!({ "items": snapshots }), || {
+        let mut table = console.table(&[
+            "time",
+            "state",
+            "datasets",
+            "trainings",
+            "versions",
+            "deployments",
+            "workflows",
+        ]);
+        for saved in &snapshots {
+            let counts =
+                [saved.datasets, saved.trainings, saved.versions, saved.deployments, saved.workflows];
+            let labels = [exact_time(saved.created_ms), plain_value(&json!(saved.state))];
+            table.add_row(labels.into_iter().chain(counts.map(|count| count.to_string())));
+        }
+        table.trim_fmt()
+    })
+}
+
+pub(crate) async fn restore(session: &Session<'_>, args: &RestoreArgs) -> Result<(), CliError> {
     let mut options = RestoreOptions::default();
-    options.paused = paused;
-    options.skip_damaged = skip_damaged;
+    options.paused = args.paused;
+    options.skip_damaged = args.skip_damaged;
+    let snapshot = args.only.iter().fold(open(&args.directory, args.at)?, Snapshot::only);
     let report =
-        run(session.console, place, async |snapshot| snapshot.restore(&session.client, options).await)
+        run(session.console, snapshot, async |snapshot| snapshot.restore(&session.client, options).await)
             .await?;
     let mut document = json!(report);
     document["models_as_they_were"] = report.counts.models.into();
@@ -63,7 +88,7 @@ pub(crate) async fn restore(
             text.push_str("\nmodels that differ from the snapshot, which another version created: ");
             text.push_str(&report.other_models.join(", "));
         }
-        if paused && report.counts.workflows > 0 {
+        if args.paused && report.counts.workflows > 0 {
             text.push_str(
                 "\nthe restored workflows are paused; `dml workflow resume NAME` starts their triggers",
             );
@@ -73,18 +98,22 @@ pub(crate) async fn restore(
     require_complete(&report, "restored")
 }
 
-/// Runs an operation with a progress bar, and prints its notes and omissions.
-async fn run(
-    console: &Console,
-    place: &Path,
-    operation: impl AsyncFnOnce(Snapshot) -> Result<Report, SnapshotError>,
-) -> Result<Report, CliError> {
+fn open(place: &Path, at_ms: Option<u64>) -> Result<Snapshot, CliError> {
     let snapshot = match place.to_str().filter(|place| place.contains("://")) {
         Some(url) => {
             Snapshot::in_bucket(Storage::from_env(url).map_err(|error| CliError::usage(error.to_string()))?)
         }
         None => Snapshot::in_directory(place),
     };
+    Ok(at_ms.into_iter().fold(snapshot, Snapshot::at))
+}
+
+/// Runs an operation with a progress bar, and prints its notes and omissions.
+async fn run(
+    console: &Console,
+    snapshot: Snapshot,
+    operation: impl AsyncFnOnce(Snapshot) -> Result<Report, SnapshotError>,
+) -> Result<Report, CliError> {
     let bar = progress::items(console);
     let shown = bar.clone();
     let result = operation(snapshot.with_progress(move |activity, done, total| {
@@ -97,30 +126,28 @@ async fn run(
     let report = match result {
         Ok(report) => report,
         Err(SnapshotError::Incomplete(report)) => *report,
-        Err(SnapshotError::Cluster(error)) => return Err(error.into()),
-        Err(error @ SnapshotError::NotFound(_)) => {
-            return Err(CliError::not_found(error.to_string())
-                .hint("pass a directory or URL that `dml snapshot` wrote"));
-        }
-        Err(ref error @ SnapshotError::Damaged(ref files))
-            if files.iter().any(|file| file.contains("snapshot.json")) =>
-        {
-            return Err(CliError::input(error.to_string()).hint(
-                "nothing was changed; take the snapshot again, or set this index aside and copy one from `earlier/` in its place",
-            ));
-        }
-        Err(error @ SnapshotError::Damaged(_)) => {
-            return Err(CliError::input(error.to_string()).hint(
-                "nothing was changed; to repair it, delete those files and take the snapshot again in the same place, or \
-                 restore the rest with --skip-damaged",
-            ));
-        }
-        Err(error @ SnapshotError::Version(_)) => return Err(CliError::input(error.to_string())),
-        Err(error) => return Err(CliError::failed(error.to_string())),
+        Err(error) => return Err(explain(error)),
     };
     report.notes.iter().for_each(|note| console.eprint(&format!("note: {note}")));
     report.omissions.iter().for_each(|omission| console.eprint(&format!("skipped {omission}")));
     Ok(report)
+}
+
+fn explain(error: SnapshotError) -> CliError {
+    let message = error.to_string();
+    match error {
+        SnapshotError::Cluster(error) => error.into(),
+        SnapshotError::NotFound(_) => CliError::not_found(message).hint("pass a directory or URL that `dml snapshot` wrote; `dml snapshot --list` shows its times"),
+        SnapshotError::Selection(_) => CliError::not_found(message),
+        SnapshotError::Damaged(files) if files.iter().any(|file| file.contains("snapshot.json")) => CliError::input(message)
+            .hint("nothing was changed; take the snapshot again, or find an earlier one with `dml snapshot --list` and add --at"),
+        SnapshotError::Damaged(_) => CliError::input(message).hint(
+            "nothing was changed; to repair it, delete those files and take the snapshot again in the same place, or \
+             restore the rest with --skip-damaged",
+        ),
+        SnapshotError::Version(_) => CliError::input(message),
+        SnapshotError::Storage(_) | SnapshotError::Conflict(_) | SnapshotError::Incomplete(_) | _ => CliError::failed(message),
+    }
 }
 
 fn show_contents(console: &Console, place: &Path, report: &Report, suffix: &str) -> Result<(), CliError> {

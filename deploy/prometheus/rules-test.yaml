@@ -110,7 +110,7 @@ tests:
       - { series: 'dml_health_current', values: 1 0 1x7 0x20 }
       - { series: 'up{job="dml"}', values: 1 0 1x7 0x20 }
       - { series: 'up{job="other", instance="other"}', values: 0x30 }
-      - { series: 'dml_db_nodes{state="failed"}', values: 0 1 0x7 1x20 }
+      - { series: 'dml_db_nodes{job="dml", state="failed"}', values: 0 1 0x7 1x20 }
       - { series: 'dml_data_under_replicated', values: 0 1 0x7 1x20 }
       - { series: 'dml_workers', values: 1 0 1x7 0x20 }
       - { series: 'dml_ledger_quorum', values: 1 0 1x7 0x20 }
@@ -223,3 +223,36 @@ tests:
           - { labels: '{alertname="DmlLedgerConflict"}', value: 1 }
           - { labels: '{alertname="DmlResultsDiverged"}', value: 1 }
           - { labels: '{alertname="DmlStreamRowsDropped"}', value: 1 }
+
+  - name: losing the last db node stays critical
+    interval: 1m
+    input_series:
+      - { series: 'dml_health_current', values: 1x130 }
+      - { series: 'up{job="dml", instance="db"}', values: 1x1 0x3 }
+      - { series: 'dml_db_nodes{job="dml", state="active"}', values: 1x1 stale }
+    promql_expr_test:
+      - eval_time: 3m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 4m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="DmlNoDbNodes"}', value: 1 }
+
+  - name: a bucket fails, a clock is wrong and queries drift
+    interval: 1m
+    input_series:
+      - { series: 'dml_health_current', values: 1x130 }
+      - { series: 'dml_bucket_failing', values: 0 1 0 1x20 }
+      - { series: 'dml_clock_skew_seconds{instance="w"}', values: 0x2 86400x20 }
+      - { series: 'dml_deployment_drift_alarm{deployment="live", version="m@1"}', values: 0 1x20 }
+    promql_expr_test:
+      - eval_time: 2m
+        expr: *firing
+        exp_samples: []
+      - eval_time: 20m
+        expr: *firing
+        exp_samples:
+          - { labels: '{alertname="DmlBucketFailing"}', value: 1 }
+          - { labels: '{alertname="DmlClockSkew", instance="w"}', value: 1 }
+          - { labels: '{alertname="DmlDeploymentDrifted"}', value: 1 }

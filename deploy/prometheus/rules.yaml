@@ -90,6 +90,26 @@ groups:
         annotations:
           summary: 'A db node is unreachable'
           description: '`dml cluster` names it. Restart it, or remove it if it is lost.'
+      - alert: DmlNoDbNodes
+        expr: count by (job) (up{job=~"dml.*"}) unless count by (job) (dml_db_nodes)
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'No db node of the cluster can be scraped'
+          description: 'The cluster is down, or its db nodes are missing from the job. Their alerts cannot fire.'
+      - alert: DmlBucketFailing
+        expr: max by (job) (dml_bucket_failing) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Workers cannot use the bucket of the cluster'
+          description: 'Uploads are refused and jobs wait. `dml status` gives the reason.'
+      - alert: DmlClockSkew
+        expr: dml_clock_skew_seconds > 0
+        labels: { severity: warning }
+        annotations:
+          summary: 'The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off'
+          description: 'Check the time service of that machine.'
       - alert: DmlNoWorkers
         expr: max by (job) (dml_workers) == 0
         for: 10m
@@ -200,6 +220,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} got two different results for one work unit'
           description: 'Find the error in its log, and remove the suspect machines.'
+      - alert: DmlDeploymentDrifted
+        expr: max by (job, deployment, version) (last_over_time(dml_deployment_drift_alarm[5m])) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The queries to {{ $labels.deployment }} differ from the training data of {{ $labels.version }}'
+          description: '`dml deployment drift` names the columns.'
       - alert: DmlStreamRowsDropped
         expr: increase(dml_stream_dropped_rows_total[1h]) > 0
         labels: { severity: warning }

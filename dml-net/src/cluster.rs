@@ -126,6 +126,7 @@ impl ClusterBuilder {
             };
             let worker =
                 Worker::builder(link, engine.clone()).options(settings).resources(resources.clone()).build();
+            worker.expose_metrics_of(&dbs[0]);
             // The network keeps the db nodes alive for as long as any worker runs.
             let running = worker.clone();
             let network = network.clone();

@@ -86,6 +86,10 @@ impl Worker {
         Box::new(move |request, problem| trail.record(&unrouted_refusal(request, problem)))
     }
 
+    pub(crate) fn expose_metrics_of(&self, db: &dml_net_db::Db) {
+        self.shared.embedded_db_metrics.get_or_init(|| db.metrics_source());
+    }
+
     fn routers(&self) -> &Routers {
         self.routers.get_or_init(|| Routers::new(self.shared.clone()))
     }

@@ -57,6 +57,7 @@ mod scaling_policy;
 mod scheduling;
 mod sharding;
 mod signatures;
+mod small_workers;
 mod snapshots;
 mod storage;
 mod studies;

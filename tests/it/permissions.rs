@@ -17,7 +17,7 @@ pub(crate) fn expected_scope(method: &str, path: &str) -> Option<Scope> {
         (_, ["login", ..] | ["logout"]) => None,
         (_, ["v1", "tokens" | "revocations" | "logs", ..] | ["logs"]) => Some(Scope::Admin),
         (_, ["audit"] | ["usage", "quota"]) => Some(Scope::Admin),
-        (_, ["v1", "audit"] | ["v1", "backup", "segments"]) => Some(Scope::Admin),
+        (_, ["v1", "audit"]) => Some(Scope::Admin),
         ("GET", _) => Some(Scope::Read),
         (_, ["v1", "ledger" | "cluster" | "backup" | "quotas", ..]) => Some(Scope::Admin),
         (

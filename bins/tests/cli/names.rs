@@ -111,8 +111,14 @@ fn a_snapshot_restores_versions_aliases_and_lineage() {
     run(at, "snapshot backup").done();
     run(at, "--data empty snapshot backup --prune").done();
     assert_eq!(run(at, "--json snapshot backup --verify").json()["versions"], 4);
+    assert!(run(at, "--data other snapshot backup").err.contains("of another cluster"));
+    let listed = run(at, "--json snapshot backup --list").json();
+    assert_eq!(
+        ["foreign", "foreign", "current"],
+        [0, 1, 2].map(|row| listed["items"][row]["state"].as_str().unwrap())
+    );
     let before = fs::read(at.join("backup/snapshot.json")).unwrap();
-    let note = run(at, "--data other snapshot backup").err;
+    let note = run(at, "--data other snapshot backup --take-over").err;
     let archive = note.split_whitespace().find(|word| word.contains("earlier/")).expect(&note);
     assert!(fs::read(at.join(archive)).unwrap() == before);
     run(at, "--data last restore backup");

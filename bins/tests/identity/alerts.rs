@@ -54,6 +54,17 @@ fn the_nodes_serve_every_metric_of_the_rules_and_report_their_certificates() {
     let (_worker, worker) = node(&cluster, WORKER, "short", &[]);
     // The first file creates the ledger.
     done(cluster.admin(&["file", "put", RULE_TESTS, "f"]));
+    done(cluster.admin(&[
+        "train",
+        "penguins",
+        "--target",
+        "species",
+        "--model",
+        "gaussian_nb",
+        "--name",
+        "m",
+    ]));
+    done(cluster.admin(&["deploy", "m/gaussian_nb"]));
 
     let admin = cluster.certify(Principal::admin());
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from . import _display
 from ._http import Body, Workers, encoded, left, segment, with_query
-from ._notes import read_warned
+from ._notes import read_warned, warned
 from ._progress import INTERVAL, Progress
 
 if TYPE_CHECKING:
@@ -112,7 +112,7 @@ def pages(workers: Workers, path: str, **query: Json) -> Iterator[View]:
     cursor = None
     while True:
         page = workers.json("GET", with_query(path, [*query.items(), ("limit", 100), ("cursor", cursor)]))
-        yield from page["items"]
+        yield from warned(page)["items"]
         cursor = page.get("next_cursor")
         if not cursor:
             return

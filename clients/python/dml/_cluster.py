@@ -290,7 +290,7 @@ class Cluster:
         cursor, searched = "", f"&search={segment(search)}" if search else ""
         while True:
             page = self._workers.json("GET", f"/v1/{things}?limit=100{searched}{cursor}")
-            yield from page["items"]
+            yield from warned(page)["items"]
             if not page.get("next_cursor"):
                 return
             cursor = f"&cursor={segment(page['next_cursor'])}"

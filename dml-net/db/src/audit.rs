@@ -14,7 +14,7 @@ use axum::{
 };
 use dml_net_protocol::{
     audit::{NodeEvent, is_icon},
-    clock::now,
+    clock::cluster_time,
     json::Json,
     problem::{Problem, ProblemCode},
     random::random,
@@ -228,7 +228,7 @@ pub(super) async fn exchange(
 }
 
 fn stamped(event: NodeEvent) -> NodeEvent {
-    NodeEvent { id: (random() >> 1) as i64, time_ms: now().as_millis() as i64, ..event }
+    NodeEvent { id: (random() >> 1) as i64, time_ms: cluster_time().as_millis() as i64, ..event }
 }
 
 fn load(store: &dyn Store) -> Result<Vec<NodeEvent>, Problem> {

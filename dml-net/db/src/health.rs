@@ -15,7 +15,7 @@ use std::{
 use axum::{Router, extract::State};
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
-    clock::now,
+    clock::cluster_time,
     handlers::post,
     health::{HealthReport, OwnerUse, REPORT, SNAPSHOT_COMPLETED, select_owners},
     json::Json,
@@ -73,7 +73,7 @@ impl SnapshotTime {
 }
 
 fn plausible(time_ms: u64) -> u64 {
-    if Duration::from_millis(time_ms) > now() + MAX_SKEW { 0 } else { time_ms }
+    if Duration::from_millis(time_ms) > cluster_time() + MAX_SKEW { 0 } else { time_ms }
 }
 
 pub(super) fn router() -> Router<Db> {
@@ -114,7 +114,7 @@ async fn storage_use(db: &Db) -> (Vec<OwnerUse>, bool) {
 }
 
 async fn record_snapshot(State(db): State<Db>) -> Json<u64> {
-    merge(&db, now().as_millis() as u64).await;
+    merge(&db, cluster_time().as_millis() as u64).await;
     Json(synchronize(&db).await)
 }
 

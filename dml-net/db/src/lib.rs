@@ -13,6 +13,7 @@ mod backlog;
 mod blobs;
 mod builder;
 mod changes;
+mod clocks;
 mod compat;
 mod disk_health;
 mod dispatch;
@@ -228,6 +229,7 @@ struct DbState {
     activity: Arc<ActivityStore>,
     audit: audit::AuditOutbox,
     snapshot_time: SnapshotTime,
+    deletion_clock: clocks::DeletionClock,
     storage_use: StorageCache,
     worker_dialer: Dialer,
 }
@@ -277,6 +279,7 @@ impl Db {
         node.restore_members(known.iter().copied());
         node.restore_names(saved_list(&*store, NAMES_KEY)?);
         let snapshot_time = SnapshotTime::load(&*store)?;
+        let deletion_clock = clocks::DeletionClock::load(&*store)?;
         let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
         let joined =
@@ -342,6 +345,7 @@ impl Db {
             activity,
             audit: audit::AuditOutbox::default(),
             snapshot_time,
+            deletion_clock,
             storage_use: StorageCache::default(),
             worker_dialer: worker_dialer.clone(),
         };
@@ -352,6 +356,7 @@ impl Db {
         }
         tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
         tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));
+        tokio::spawn(clocks::run(Arc::downgrade(&db.state)));
         tokio::spawn(standby::run(Arc::downgrade(&db.state)));
         tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
         tokio::spawn(disk_health::watch_speed(Arc::downgrade(&db.state), disk_health.delays()));

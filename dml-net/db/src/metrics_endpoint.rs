@@ -1,5 +1,7 @@
 //! A db node's `GET /metrics` handler.
 
+use std::sync::Arc;
+
 use axum::{Extension, extract::State, http::HeaderMap};
 use dml_core::{
     node::{NodeCounters, NodeStats},
@@ -11,7 +13,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::{
     identity::Caller,
-    telemetry::metrics::{MetricsPage, add_certificate_metrics, add_process_metrics},
+    telemetry::metrics::{MetricsPage, MetricsSource, add_certificate_metrics, add_process_metrics},
 };
 
 use crate::{Db, authorization, backlog, nodes};
@@ -23,23 +25,49 @@ pub(super) async fn page(
     headers: HeaderMap,
 ) -> Result<MetricsPage, Problem> {
     authorization::authorize_metrics(&db, caller.map(|Extension(caller)| caller), &headers).await?;
+    let mut page = MetricsPage::default();
+    add_node(&mut page, &db).await?;
+    db.state.metrics.requests.add_to(&mut page);
+    add_certificate_metrics(&mut page, db.state.identity.as_ref());
+    add_process_metrics(&mut page);
+    Ok(page)
+}
+
+impl Db {
+    /// Returns the metrics that no worker has. The result does not keep the node running.
+    #[doc(hidden)]
+    pub fn metrics_source(&self) -> MetricsSource {
+        let state = Arc::downgrade(&self.state);
+        Box::new(move |page| {
+            let db = state.upgrade().map(|state| Self { state });
+            Box::pin(async move {
+                if let Some(db) = db
+                    && let Err(error) = add_node(page, &db).await
+                {
+                    tracing::warn!(%error, "cannot read the metrics of the db node");
+                }
+            })
+        })
+    }
+}
+
+async fn add_node(page: &mut MetricsPage, db: &Db) -> Result<(), Problem> {
     let snapshot =
         db.state.inbox.inspect(|node| (node.stats(), node.workers(), node.orphaned_leases())).await;
     let (stats, workers, orphaned) =
         snapshot.ok_or_else(|| Problem::unavailable("this db node has stopped"))?;
-    let mut page = MetricsPage::default();
-    add_membership(&mut page, &db);
+    add_membership(page, db);
     let active = workers.into_iter().map(NodeView::worker).filter(|worker| worker.active).count();
     page.gauge("dml_workers", "Workers seen recently by this node", active as u64);
-    add_stats(&mut page, stats);
+    add_stats(page, stats);
     page.counter(
         "dml_leases_orphaned_total",
         "Leases that a live worker did not hold, or that were granted under overload and never renewed. An increase indicates overload or lost messages",
         orphaned,
     );
-    backlog::add_metrics(&mut page, &db).await?;
-    add_storage(&mut page, &db).await;
-    db.state.ledger.add_metrics(&mut page).await;
+    backlog::add_metrics(page, db).await?;
+    add_storage(page, db).await;
+    db.state.ledger.add_metrics(page).await;
     let metrics = &db.state.metrics;
     page.counter(
         "dml_letters_sent_total",
@@ -56,10 +84,7 @@ pub(super) async fn page(
         "Messages skipped because only a newer version understands them",
         metrics.messages_unknown.get(),
     );
-    metrics.requests.add_to(&mut page);
-    add_certificate_metrics(&mut page, db.state.identity.as_ref());
-    add_process_metrics(&mut page);
-    Ok(page)
+    Ok(())
 }
 
 fn add_membership(page: &mut MetricsPage, db: &Db) {

@@ -61,10 +61,12 @@ pub(super) async fn list(
         items.extend(join_all(views).await.into_iter().map(NodeDetails::from));
     }
     if query.each {
-        let health =
-            db.state.inbox.inspect(|node| (Vec::from_iter(node.slow_nodes()), node.may_lack_resources()));
-        let (slow, lacks_resources) = health.await.ok_or_else(stopped)?;
+        let health = db.state.inbox.inspect(|node| {
+            (Vec::from_iter(node.slow_nodes()), node.may_lack_resources(), node.may_lack_segments())
+        });
+        let (slow, lacks_resources, lacks_segments) = health.await.ok_or_else(stopped)?;
         items[0].lacks_resources = lacks_resources;
+        items[0].has_all_logs = lacks_resources && !lacks_segments;
         items.iter_mut().for_each(|item| item.slow_disk = slow.iter().any(|id| id.to_string() == item.id));
     }
     if !query.here && !query.dbs {

@@ -17,7 +17,7 @@ use dml_core::{
     retention::{Plan, Summary},
 };
 use dml_net_protocol::{
-    clock::now,
+    clock::cluster_time,
     handlers::post,
     json::Json,
     ledger::level_too_low,
@@ -108,7 +108,8 @@ async fn plan(State(db): State<Db>, Json(request): Json<PlanRequest>) -> Result<
     let mut ledger = db.state.ledger.retention_state().await?;
     let PlanRequest { policy, read_by_tasks } = request;
     ledger.add_task_inputs(read_by_tasks);
-    let plan = spawn_blocking(move || Plan::new(&policy, &summaries, &ledger, now().as_millis() as u64));
+    let plan =
+        spawn_blocking(move || Plan::new(&policy, &summaries, &ledger, cluster_time().as_millis() as u64));
     Ok(Json(unwrap_join(plan.await).await))
 }
 

@@ -111,6 +111,7 @@ fn base_router(db: Db) -> Router {
         .merge(activity::router())
         .merge(crate::backlog::router())
         .merge(crate::changes::router())
+        .merge(crate::clocks::router())
         .merge(crate::health::router())
         .merge(log_search::router())
         .merge(crate::retention::router())

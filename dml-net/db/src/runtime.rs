@@ -11,7 +11,7 @@ use std::{
         Arc, Mutex, Weak,
         atomic::{AtomicU64, Ordering},
     },
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use dml_core::{
@@ -334,9 +334,8 @@ impl EventLoop {
         match message {
             InboxMessage::Request(ticket, request, requester) => {
                 self.pending_requests.insert(ticket, requester);
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let event =
-                    Event::Request { ticket, request: request.value, time_ms: now.as_millis() as u64 };
+                let time_ms = dml_net_protocol::clock::cluster_time().as_millis() as u64;
+                let event = Event::Request { ticket, request: request.value, time_ms };
                 self.ingest(Extended::new(event, request.extension));
             }
             InboxMessage::Canceled(ticket, work) => {

@@ -17,7 +17,7 @@ pub const LIST: &str = "/v1/backup/lists/{kind}";
 /// Takes a [`SavedResource`] and then its blobs, each as a [`frame`], and returns a [`RestoredRecord`].
 pub const RECORDS: &str = "/v1/backup/records";
 
-/// Returns the IDs of the segments of all streams.
+/// Returns the IDs of the segments of the streams that the user may save.
 pub const SEGMENTS: &str = "/v1/backup/segments";
 
 /// Returns a [`SavedResource`].

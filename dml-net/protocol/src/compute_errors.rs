@@ -2,7 +2,7 @@
 
 use std::io;
 
-use dml_compute::{model::PredictError, onnx::OnnxError, plan::PlanError, table::TableError};
+use dml_compute::{WorkError, model::PredictError, onnx::OnnxError, plan::PlanError, table::TableError};
 use dml_core::ErrorCode;
 
 use crate::problem::Problem;
@@ -34,6 +34,9 @@ impl From<PredictError> for Problem {
         }
         if let PredictError::Explain { .. } = error {
             return Self::of(ErrorCode::NotExplainable, error.to_string());
+        }
+        if let PredictError::Model(WorkError::Unavailable(detail)) = error {
+            return Self::unavailable(detail);
         }
         if let PredictError::Table(error) = error { error.into() } else { Self::internal(error.to_string()) }
     }

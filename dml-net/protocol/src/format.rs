@@ -145,6 +145,13 @@ pub fn utc_time(milliseconds: u64) -> String {
     time.unwrap_or(jiff::Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
+/// Formats a Unix timestamp in milliseconds so that it parses as the same time, such as `2026-03-29T02:00:00.250Z`.
+#[doc(hidden)]
+pub fn exact_time(milliseconds: u64) -> String {
+    let time = i64::try_from(milliseconds).ok().and_then(|time| jiff::Timestamp::from_millisecond(time).ok());
+    format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
+}
+
 /// Formats a JSON value, without quotes if it is a string. Null is empty.
 pub fn plain_value(value: &Value) -> String {
     match value.as_str() {

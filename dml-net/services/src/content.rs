@@ -95,12 +95,8 @@ impl<'a> ContentWriter<'a> {
     /// Like [`Self::receive`], for content that this worker produces.
     pub(crate) async fn upload(&self, mut stream: ByteStream) -> Result<UploadedChunks, Problem> {
         let link = &self.ledger.cx.worker.link;
-        // Models stay on the db nodes, where jobs and deployments find them by digest.
-        let destination = if self.key.namespace() == Namespace::File {
-            link.begin_upload().await?
-        } else {
-            link.local_upload()
-        };
+        let destination =
+            if is_bucket_file(self.key) { link.begin_upload().await? } else { link.local_upload() };
         let mut sender = ChunkSender { destination, in_flight: VecDeque::new(), stored: Vec::new() };
         let mut digester = Digester::default();
         let mut bytes = 0;
@@ -264,4 +260,10 @@ impl ContentReader {
         };
         stream::iter(parts).map(fetch).buffered(CHUNKS_IN_FLIGHT).boxed()
     }
+}
+
+/// Returns `true` for a file that belongs in the cluster's bucket. Models and their feature sets stay on the db nodes, so
+/// that deployments do not depend on it.
+pub(crate) fn is_bucket_file(key: &Key) -> bool {
+    key.namespace() == Namespace::File && !key.name().starts_with(dml_net_sql::FEATURE_SET_PREFIX)
 }

@@ -33,4 +33,4 @@ mod upload_permits;
 mod workflows;
 
 use self::context::Context;
-pub use self::{access::requester::Requester, context::Services};
+pub use self::{access::requester::Requester, context::Services, pagination::Listing};

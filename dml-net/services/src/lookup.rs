@@ -27,11 +27,15 @@ pub(super) async fn db_request(cx: &Context, request: Request) -> Result<Respons
         check_requested(cx, id).await?;
     }
     let requested = if let Request::Find { text, .. } = &request { Some(text.clone()) } else { None };
-    send(cx, request, requested).await
+    Ok(extended_request(cx, request, requested).await?.value)
 }
 
 /// `requested` is the resource as the user named it, for the audit trail. A reference that a service follows has none.
-async fn send(cx: &Context, request: Request, requested: Option<String>) -> Result<Response, Problem> {
+pub(super) async fn extended_request(
+    cx: &Context,
+    request: Request,
+    requested: Option<String>,
+) -> Result<Extended<Response>, Problem> {
     let mut extension = Extension::default();
     extension.user = Some(cx.user.actor.clone());
     let request = Extended::new(request, extension);
@@ -53,7 +57,7 @@ pub(super) async fn db_request_as(
     request: Request,
     credential: Option<Credential>,
 ) -> Result<Response, Problem> {
-    accepted(cx.worker.link.ask_as(&request, credential).await?.into())
+    Ok(accepted(cx.worker.link.ask_as(&request, credential).await?.into())?.value)
 }
 
 /// Adds metadata or an edit to an existing record.
@@ -63,9 +67,21 @@ pub(super) async fn annotate(cx: &Context, id: Digest, name: String) -> Result<(
     accepted(response?).map(drop)
 }
 
-fn accepted(response: Extended<Response>) -> Result<Response, Problem> {
-    let Response::Refused(refusal) = response.value else { return Ok(response.value) };
+fn accepted(response: Extended<Response>) -> Result<Extended<Response>, Problem> {
+    let Response::Refused(refusal) = response.value else { return Ok(response) };
     Err(if response.extension.denial == Some(Denial::ReadOnly) { read_only() } else { refusal.into() })
+}
+
+/// Returns `None` for what an operation can do without. An outage is still an error, because a retry would get it.
+pub(super) fn optional<T>(result: Result<T, Problem>) -> Result<Option<T>, Problem> {
+    match result {
+        Err(problem) if is_outage(&problem) => Err(problem),
+        result => Ok(result.ok()),
+    }
+}
+
+pub(super) fn is_outage(problem: &Problem) -> bool {
+    problem.status == 503
 }
 
 pub(super) fn read_only() -> Problem {
@@ -95,7 +111,7 @@ async fn probe(cx: &Context, id: Digest, requested: Option<String>) -> Result<()
         return Ok(());
     }
     // Of the requests that a holder serves, this has the smallest response.
-    send(cx, Request::Leases { id }, requested).await.map(drop)
+    extended_request(cx, Request::Leases { id }, requested).await.map(drop)
 }
 
 /// Returns a record without its jobs.

@@ -1,30 +1,57 @@
 //! Cursor-based pagination of lists.
 
 use dml_core::{
-    ErrorCode,
+    ErrorCode, Note,
     node::{Cursor, RecordEntry, Request, Response},
     record::RecordKind,
 };
-use dml_net_protocol::{problem::Problem, view::Paging};
+use dml_net_protocol::{
+    problem::Problem,
+    view::{Page, Paging},
+};
 
 use crate::{
     Context,
-    lookup::{db_request, unexpected_response},
+    lookup::{extended_request, unexpected_response},
 };
 
-/// Fetches one page of the records of a kind, and the cursor for the next page.
+/// A page of records, with a warning if the list may be incomplete.
+pub struct Listing<T> {
+    /// The items, and the cursor of the next page.
+    pub page: Page<T>,
+    /// The warning, if there is one.
+    pub notes: Vec<Note>,
+}
+
+/// What a [`Listing`] has besides its items.
+pub(super) struct PageEnd {
+    pub(super) next_cursor: Option<String>,
+    notes: Vec<Note>,
+}
+
+impl PageEnd {
+    pub(super) fn listing<T>(self, items: Vec<T>) -> Listing<T> {
+        Listing { page: Page { items, next_cursor: self.next_cursor }, notes: self.notes }
+    }
+}
+
+/// Fetches one page of the records of a kind.
 pub(super) async fn fetch_page(
     cx: &Context,
     kind: RecordKind,
     paging: &Paging,
-) -> Result<(Vec<RecordEntry>, Option<String>), Problem> {
+) -> Result<(Vec<RecordEntry>, PageEnd), Problem> {
     let limit = check_limit(paging.limit)?;
     let list =
         Request::List { kind, after: record_cursor(paging)?, limit, search: paging.search().map(Into::into) };
-    let Response::Page { entries, next } = db_request(cx, list).await? else {
-        return Err(unexpected_response());
-    };
-    Ok((entries, next.map(|cursor| format!("{}-{}", cursor.created_ms, cursor.id))))
+    let response = extended_request(cx, list, None).await?;
+    let Response::Page { entries, next } = response.value else { return Err(unexpected_response()) };
+    let warning = response.extension.is_incomplete.then(|| {
+        let message = format!("this list may lack {} that are only on unreachable db nodes", kind.plural());
+        Note::warning("incomplete-list", message)
+    });
+    let next_cursor = next.map(|cursor| format!("{}-{}", cursor.created_ms, cursor.id));
+    Ok((entries, PageEnd { next_cursor, notes: Vec::from_iter(warning) }))
 }
 
 pub(super) fn check_limit(limit: usize) -> Result<usize, Problem> {

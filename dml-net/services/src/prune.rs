@@ -8,7 +8,7 @@ use dml_core::{
     retention::{Policy, Removal, Target},
 };
 use dml_net_protocol::{
-    clock::now,
+    clock::cluster_time,
     compile_once, literal,
     problem::Problem,
     retention::parse_age,
@@ -39,7 +39,9 @@ impl Services {
         cx.worker.link.require(Feature::Retention).await?;
         // Without authentication there is only one user, who is also the unknown creator of earlier resources.
         let owner = (self.is_guarded() && !request.all_owners).then(|| cx.own().to_owned());
-        let policy = Policy::Prune { until_ms: now().saturating_sub(age).as_millis() as u64, owner };
+        let confirmed_ms = cx.worker.link.clocks().await?.map(|clocks| clocks.prune_ms.max(0) as u64);
+        let now = confirmed_ms.map_or_else(cluster_time, Duration::from_millis);
+        let policy = Policy::Prune { until_ms: now.saturating_sub(age).as_millis() as u64, owner };
         let mut view = literal!(PruneView { dry_run: request.dry_run, ..PruneView::default() });
         let deadline = Instant::now() + TIME_LIMIT;
         let result = loop {

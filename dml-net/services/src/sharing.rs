@@ -53,11 +53,11 @@ impl Services {
         let cx = self.authorize(&Requester::anonymous(Scope::Admin), Scope::Admin)?;
         let mut paging = Paging::newest(1000);
         loop {
-            let (tokens, next) = fetch_page(&cx, RecordKind::Token, &paging).await?;
+            let (tokens, end) = fetch_page(&cx, RecordKind::Token, &paging).await?;
             if tokens.iter().any(|token| token.record.names.metadata().owner() == Some(reader)) {
                 return Ok(None);
             }
-            paging.cursor = next;
+            paging.cursor = end.next_cursor;
             if paging.cursor.is_none() {
                 let message = format!(
                     "no token or group has the owner '{reader}': check the spelling, and revoke a mistaken grant, \
@@ -117,13 +117,13 @@ async fn namesakes(cx: &Context, study: &Record, problem: &LearningProblem) -> R
     let mut found = Vec::new();
     let mut paging = Paging::newest(1000);
     loop {
-        let (entries, next) = fetch_page(cx, RecordKind::Training, &paging).await?;
+        let (entries, end) = fetch_page(cx, RecordKind::Training, &paging).await?;
         for RecordEntry { id, record, .. } in entries {
             let has_problem = record.training().is_some_and(|training| training.spec.problem == *problem);
             let has_name = record.names.all().any(|name| study.names.0.contains_key(name));
             found.extend((has_problem && has_name && record.owner() == study.owner()).then_some(id));
         }
-        paging.cursor = next;
+        paging.cursor = end.next_cursor;
         if paging.cursor.is_none() {
             return Ok(found);
         }

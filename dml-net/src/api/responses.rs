@@ -1,15 +1,16 @@
 //! Responses that many operations share.
 
 use axum::{
-    http::{StatusCode, header},
+    http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
 use dml_net_protocol::{
     json::Json,
     literal,
     problem::Problem,
-    view::{NameQuery, Page, Paging},
+    view::{NameQuery, Note, Page, Paging},
 };
+use dml_net_services::Listing;
 use serde::Serialize;
 
 pub(crate) type JsonResult<T> = Result<Json<T>, Problem>;
@@ -32,11 +33,17 @@ pub(crate) fn no_content((): ()) -> StatusCode {
 pub(crate) struct PageResponse<T> {
     page: Page<T>,
     next_query: Option<String>,
+    notes: Vec<Note>,
 }
 
 impl<T> PageResponse<T> {
     pub(crate) fn new(page: Page<T>, paging: Paging) -> Self {
         Self::linked(page, |cursor| Paging { cursor: Some(cursor), ..paging })
+    }
+
+    /// Creates a page of records.
+    pub(crate) fn of_records(listing: Listing<T>, paging: Paging) -> Self {
+        Self { notes: listing.notes, ..Self::new(listing.page, paging) }
     }
 
     /// Creates a page of names or versions.
@@ -47,13 +54,25 @@ impl<T> PageResponse<T> {
     /// Creates a page whose successor has the query that `next` returns for its cursor.
     pub(crate) fn linked<Q: ToString>(page: Page<T>, next: impl FnOnce(String) -> Q) -> Self {
         let next_query = page.next_cursor.clone().map(|cursor| next(cursor).to_string());
-        Self { page, next_query }
+        Self { page, next_query, notes: Vec::new() }
     }
 }
 
 impl<T: Serialize> IntoResponse for PageResponse<T> {
     fn into_response(self) -> Response {
+        #[derive(Serialize)]
+        struct Body<T> {
+            #[serde(flatten)]
+            page: Page<T>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            notes: Vec<Note>,
+        }
         let link = self.next_query.map(|next| [(header::LINK, format!("<{next}>; rel=\"next\""))]);
-        (link, Json(self.page)).into_response()
+        // The Rust type of a page cannot get another field, so its client reads the header.
+        let mut headers = HeaderMap::new();
+        if !self.notes.is_empty() {
+            super::note_headers::insert(&mut headers, &self.notes);
+        }
+        (link, headers, Json(Body { page: self.page, notes: self.notes })).into_response()
     }
 }

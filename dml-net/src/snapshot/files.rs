@@ -18,6 +18,9 @@ use super::{report::SnapshotError, store::Store};
 /// The number of times that an upload is repeated after the failure of a node.
 const MAX_RETRIES: u32 = 2;
 
+/// The directories whose files are named after their digests.
+pub(super) const DIRECTORIES: [&str; 5] = ["records", "tables", "models", "streams", "blobs"];
+
 /// A blob of a resource.
 pub(super) struct BlobFile {
     pub(super) path: String,

@@ -52,9 +52,12 @@ struct IndexFile<'a> {
     index: &'a RawValue,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
     pub(super) created_ms: u64,
+    /// The position in the history of its place, which does not depend on clocks.
+    #[serde(default)]
+    pub(super) sequence: u64,
     /// The IDs of the cluster's db nodes.
     pub(super) db_nodes: BTreeSet<String>,
     pub(super) resources: Vec<IndexedResource>,
@@ -66,9 +69,12 @@ pub(super) struct Index {
     pub(super) omissions: Vec<Omission>,
     #[serde(default)]
     pub(super) segments: SavedSegments,
+    /// The fingerprints of the items that came from the snapshots of other clusters.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) adopted: BTreeSet<Digest>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct IndexedResource {
     pub(super) id: Digest,
     pub(super) kind: RecordKind,
@@ -106,6 +112,14 @@ impl Index {
             return Err(SnapshotError::damaged(path, "does not match its recorded digest"));
         }
         serde_json::from_str(index.get()).map_err(invalid)
+    }
+
+    /// Returns the digests of all files in `records/` that a restore reads.
+    pub(super) fn records(&self) -> impl Iterator<Item = Digest> {
+        let resources = self.resources.iter().map(|resource| resource.records);
+        resources
+            .chain(self.contents.values().copied())
+            .chain(self.segments.iter().map(|(_, records)| records))
     }
 
     pub(super) fn encode(&self) -> Bytes {

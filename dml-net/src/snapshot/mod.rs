@@ -12,24 +12,31 @@
 //! # Ok(()) }
 //! ```
 
+mod cleanup;
 mod files;
 mod format_1;
+mod history;
 mod index;
 mod report;
 mod restore;
 mod restore_ledger;
 mod retain;
 mod save;
+mod select;
 mod store;
 mod streams;
 mod verify;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{num::NonZeroUsize, path::PathBuf, sync::Arc};
 
 use futures_util::future::BoxFuture;
 
-pub use self::report::{Counts, Omission, Report, SnapshotError};
+pub use self::{
+    history::{SnapshotState, SnapshotSummary},
+    report::{Counts, Omission, Report, SnapshotError},
+};
 use dml_net_client::Client;
+use dml_net_protocol::format::exact_time;
 use dml_net_transport::storage::Storage;
 
 use self::{index::Index, store::Store};
@@ -41,6 +48,10 @@ pub struct SaveOptions {
     /// Drop the data of earlier snapshots that the cluster no longer has. It is kept by default, because it may have been
     /// lost rather than deleted.
     pub prune: bool,
+    /// Prune, keep only this many complete snapshots, and delete the files that none of them needs.
+    pub keep: Option<NonZeroUsize>,
+    /// Replace the current snapshot even if it is of another cluster.
+    pub take_over: bool,
 }
 
 /// The options of [`Snapshot::restore`].
@@ -57,17 +68,32 @@ pub struct RestoreOptions {
 #[derive(Clone)]
 pub struct Snapshot {
     store: Store,
+    at_ms: Option<u64>,
+    only: Vec<String>,
 }
 
 impl Snapshot {
     /// Returns the snapshot in a directory.
     pub fn in_directory(directory: impl Into<PathBuf>) -> Self {
-        Self { store: Store::directory(directory.into()) }
+        Self { store: Store::directory(directory.into()), at_ms: None, only: Vec::new() }
     }
 
     /// Returns the snapshot under a prefix of a bucket.
     pub fn in_bucket(bucket: Storage) -> Self {
-        Self { store: Store::bucket(bucket) }
+        Self { store: Store::bucket(bucket), at_ms: None, only: Vec::new() }
+    }
+
+    /// Verifies and restores the snapshot of this time, in milliseconds since the Unix epoch, or else the last good one
+    /// before it.
+    pub fn at(self, time_ms: u64) -> Self {
+        Self { at_ms: Some(time_ms), ..self }
+    }
+
+    /// Verifies and restores only this item, such as `dataset/sales` or `deployment/hr:pay`, and what it needs. Call it once
+    /// for each item.
+    pub fn only(mut self, reference: impl Into<String>) -> Self {
+        self.only.push(reference.into());
+        self
     }
 
     /// Sets a function that receives the current activity, and its numbers of finished and of all items.
@@ -77,23 +103,35 @@ impl Snapshot {
     }
 
     /// Saves what the client's user may back up, which for an administrator is everything. It transfers only new and
-    /// damaged files, and an earlier snapshot in the same place stays valid until this one is complete.
+    /// damaged files, and earlier snapshots in the same place stay valid. One that is incomplete or of another cluster does
+    /// not become the current one.
     pub fn save<'a>(
         &'a self,
         client: &'a Client,
         options: SaveOptions,
     ) -> BoxFuture<'a, Result<Report, SnapshotError>> {
-        Box::pin(async move { save::run(&self.store, client, options.prune).await?.into_result() })
+        Box::pin(async move { save::run(&self.store, client, options).await?.into_result() })
+    }
+
+    /// Returns the snapshots in this place, newest first.
+    pub fn list(&self) -> BoxFuture<'_, Result<Vec<SnapshotSummary>, SnapshotError>> {
+        Box::pin(async move {
+            let all = history::list(&self.store).await?;
+            if all.is_empty() && Index::read(&self.store).await?.is_none() {
+                return Err(SnapshotError::NotFound(self.store.locate(index::INDEX)));
+            }
+            Ok(all.into_iter().map(|saved| saved.summary).collect())
+        })
     }
 
     /// Reads every file that a restore needs, and checks its digest.
     pub fn verify(&self) -> BoxFuture<'_, Result<Report, SnapshotError>> {
         Box::pin(async move {
-            let Some(index) = Index::read(&self.store).await? else {
+            let Some((index, notes)) = self.selected().await? else {
                 return format_1::verify(&self.store).await;
             };
             let counts = verify::run(&self.store, &index).await?;
-            Report { counts, omissions: index.omissions, ..Report::default() }.into_result()
+            Report { counts, omissions: index.omissions, notes, ..Report::default() }.into_result()
         })
     }
 
@@ -104,12 +142,14 @@ impl Snapshot {
         options: RestoreOptions,
     ) -> BoxFuture<'a, Result<Report, SnapshotError>> {
         Box::pin(async move {
-            let report = match Index::read(&self.store).await? {
-                Some(index) => {
+            let report = match self.selected().await? {
+                Some((index, notes)) => {
                     if !options.skip_damaged {
                         verify::run(&self.store, &index).await?;
                     }
-                    restore::run(&self.store, client, index, options.paused).await?
+                    let mut report = restore::run(&self.store, client, index, options.paused).await?;
+                    report.notes.extend(notes);
+                    report
                 }
                 None => {
                     if !options.skip_damaged {
@@ -120,5 +160,24 @@ impl Snapshot {
             };
             report.into_result()
         })
+    }
+
+    /// Returns what to verify or restore, with notes on that choice. A snapshot of format 1 has no index.
+    async fn selected(&self) -> Result<Option<(Index, Vec<String>)>, SnapshotError> {
+        let (index, note) = if let Some(time_ms) = self.at_ms {
+            let index = history::find(&self.store, time_ms).await?;
+            let note = format!("this is the snapshot of {}", exact_time(index.created_ms));
+            (index, Some(note))
+        } else if let Some(index) = Index::read(&self.store).await? {
+            let note = history::note_later(&self.store, &index).await?;
+            (index, note)
+        } else if self.only.is_empty() {
+            return Ok(None);
+        } else {
+            return Err(SnapshotError::NotFound(self.store.locate(index::INDEX)));
+        };
+        let index =
+            if self.only.is_empty() { index } else { select::narrow(&self.store, index, &self.only).await? };
+        Ok(Some((index, Vec::from_iter(note))))
     }
 }

@@ -29,6 +29,9 @@ pub enum SnapshotError {
     /// An item conflicts with the cluster's state.
     #[error("{0}")]
     Conflict(String),
+    /// An item to restore is not in the snapshot, or its name is ambiguous.
+    #[error("{0}")]
+    Selection(String),
     /// Everything else was done, but the report has omissions.
     #[error("{} left out: {}", counted(.0.omissions.len() as u64, "item"), join(&.0.omissions))]
     Incomplete(Box<Report>),
@@ -57,7 +60,11 @@ impl SnapshotError {
             Self::Cluster(ClientError::Problem(problem)) if problem.status == 401 => true,
             Self::Cluster(ClientError::Problem(problem)) if problem.is(ErrorCode::UpgradeIncomplete) => true,
             Self::Cluster(error) => error.is_outage(),
-            Self::Storage(_) | Self::NotFound(_) | Self::Version(_) | Self::Incomplete(_) => true,
+            Self::Storage(_)
+            | Self::NotFound(_)
+            | Self::Version(_)
+            | Self::Selection(_)
+            | Self::Incomplete(_) => true,
             Self::Damaged(_) | Self::Conflict(_) => false,
         }
     }

@@ -61,7 +61,7 @@ pub(super) async fn run(
     }
     ledger.restore(&[Namespace::Task, Namespace::Workflow, Namespace::Run], &mut report).await?;
     ledger.restore(&[Namespace::Quota], &mut report).await?;
-    index.segments.restore(store, client, &mut report).await?;
+    index.segments.restore(store, client, &ledger.log_moves(&mut report), &mut report).await?;
     ledger.wait_for_deployments(&mut report).await?;
     Ok(report)
 }

@@ -18,6 +18,7 @@ use super::{
     index::{Index, describe, has_diverged},
     report::{Report, SnapshotError},
     store::Store,
+    streams::{LogMoves, log_prefix},
 };
 
 /// The time for the workers to load the models of all restored deployments.
@@ -184,6 +185,28 @@ impl<'a> LedgerRestore<'a> {
         Ok(self.client.import_item(&part).await?)
     }
 
+    /// Returns where the saved logs go. Call it after the deployments are restored.
+    pub(super) fn log_moves(&self, report: &mut Report) -> LogMoves {
+        let mut moves = LogMoves::default();
+        for SavedItem { key, state, .. } in &self.index.ledger {
+            let (SavedState::Deployment(saved), Some(SavedState::Deployment(current))) =
+                (state, self.existing.get(key))
+            else {
+                continue;
+            };
+            let Some(from) = saved.log.as_ref().map(|log| log_prefix(key, log)) else { continue };
+            let to = current.log.as_ref().map(|log| log_prefix(key, log));
+            if to.is_none() {
+                let reason = "that deployment now has none: turn logging on, and restore again";
+                report.omit("prediction log", describe(key).1, reason);
+            }
+            if to.as_ref() != Some(&from) {
+                moves.0.insert(from, to.filter(|_| !self.conflicts.contains(key)));
+            }
+        }
+        moves
+    }
+
     /// Waits until the restored deployments serve.
     pub(super) async fn wait_for_deployments(&self, report: &mut Report) -> Result<(), SnapshotError> {
         let deadline = Instant::now() + LOAD_TIMEOUT;
@@ -210,7 +233,7 @@ impl<'a> LedgerRestore<'a> {
     }
 }
 
-fn is_workflow_of(key: &Key, run: &Run) -> bool {
+pub(super) fn is_workflow_of(key: &Key, run: &Run) -> bool {
     key.namespace() == Namespace::Workflow && key.owner() == run.key.owner() && key.name() == run.workflow
 }
 

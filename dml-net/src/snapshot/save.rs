@@ -3,7 +3,7 @@
 //! The ledger is saved at one point in its log. The resources follow, each before those that it depends on, so whatever a
 //! saved item refers to existed by the time that its type was listed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
 use dml_core::{
     Digest, FeatureLevel, RecordKind,
@@ -18,8 +18,11 @@ use dml_net_protocol::{
 use futures_util::{StreamExt, stream};
 
 use super::{
+    SaveOptions,
+    cleanup::{self, Marker},
     files::{blob_files, records_path},
     format_1,
+    history::{self, Obstacle, Previous, is_foreign},
     index::{INDEX, Index, IndexedResource, KINDS, describe, label, needs_admin},
     report::{Report, SnapshotError, found},
     retain::Retention,
@@ -35,54 +38,87 @@ struct Saving<'a> {
     client: &'a Client,
     index: Index,
     report: Report,
-    /// Set if the cluster may have more than it has shown.
-    is_partial: bool,
+    /// Set if the ledger was read without a majority.
+    is_stale: bool,
 }
 
-pub(super) async fn run(store: &Store, client: &Client, prune: bool) -> Result<Report, SnapshotError> {
+pub(super) async fn run(
+    store: &Store,
+    client: &Client,
+    options: SaveOptions,
+) -> Result<Report, SnapshotError> {
+    let marker = Marker::of_save(store).await?;
+    let result = save(store, client, options, &marker).await;
+    marker.remove().await;
+    result
+}
+
+async fn save(
+    store: &Store,
+    client: &Client,
+    options: SaveOptions,
+    marker: &Marker<'_>,
+) -> Result<Report, SnapshotError> {
     let index = Index { created_ms: now().as_millis() as u64, ..Index::default() };
-    let mut saving = Saving { store, client, index, report: Report::default(), is_partial: false };
-    let earlier_file = store.read(INDEX).await?;
-    let earlier = match earlier_file.as_ref().map(|bytes| Index::decode(&store.locate(INDEX), bytes)) {
-        Some(Err(SnapshotError::Damaged(_))) => None,
-        earlier => earlier.transpose()?,
-    };
+    let mut saving = Saving { store, client, index, report: Report::default(), is_stale: false };
+    // A snapshot of a later version must be refused before anything is transferred.
+    Previous::read(store).await?;
     let actor = saving.save_ledger().await?;
     for kind in KINDS.into_iter().rev() {
         if actor.is_admin || !needs_admin(kind) {
             saving.save_resources(kind).await?;
         }
     }
-    let Saving { mut index, mut report, is_partial, .. } = saving;
-    let has_segments = actor.is_admin && index.segments.save(store, client, &mut report).await?;
-    if !report.silent_db_nodes.is_empty() {
-        report.notes.push(format!("these db nodes are unreachable: {}", report.silent_db_nodes.join(", ")));
-    }
-    if !actor.is_admin {
-        report
-            .notes
-            .push("the audit trail, tokens, batch predictions and the names of other owners were not saved, which needs an administrator".into());
-    }
-    let is_complete = report.omissions.is_empty();
-    let retention = Retention { actor: &actor, prunes: prune && !is_partial && is_complete, is_complete };
-    if let Some(earlier) = earlier.as_ref().filter(|_| !(retention.prunes && has_segments)) {
-        let is_same_cluster = !earlier.db_nodes.is_disjoint(&index.db_nodes);
-        index.segments.inherit(
-            &earlier.segments,
-            is_same_cluster,
-            has_segments && is_complete && !is_partial,
-        );
-    }
-    let has_dropped = earlier.is_none_or(|earlier| retention.apply(earlier, &mut index, &mut report.notes));
-    if let Some(bytes) = earlier_file.filter(|_| has_dropped || !is_complete) {
-        let archive = format!("earlier/before-{}.json", index.created_ms);
-        store.write(&archive, bytes).await?;
-        report.notes.push(format!(
-            "the previous snapshot has items that this one lacks, so its index is kept as {}",
-            store.locate(&archive)
-        ));
-    }
+    let Saving { mut index, mut report, is_stale, .. } = saving;
+    // The cluster may then have more than it has shown.
+    let is_partial = is_stale || !report.silent_db_nodes.is_empty();
+    let has_segments = index.segments.save(store, client, &actor, &mut report).await?;
     index.omissions.clone_from(&report.omissions);
+    report.notes.extend(general_notes(store, &actor, &report.silent_db_nodes));
+
+    let previous = Previous::read(store).await?;
+    index.sequence = previous.sequence + 1;
+    let is_complete = report.omissions.is_empty();
+    let wants_pruning = options.prune || options.keep.is_some();
+    if let Some(earlier) = &previous.index {
+        let obstacle = match earlier.omissions.is_empty() && !is_complete {
+            true => Some(Obstacle::Incomplete),
+            false => (!options.take_over && is_foreign(&index, earlier, &actor, wants_pruning))
+                .then_some(Obstacle::Foreign),
+        };
+        if let Some(obstacle) = obstacle {
+            report.notes.push(history::set_aside(store, index, earlier, obstacle).await?);
+            return Ok(report);
+        }
+    }
+    let prunes = wants_pruning && !is_partial && is_complete;
+    report.notes.extend(
+        (wants_pruning && !prunes)
+            .then(|| "nothing was pruned, because the cluster may have more than it has shown".into()),
+    );
+    let has_dropped = previous.index.is_none_or(|earlier| {
+        if !(prunes && has_segments && index.segments.covers(&earlier.segments)) {
+            let is_same_cluster = !earlier.db_nodes.is_disjoint(&index.db_nodes);
+            index.segments.inherit(
+                &earlier.segments,
+                is_same_cluster,
+                has_segments && is_complete && !is_partial,
+            );
+        }
+        // One owner cannot tell whether the others' items have reached a new cluster.
+        if earlier.db_nodes.is_disjoint(&index.db_nodes) && history::has_other_owners(&earlier, &actor) {
+            index.db_nodes.clone_from(&earlier.db_nodes);
+        }
+        Retention { actor: &actor, prunes, is_complete }.apply(earlier, &mut index, &mut report.notes)
+    });
+    if let Some(bytes) = previous.file {
+        let archive = history::archive(store, bytes, &index).await?;
+        if has_dropped && options.keep.is_none() {
+            report.notes.push(format!(
+                "the previous snapshot has items that this one lacks, so its index is kept as {archive}"
+            ));
+        }
+    }
     store.write(INDEX, index.encode()).await?;
     report.notes.extend(format_1::set_aside(store).await?);
     if actor.is_admin
@@ -93,7 +129,28 @@ pub(super) async fn run(store: &Store, client: &Client, prune: bool) -> Result<R
             .notes
             .push(format!("the snapshot is complete, but the cluster may alert that it is missing: {error}"));
     }
+    if let Some(count) = options.keep.filter(|_| is_complete && !is_stale) {
+        report.notes.extend(cleanup::keep_last(store, count, marker).await?);
+    }
     Ok(report)
+}
+
+fn general_notes(store: &Store, actor: &Actor, silent_db_nodes: &[String]) -> Vec<String> {
+    let mut notes = Vec::new();
+    if !silent_db_nodes.is_empty() {
+        notes.push(format!("these db nodes are unreachable: {}", silent_db_nodes.join(", ")));
+    }
+    if !actor.is_admin {
+        let note = "the audit trail, tokens, batch predictions and the names of other owners were not saved, which needs an \
+                    administrator";
+        notes.push(note.into());
+    }
+    if store.has_lifecycle_rule.swap(false, Relaxed) {
+        let note = "a lifecycle rule of this bucket expires or archives files that snapshots share. Those that the cluster \
+                    still has are written again, but the others will be lost: remove the rule, and use --keep";
+        notes.push(note.into());
+    }
+    notes
 }
 
 /// Saves a resource or content, unless it has been deleted. Returns it with the digest of its records.
@@ -140,7 +197,7 @@ impl Saving<'_> {
     async fn read_ledger(&mut self) -> Result<LedgerExport, SnapshotError> {
         let export = match found(self.client.export_ledger(false).await) {
             Err(error) if error.is_outage() => {
-                if !std::mem::replace(&mut self.is_partial, true) {
+                if !std::mem::replace(&mut self.is_stale, true) {
                     let note = "no majority of the db nodes responded, so the latest changes to files, registered models, \
                                 deployments and workflows may be missing";
                     self.report.notes.push(note.into());
@@ -247,7 +304,6 @@ impl Saving<'_> {
                 !node.active && node.state != "left" && u128::from(node.age_ms) < DB_NODE_EXPIRY.as_millis();
             if is_silent && !self.report.silent_db_nodes.contains(&node.id) {
                 self.report.silent_db_nodes.push(node.id.clone());
-                self.is_partial = true;
             }
         }
         Ok(nodes.iter().any(|node| node.lacks_resources))

@@ -4,13 +4,17 @@ use std::{
     fs,
     io::{self, Write},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::SystemTime,
 };
 
 use axum::body::Bytes;
 use dml_core::Digest;
 use dml_net_protocol::problem::Problem;
-use dml_net_transport::storage::Storage;
+use dml_net_transport::{s3::Lifecycle, storage::Storage};
 
 use super::report::SnapshotError;
 
@@ -29,6 +33,16 @@ type ProgressFn = dyn Fn(&str, usize, usize) + Send + Sync;
 pub(super) struct Store {
     place: Place,
     pub(super) on_progress: Arc<ProgressFn>,
+    /// Set once an object is found that the bucket has archived or will delete.
+    pub(super) has_lifecycle_rule: Arc<AtomicBool>,
+}
+
+/// A file in one of a snapshot's directories.
+pub(super) struct Entry {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    /// The time on the clock of the store.
+    pub(super) modified: SystemTime,
 }
 
 fn bucket_error(problem: Problem) -> SnapshotError {
@@ -55,11 +69,15 @@ pub(super) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 impl Store {
     pub(super) fn directory(directory: PathBuf) -> Self {
-        Self { place: Place::Directory(directory), on_progress: Arc::new(|_, _, _| ()) }
+        Self::new(Place::Directory(directory))
     }
 
     pub(super) fn bucket(bucket: Storage) -> Self {
-        Self { place: Place::Bucket(bucket), on_progress: Arc::new(|_, _, _| ()) }
+        Self::new(Place::Bucket(bucket))
+    }
+
+    fn new(place: Place) -> Self {
+        Self { place, on_progress: Arc::new(|_, _, _| ()), has_lifecycle_rule: Arc::default() }
     }
 
     pub(super) fn as_directory(&self) -> Option<&Path> {
@@ -100,7 +118,41 @@ impl Store {
     pub(super) async fn has(&self, file: &str, digest: Digest) -> Result<bool, SnapshotError> {
         match &self.place {
             Place::Directory(_) => Ok(self.read_checked(file, digest).await.is_ok()),
-            Place::Bucket(bucket) => Ok(bucket.head(file).await.map_err(bucket_error)?.is_some()),
+            Place::Bucket(bucket) => {
+                let Some(lifecycle) = bucket.lifecycle(file).await.map_err(bucket_error)? else {
+                    return Ok(false);
+                };
+                self.has_lifecycle_rule.fetch_or(lifecycle != Lifecycle::Kept, Relaxed);
+                Ok(matches!(lifecycle, Lifecycle::Kept | Lifecycle::Expires))
+            }
+        }
+    }
+
+    pub(super) async fn list(&self, directory: &str) -> Result<Vec<Entry>, SnapshotError> {
+        match &self.place {
+            Place::Directory(root) => with_file(root.join(directory), list_files).await,
+            Place::Bucket(bucket) => {
+                let objects = bucket.list(directory).await.map_err(bucket_error)?.into_iter();
+                let entries = objects.filter_map(|object| {
+                    let name = object.location.filename()?.into();
+                    Some(Entry { name, bytes: object.size, modified: object.last_modified.into() })
+                });
+                Ok(entries.collect())
+            }
+        }
+    }
+
+    pub(super) async fn delete(&self, directory: &str, names: Vec<String>) -> Result<(), SnapshotError> {
+        match &self.place {
+            Place::Directory(root) => {
+                let remove = move |directory: &Path| {
+                    names
+                        .iter()
+                        .try_for_each(|name| if_present(fs::remove_file(directory.join(name))).map(drop))
+                };
+                with_file(root.join(directory), remove).await
+            }
+            Place::Bucket(bucket) => bucket.delete(directory, &names).await.map_err(bucket_error),
         }
     }
 
@@ -113,6 +165,18 @@ impl Store {
             Place::Bucket(bucket) => bucket.put(file, bytes).await.map_err(bucket_error),
         }
     }
+}
+
+fn list_files(directory: &Path) -> io::Result<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for entry in if_present(fs::read_dir(directory))?.into_iter().flatten() {
+        let entry = entry?;
+        if let Some(metadata) = if_present(entry.metadata())?.filter(fs::Metadata::is_file) {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            entries.push(Entry { name, bytes: metadata.len(), modified: metadata.modified()? });
+        }
+    }
+    Ok(entries)
 }
 
 /// Writes a file that only its owner can read.

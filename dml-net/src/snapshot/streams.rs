@@ -2,8 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{Digest, ErrorCode};
+use dml_core::{
+    Body, Digest, ErrorCode,
+    ledger::{Actor, Key, LogSettings},
+    stream::Segment,
+};
 use dml_net_client::{Client, ClientError};
+use dml_net_protocol::backup::SavedResource;
+use dml_net_worker::serving::LogPart;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -20,11 +26,14 @@ pub(super) const KIND: &str = "stream segment";
 const MAX_LISTINGS: u32 = 10;
 
 /// The digests of the records of segments, by their IDs.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct SavedSegments {
     current: BTreeMap<Digest, Digest>,
     /// Those of other clusters that were saved to the same place.
     foreign: BTreeMap<Digest, Digest>,
+    /// Set if `current` has the segments of only this owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    only_owner: Option<String>,
 }
 
 impl SavedSegments {
@@ -32,17 +41,26 @@ impl SavedSegments {
         self.current.iter().chain(&self.foreign).map(|(id, records)| (*id, *records))
     }
 
-    /// Saves the cluster's segments. Returns `false` if it could not list them.
+    /// Saves the segments that `actor` may read. Returns `false` if it could not list them.
     pub(super) async fn save(
         &mut self,
         store: &Store,
         client: &Client,
+        actor: &Actor,
         report: &mut Report,
     ) -> Result<bool, SnapshotError> {
+        self.only_owner = (!actor.is_admin).then(|| actor.owner.clone());
         for listing in 1..=MAX_LISTINGS {
             let mut ids = match client.export_segments().await {
                 Err(ClientError::Problem(problem)) if problem.is(ErrorCode::UpgradeIncomplete) => {
                     report.notes.push(format!("the audit trail was not saved: {problem}"));
+                    return Ok(false);
+                }
+                Err(ClientError::Problem(problem)) if problem.is(ErrorCode::OutOfScope) => {
+                    report.notes.push(
+                        "prediction logs were not saved: this cluster gives them only to an administrator"
+                            .into(),
+                    );
                     return Ok(false);
                 }
                 ids => ids?,
@@ -76,32 +94,82 @@ impl SavedSegments {
         Ok(true)
     }
 
+    /// Returns `true` if this snapshot has looked at every stream that the earlier one has.
+    pub(super) fn covers(&self, earlier: &Self) -> bool {
+        self.only_owner.is_none() || self.only_owner == earlier.only_owner
+    }
+
     /// Takes over the segments of the previous snapshot that may have rows which this one lacks. If this one `has_all`
     /// segments of the same cluster, the others have been merged or have expired.
     pub(super) fn inherit(&mut self, earlier: &Self, is_same_cluster: bool, has_all: bool) {
         self.foreign.extend(&earlier.foreign);
         if !is_same_cluster {
             self.foreign.extend(&earlier.current);
-        } else if !has_all {
+        } else if !(earlier.current.is_empty() || has_all && self.covers(earlier)) {
             self.current.extend(&earlier.current);
+            self.only_owner.take_if(|owner| earlier.only_owner.as_ref() != Some(owner));
         }
+    }
+
+    /// Returns the segments of the streams whose names start with one of `prefixes`.
+    pub(super) async fn select(&self, store: &Store, prefixes: &[String]) -> Result<Self, SnapshotError> {
+        let mut selected = Self::default();
+        for (id, records) in self.iter().filter(|_| !prefixes.is_empty()) {
+            let is_selected =
+                match read_records(store, records).await {
+                    // It may belong to any stream.
+                    Err(SnapshotError::Damaged(_)) => true,
+                    saved => saved?.root.dataset().and_then(Segment::of).is_some_and(|segment| {
+                        prefixes.iter().any(|prefix| segment.stream.starts_with(prefix))
+                    }),
+                };
+            if is_selected {
+                selected.current.insert(id, records);
+            }
+        }
+        Ok(selected)
     }
 
     pub(super) async fn restore(
         &self,
         store: &Store,
         client: &Client,
+        moves: &LogMoves,
         report: &mut Report,
     ) -> Result<(), SnapshotError> {
         let all = Vec::from_iter(self.iter());
         for (done, (id, records)) in all.iter().enumerate() {
             store.progress("restoring streams", done + 1, all.len());
-            let result = match read_records(store, *records).await {
-                Ok(segment) => upload(store, client, &segment, None).await,
-                Err(error) => Err(error),
+            let result = match read_records(store, *records).await.map(|segment| moves.apply(segment)) {
+                Ok(Some(segment)) => upload(store, client, &segment, None).await.map(drop),
+                other => other.map(drop),
             };
             report.tolerate(KIND, id.short(), result)?;
         }
         Ok(())
+    }
+}
+
+/// Returns the start of the full names of the streams of a prediction log.
+pub(super) fn log_prefix(deployment: &Key, settings: &LogSettings) -> String {
+    format!("{}:{}", deployment.owner(), LogPart::directory(deployment, settings))
+}
+
+/// The saved logs that the cluster reads under another [prefix](log_prefix), or not at all, because their deployment has
+/// been created anew.
+#[derive(Default)]
+pub(super) struct LogMoves(pub(super) BTreeMap<String, Option<String>>);
+
+impl LogMoves {
+    /// Returns the segment to restore in place of a saved one, if any.
+    fn apply(&self, mut resource: SavedResource) -> Option<SavedResource> {
+        let Some(mut segment) = resource.root.dataset().and_then(Segment::of) else { return Some(resource) };
+        let moved = self.0.iter().find_map(|(from, to)| Some((segment.stream.strip_prefix(from)?, to)));
+        let Some((part, to)) = moved else { return Some(resource) };
+        // The cluster has a later quality report.
+        let to = to.as_ref().filter(|_| part != LogPart::Quality.name())?;
+        segment.stream = format!("{to}{part}");
+        resource.root.body = Some(Body::Dataset(segment.record()));
+        Some(resource)
     }
 }

@@ -28,10 +28,12 @@ use dml_net_protocol::{
     storage::{damaged, misconfigured, unavailable},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use object_store::{Error as StoreError, ObjectMeta, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path};
+use object_store::{
+    Error as StoreError, GetOptions, ObjectMeta, ObjectStore, ObjectStoreExt, aws::AmazonS3, path::Path,
+};
 use tokio::time::{Instant, sleep};
 
-use crate::s3::{S3ConfigError, S3Failure, S3Settings, S3Url};
+use crate::s3::{Lifecycle, S3ConfigError, S3Failure, S3Settings, S3Url};
 
 /// The name of the object that shows that a directory is in this bucket.
 #[doc(hidden)]
@@ -48,6 +50,9 @@ pub const FORKED: &str = "forked";
 /// The name of the object that shows that a prefix has had a record.
 #[doc(hidden)]
 pub const SEALED: &str = "sealed";
+
+/// The name of the object that is written and deleted to test the bucket.
+const PROBE: &str = "probe";
 
 /// Backoff after a transient failure. It doubles up to the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
@@ -66,6 +71,8 @@ pub struct Storage {
     url: S3Url,
     store: AmazonS3,
     single_deletes: Arc<SingleDeletes>,
+    /// Set from a failed write until one succeeds.
+    has_failed_to_write: Arc<AtomicBool>,
     /// The time for which a request is retried during an outage. The default is 30 s.
     pub retry_timeout: Duration,
     /// The interval at which db nodes remove the objects of deleted resources. The default is a minute.
@@ -128,6 +135,7 @@ impl Storage {
         Ok(Self {
             store: settings.open(&parsed.bucket).map_err(invalid)?,
             single_deletes: Arc::new(SingleDeletes { store: fallback, is_needed: AtomicBool::new(false) }),
+            has_failed_to_write: Arc::default(),
             url: parsed,
             retry_timeout: Duration::from_secs(30),
             collect_interval: Duration::from_secs(60),
@@ -189,7 +197,19 @@ impl Storage {
     #[doc(hidden)]
     pub async fn put(&self, key: &str, bytes: Bytes) -> Result<(), Problem> {
         let path = self.path(key);
-        self.retry_required(|| self.store.put(&path, bytes.clone().into())).await.map(drop)
+        let result = self.retry_required(|| self.store.put(&path, bytes.clone().into())).await;
+        self.has_failed_to_write.store(result.is_err(), Ordering::Relaxed);
+        result.map(drop)
+    }
+
+    /// Fails if writes to a directory still fail. It sends no request unless the latest write has failed.
+    #[doc(hidden)]
+    pub async fn check_writes(&self, directory: &str) -> Result<(), Problem> {
+        if self.has_failed_to_write.load(Ordering::Relaxed) {
+            self.put(&format!("{directory}/{PROBE}"), Bytes::new()).await?;
+            self.delete(directory, &[PROBE.into()]).await?;
+        }
+        Ok(())
     }
 
     /// Reads an object, or returns `None` if it does not exist.
@@ -203,6 +223,14 @@ impl Storage {
     pub async fn head(&self, key: &str) -> Result<Option<ObjectMeta>, Problem> {
         let path = self.path(key);
         self.retry(|| self.store.head(&path)).await
+    }
+
+    /// Returns what the bucket's lifecycle rules do to an object, or `None` if it does not exist.
+    #[doc(hidden)]
+    pub async fn lifecycle(&self, key: &str) -> Result<Option<Lifecycle>, Problem> {
+        let path = self.path(key);
+        let head = || self.store.get_opts(&path, GetOptions { head: true, ..GetOptions::default() });
+        Ok(self.retry(head).await?.map(|object| Lifecycle::of(&object)))
     }
 
     /// Copies an object within the store.

@@ -1,13 +1,16 @@
 //! Fetching and caching of the inputs of work units: dataset descriptions and blobs.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::{Inputs, WorkError, table};
+use dml_compute::{Inputs, WorkError, model::PredictError, table};
 use dml_core::{Body, Dataset, Digest, dataset::Chunk};
 use dml_net_client::link::{LinkError, pointer_target};
-use dml_net_protocol::{compile_once, storage::is_damaged};
+use dml_net_protocol::{compile_once, problem::Problem, storage::is_damaged};
 
 use crate::{WorkerState, interrupt::Interrupt};
 
@@ -98,6 +101,8 @@ pub struct BlockingInputs {
     units: u32,
     interrupt: Arc<Interrupt>,
     suspension: Suspension,
+    /// The cause of the latest failed fetch, which a [`WorkError`] has only as text.
+    failure: Mutex<Option<Problem>>,
 }
 
 /// The threads that block while their work unit is suspended.
@@ -126,6 +131,7 @@ impl BlockingInputs {
             units: units.max(1),
             interrupt: Arc::default(),
             suspension: Suspension::Never,
+            failure: Mutex::default(),
         }
     }
 
@@ -138,22 +144,41 @@ impl BlockingInputs {
     pub fn rows(&self, chunk: &Chunk, count: usize) -> Result<RecordBatch, WorkError> {
         table::decode_shared(self.chunk(chunk.digest, count)?)
     }
+
+    /// Converts the error of a computation on these inputs. An outage keeps its code, so that clients wait for its end.
+    pub fn explain(&self, error: impl Into<PredictError>) -> Problem {
+        let error = error.into();
+        let is_unavailable = matches!(error, PredictError::Model(WorkError::Unavailable(_)));
+        let failure = self.failure.lock().expect("lock poisoned").clone();
+        failure.filter(|_| is_unavailable).unwrap_or_else(|| error.into())
+    }
+
+    /// A damaged object fails the job, because every worker would read the same one. Anything else may pass.
+    fn fetch<T>(&self, request: impl Future<Output = Result<T, LinkError>>) -> Result<T, WorkError> {
+        self.runtime.block_on(request).map_err(|error| {
+            let message = error.to_string();
+            let problem = Problem::from(error);
+            if is_damaged(&problem) {
+                return WorkError::Input(message);
+            }
+            *self.failure.lock().expect("lock poisoned") = Some(problem);
+            WorkError::Unavailable(message)
+        })
+    }
 }
 
 impl Inputs for BlockingInputs {
     fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
-        self.runtime.block_on(self.shared.dataset(id)).map_err(work_error)
+        self.fetch(self.shared.dataset(id))
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        self.runtime.block_on(self.shared.blob(digest)).map_err(work_error)
+        self.fetch(self.shared.blob(digest))
     }
 
     fn chunk(&self, digest: Digest, count: usize) -> Result<Bytes, WorkError> {
         let count = count.div_ceil(self.units as usize);
-        self.runtime
-            .block_on(self.shared.chunk(ChunkOwner::Dataset(self.dataset), digest, count))
-            .map_err(work_error)
+        self.fetch(self.shared.chunk(ChunkOwner::Dataset(self.dataset), digest, count))
     }
 
     fn check_interrupt(&self) -> Result<(), WorkError> {
@@ -166,18 +191,6 @@ impl Inputs for BlockingInputs {
             self.interrupt.wait_until_resumed();
         }
         self.interrupt.check_cancelled()
-    }
-}
-
-/// A damaged object fails the job, because every worker would read the same one. Anything else may pass.
-fn work_error(error: LinkError) -> WorkError {
-    match &error {
-        LinkError::Problem(problem) if is_damaged(problem) => WorkError::Input(error.to_string()),
-        LinkError::Problem(_)
-        | LinkError::NoneAnswers(_)
-        | LinkError::NoBlob(_)
-        | LinkError::Garbled(_)
-        | _ => WorkError::Unavailable(error.to_string()),
     }
 }
 

@@ -25,16 +25,24 @@ mod slots;
 pub mod streams;
 mod trial_rounds;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use dml_compute::Engine;
 use dml_core::node::Request;
 use dml_net_client::link::{InputCache, Link};
 use dml_net_protocol::{
-    compile_once,
+    clock, compile_once,
     random::{random, random_name},
 };
-use dml_net_transport::{memory::MemoryBudget, oidc::IdentityProvider, telemetry::logs::LogBuffer};
+use dml_net_transport::{
+    memory::MemoryBudget,
+    oidc::IdentityProvider,
+    telemetry::{logs::LogBuffer, metrics::MetricsSource},
+};
 use dml_net_workflows::{Connector, StepRunner};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
@@ -104,6 +112,8 @@ pub struct WorkerState {
     pub identity_provider: Option<IdentityProvider>,
     pub streams: Arc<Streams>,
     pub audit: Arc<AuditTrail>,
+    /// Set in an in-process cluster, whose db nodes cannot be scraped.
+    pub embedded_db_metrics: OnceLock<MetricsSource>,
     /// Set once the worker takes no new work units or steps.
     draining: watch::Sender<bool>,
     stop: watch::Sender<bool>,
@@ -178,6 +188,7 @@ impl WorkerState {
             streams,
             audit,
             identity_provider,
+            embedded_db_metrics: OnceLock::new(),
             draining,
             stop,
         })
@@ -195,6 +206,7 @@ impl WorkerState {
                     () = self.streams.maintain() => {}
                     () = serving::drift::maintain(&self) => {}
                     () = self.audit.follow_node_events() => {}
+                    () = compare_clocks(&self.link) => {}
                     () = self.stopping() => {}
                 }
             };
@@ -229,5 +241,17 @@ impl WorkerState {
         self.audit.close();
         serving::drift::flush(self, true);
         self.streams.close(if announced.is_ok() { FLUSH_TIMEOUT } else { DISCONNECTED_FLUSH_TIMEOUT }).await;
+    }
+}
+
+/// Keeps this process at the cluster's time. Never completes.
+async fn compare_clocks(link: &Link) {
+    loop {
+        let report = link.clocks().await;
+        if let Ok(Some(report)) = &report {
+            // Each db node counts twice, so that a worker's clock only breaks a tie between them.
+            clock::compare_with(&report.times_ms.repeat(2));
+        }
+        tokio::time::sleep(clock::COMPARISON_INTERVAL / if report.is_ok() { 1 } else { 10 }).await;
     }
 }

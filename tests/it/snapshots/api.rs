@@ -101,6 +101,13 @@ impl Api {
         as_admin(routes.fallback_service(self.router.clone()))
     }
 
+    pub(crate) fn client_as(&self, secret: &str) -> Client {
+        let authorization = format!("Bearer {secret}").parse().unwrap();
+        Client::new([
+            Peer::router(self.router.clone()).with_header(hyper::header::AUTHORIZATION, authorization)
+        ])
+    }
+
     /// Sends a string as it is, and anything else as JSON. A response that is not JSON is returned as its digest.
     pub(crate) async fn call_as(&self, secret: &str, method: &str, path: &str, body: Value) -> (u16, Value) {
         let (kind, text) = match body.as_str().or(body.is_null().then_some("")) {

@@ -55,7 +55,7 @@ async fn without_a_majority_an_empty_replica_does_not_pass_for_an_empty_ledger()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resource_that_cannot_be_saved_again_keeps_its_name_and_is_not_pruned() {
+async fn an_incomplete_snapshot_neither_replaces_nor_prunes_a_complete_one() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());
     let original = Api::start(1, None).await;
@@ -71,7 +71,8 @@ async fn a_resource_that_cannot_be_saved_again_keeps_its_name_and_is_not_pruned(
     assert_eq!(files(&directory.path().join("earlier")).len(), 1);
 
     let copy = Api::start(1, None).await;
-    snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap_err();
+    let report = snapshot.restore(&copy.client, RestoreOptions::default()).await.unwrap();
+    assert!(report.notes.concat().contains("1 later snapshot"), "{report:?}");
     assert_eq!(copy.get("/v1/datasets/sales").await["id"], latest);
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct StoreState {
     /// The status and the error code for every `DeleteObjects`.
     pub(crate) bulk_delete_fault: Option<(u16, &'static str)>,
     pub(crate) lacks_conditional_writes: bool,
+    /// A header that a lifecycle rule adds to the objects from before today.
+    pub(crate) lifecycle: Option<(&'static str, &'static str)>,
     /// Whether equal content is listed with different ETags, as with SSE-KMS.
     pub(crate) lists_opaque_etags: bool,
     /// The parts of the latest multipart upload, by number.
@@ -160,7 +162,8 @@ async fn handle(
                 state.garbled_reads -= 1;
                 bytes = bytes.iter().map(|byte| !byte).collect();
             }
-            (headers, bytes).into_response()
+            (headers, state.lifecycle.filter(|_| day < state.day).map(|header| [header]), bytes)
+                .into_response()
         }
     }
 }

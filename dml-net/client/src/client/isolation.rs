@@ -2,7 +2,7 @@
 
 use dml_net_protocol::{
     compile_once,
-    routes::{ISOLATION, NOTES_HEADER, escape},
+    routes::{ISOLATION, escape},
     view::{Collection, IsolationView, Note, SharingView},
 };
 use hyper::Method;
@@ -57,7 +57,6 @@ impl Client {
             _ => format!("/v1/readers/{}/{name}/{reader}", escape(collection)),
         };
         let response = self.send_empty(if is_granted { Method::PUT } else { Method::DELETE }, &path).await?;
-        let notes = response.headers().get(NOTES_HEADER);
-        Ok(notes.and_then(|notes| serde_json::from_slice(notes.as_bytes()).ok()).unwrap_or_default())
+        Ok(super::request::header_notes(&response))
     }
 }

@@ -33,11 +33,11 @@ mod time_limit;
 mod trainings;
 mod workflows;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::body::Bytes;
 use dml_compute::metrics::Report;
-use dml_core::{Digest, RecordKind};
+use dml_core::{Digest, Note, RecordKind};
 use dml_net_protocol::{
     compile_once, literal,
     problem::Problem,
@@ -99,8 +99,11 @@ pub struct Client {
     /// The idempotency key of every write. Without it, each write gets a random one.
     idempotency_key: Option<String>,
     /// Set if requests wait for the end of an outage.
-    outages: Option<std::sync::Arc<outage::Outages>>,
+    outages: Option<Arc<outage::Outages>>,
+    on_notes: Option<Arc<NoteHandler>>,
 }
+
+type NoteHandler = dyn Fn(&[Note]) + Send + Sync;
 
 /// A chunk of a table upload.
 pub type UploadChunk = Result<Bytes, std::io::Error>;
@@ -115,7 +118,14 @@ impl Client {
             workers: workers.into_iter().map(as_stored).map(WorkerEndpoint::new).collect(),
             idempotency_key: None,
             outages: None,
+            on_notes: None,
         }
+    }
+
+    /// Sets a function that receives the warnings for which a result has no field, such as `incomplete-list` for a
+    /// [`Page`]. Without one, they are logged.
+    pub fn on_notes(self, handler: impl Fn(&[Note]) + Send + Sync + 'static) -> Self {
+        Self { on_notes: Some(Arc::new(handler)), ..self }
     }
 
     /// Returns a client whose writes carry `key`, so that one that another process repeats takes effect once.

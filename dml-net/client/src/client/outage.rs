@@ -38,13 +38,18 @@ pub enum Interruption {
 }
 
 impl ClientError {
-    /// Returns `true` if the request failed because nodes are down, cut off, slow or busy.
+    /// Returns `true` if the request failed because nodes or the cluster's bucket are down, cut off, slow or busy.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::Problem(problem) if problem.retry_after().is_some() => true,
-            Self::Problem(problem) => [ErrorCode::Unavailable, ErrorCode::NoQuorum, ErrorCode::SlowNode]
-                .into_iter()
-                .any(|code| problem.is(code)),
+            Self::Problem(problem) => [
+                ErrorCode::Unavailable,
+                ErrorCode::NoQuorum,
+                ErrorCode::SlowNode,
+                ErrorCode::StorageUnavailable,
+            ]
+            .into_iter()
+            .any(|code| problem.is(code)),
             Self::NoAnswer(_) => true,
             Self::Garbled(_) => false,
         }

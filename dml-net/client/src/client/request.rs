@@ -6,11 +6,11 @@ use std::{
 };
 
 use axum::body::{Body, Bytes};
-use dml_core::{RecordKind, training::State};
+use dml_core::{Note, RecordKind, training::State};
 use dml_net_protocol::{
     compile_once,
     problem::Problem,
-    routes::escape,
+    routes::{NOTES_HEADER, escape},
     view::{Page, Paging},
 };
 use dml_net_transport::{external::retry_after, peer::Peer};
@@ -85,8 +85,13 @@ impl Client {
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        let response = self.send(Method::GET, path, Bytes::new(), None, "application/json").await?;
-        json(error_for_status(response).await?).await
+        let response = self.send_empty(Method::GET, path).await?;
+        let notes = header_notes(&response);
+        match &self.on_notes {
+            Some(handler) if !notes.is_empty() => handler(&notes),
+            _ => notes.iter().for_each(|note| tracing::warn!("{note}")),
+        }
+        json(response).await
     }
 
     pub(super) async fn post<T: DeserializeOwned>(
@@ -315,6 +320,11 @@ pub(super) async fn error_for_status(response: Response<Body>) -> Result<Respons
             Err(Problem::new(status, "no-words", detail).into())
         }
     }
+}
+
+pub(super) fn header_notes(response: &Response<Body>) -> Vec<Note> {
+    let notes = response.headers().get(NOTES_HEADER);
+    notes.and_then(|notes| serde_json::from_slice(notes.as_bytes()).ok()).unwrap_or_default()
 }
 
 pub(super) async fn read_body(response: Response<Body>) -> Result<Bytes, ClientError> {

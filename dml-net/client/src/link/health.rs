@@ -1,10 +1,11 @@
-//! Asks a db node for the cluster's health, and tells it of snapshots.
+//! Asks a db node for the cluster's health and its clocks, and tells it of snapshots.
 
 use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
+    clock::{CLOCKS, ClockReport},
     compile_once,
     health::{HealthReport, REPORT, SNAPSHOT_COMPLETED},
     ledger::level_too_low,
@@ -28,6 +29,16 @@ impl Link {
         let response = response.map_err(|_| Problem::unavailable("no db node responded in time"))?;
         let bytes = response.map_err(describe)?;
         serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed health report").into())
+    }
+
+    /// Returns `None` if the db node has a version that does not report its clock.
+    #[doc(hidden)]
+    pub async fn clocks(&self) -> Result<Option<ClockReport>, Problem> {
+        match self.call(&RpcRequest::get(CLOCKS), FAST_RETRY_TIMEOUT).await {
+            Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
+            Err(LinkError::Garbled(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     #[doc(hidden)]

@@ -24,7 +24,7 @@ use dml_net_transport::{
 };
 use futures_util::future::join_all;
 use hyper::StatusCode;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{IDLE_TIMEOUT, Link, LinkError, RETRY_TIMEOUT};
 
@@ -33,6 +33,9 @@ const MAX_CACHED_RECORDS: usize = 4096;
 
 /// The time for which a check of the other nodes' settings is reused.
 const TARGET_TTL: Duration = Duration::from_secs(10);
+
+/// The time after which a test of the bucket has failed.
+const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay before the db nodes are asked again for a directory.
 const TARGET_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -48,6 +51,8 @@ pub(super) struct StorageState {
     /// The prefixes that each recently fetched record listed.
     prefixes: Mutex<BTreeMap<Digest, Vec<String>>>,
     target: Mutex<Option<(Instant, UploadTarget)>>,
+    /// The time and the outcome of the latest test of the bucket.
+    test: tokio::sync::Mutex<Option<(Instant, Option<Problem>)>>,
 }
 
 /// The directory in which a worker may write, and the longest pause that an upload may make.
@@ -204,6 +209,30 @@ impl Link {
         Ok(target)
     }
 
+    /// Returns the reason why an upload to the cluster's bucket would fail now, if there is one.
+    #[doc(hidden)]
+    pub async fn bucket_failure(&self) -> Option<Problem> {
+        let mut storage = self.storage()?.clone();
+        let mut latest = self.shared.storage.test.lock().await;
+        if let Some((_, failure)) = latest.as_ref().filter(|(at, _)| at.elapsed() < TARGET_TTL) {
+            return failure.clone();
+        }
+        storage.retry_timeout = Duration::ZERO;
+        let failure = match self.storage_statuses(&storage).await {
+            // An outage of the db nodes has its own alerts.
+            Ok(statuses) if statuses.is_empty() => None,
+            Ok(statuses) => {
+                let test = async {
+                    storage.check_writes(&checked_target(&storage, statuses).await?.directory).await
+                };
+                let silent = |_| Err(unavailable(format!("{} does not respond", storage.url())));
+                timeout(TEST_TIMEOUT, test).await.unwrap_or_else(silent).err()
+            }
+            Err(problem) => Some(problem),
+        };
+        latest.insert((Instant::now(), failure)).1.clone()
+    }
+
     /// Returns the target that one of the db nodes offers.
     async fn offered_target(&self, storage: &Storage) -> Result<UploadTarget, LinkError> {
         let mut statuses = self.storage_statuses(storage).await?;
@@ -212,15 +241,7 @@ impl Link {
             self.call(&RpcRequest::get("/healthz"), RETRY_TIMEOUT).await?;
             statuses = self.storage_statuses(storage).await?;
         }
-        let status = statuses.into_iter().min_by_key(|status| status.directory.is_err());
-        let status =
-            status.ok_or_else(|| unavailable("no db node has stated its storage setting: try again"))?;
-        let directory = status.directory?;
-        // A copy of the bucket at another endpoint has the directory too, but not its current owner object.
-        if storage.owner(&directory).await? != Some(status.owner) {
-            return Err(storage.wrong_location(&directory).into());
-        }
-        Ok(UploadTarget { directory, max_pause: status.max_pause })
+        Ok(checked_target(storage, statuses).await?)
     }
 
     /// Returns the status of each db node that responds. Fails if one does not use `storage`.
@@ -244,6 +265,18 @@ impl Link {
         });
         join_all(probes).await.into_iter().flatten().collect()
     }
+}
+
+/// Returns the directory of one of the db nodes, provided that this worker sees the same one.
+async fn checked_target(storage: &Storage, statuses: Vec<StorageStatus>) -> Result<UploadTarget, Problem> {
+    let status = statuses.into_iter().min_by_key(|status| status.directory.is_err());
+    let status = status.ok_or_else(|| unavailable("no db node has stated its storage setting: try again"))?;
+    let directory = status.directory?;
+    // A copy of the bucket at another endpoint has the directory too, but not its current owner object.
+    if storage.owner(&directory).await? != Some(status.owner) {
+        return Err(storage.wrong_location(&directory));
+    }
+    Ok(UploadTarget { directory, max_pause: status.max_pause })
 }
 
 fn outdated(node: &str) -> Problem {

@@ -8,6 +8,11 @@ mod query;
 mod render;
 mod row;
 
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
 use serde::de::DeserializeOwned;
 
 pub(super) use self::{query::ListQuery, row::Row};
@@ -38,6 +43,8 @@ pub(super) struct List<'a> {
     is_searched: bool,
     /// Set if the rows were read without a quorum.
     pub(super) is_stale: bool,
+    /// Set if some items may be on unreachable nodes.
+    is_incomplete: bool,
 }
 
 impl<'a> List<'a> {
@@ -53,6 +60,7 @@ impl<'a> List<'a> {
             has_more: false,
             is_searched: false,
             is_stale: false,
+            is_incomplete: false,
         }
     }
 
@@ -67,6 +75,9 @@ impl<'a> List<'a> {
         let mut list = Self::from_rows(query, &collection.to_string(), noun, Vec::new());
         list.collection = Some(collection);
         list.is_searched = forwarded.contains(&"search");
+        let is_incomplete = Arc::new(AtomicBool::new(false));
+        let flag = is_incomplete.clone();
+        let client = &client.clone().on_notes(move |_| flag.store(true, Relaxed));
         let read_page = |limit: usize, cursor: Option<String>, stale: bool| async move {
             let limit = limit.to_string();
             let mut parameters: Vec<_> =
@@ -80,7 +91,8 @@ impl<'a> List<'a> {
         let annotated_row = |item: &Annotated<T>| {
             to_row(item).annotations(&item.annotations.description, &item.annotations.tags)
         };
-        list.read(read_page, annotated_row).await
+        let list = list.read(read_page, annotated_row).await?;
+        Ok(Self { is_incomplete: is_incomplete.load(Relaxed), ..list })
     }
 
     /// Adds as many rows as the query needs. `read_page` gets a limit, a cursor, and `true` if it may read stale data.

@@ -51,6 +51,9 @@ impl List<'_> {
             div #list-controls data-live[is_empty] { @if !is_empty { (self.controls(&columns)) } }
             div #list data-live[self.is_live()] {
                 (names::stale_notice(self.is_stale))
+                @if self.is_incomplete {
+                    p.notice role="alert" { "This list may lack " (self.noun) " that are only on unreachable db nodes." }
+                }
                 @for problem in self.query.filters().iter().filter_map(|filter| filter.problem(&self.rows)) {
                     p.notice role="alert" { (problem) }
                 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use dml_core::Requirements;
 use dml_net_protocol::{
     backlog::{NodeBacklog, WorkerCapacity},
-    clock::now,
+    clock::cluster_time,
     literal,
     view::{SchedulingClass, WorkKind},
 };
@@ -18,7 +18,9 @@ impl LedgerService {
         let mut backlog = NodeBacklog::default();
         let Some(replica) = self.context.local.replica().await else { return backlog };
         let as_leader = self.context.with_scheduler(&replica, |scheduler, _, ledger| {
-            for ((requires, capabilities), counts) in scheduler.backlog(now().as_millis() as u64, ledger) {
+            for ((requires, capabilities), counts) in
+                scheduler.backlog(cluster_time().as_millis() as u64, ledger)
+            {
                 backlog
                     .add(literal!(SchedulingClass { kind: WorkKind::Step, requires, capabilities }), counts);
             }

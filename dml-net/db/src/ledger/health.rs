@@ -3,7 +3,7 @@
 use dml_core::ledger::Actor;
 use dml_net_protocol::{
     calendar::CronCalendar,
-    clock::now,
+    clock::cluster_time,
     health::{HealthReport, OwnerUse, select_owners, select_workflows},
     view::LedgerState,
 };
@@ -21,7 +21,7 @@ impl LedgerService {
         let mut shares = Vec::new();
         if let Some(replica) = replica {
             let state = replica.machine.read();
-            workflows = state.ledger.workflow_health(now().as_millis() as u64, &CronCalendar);
+            workflows = state.ledger.workflow_health(cluster_time().as_millis() as u64, &CronCalendar);
             for (owner, bytes) in state.ledger.owners() {
                 shares.push(OwnerUse {
                     owner: owner.into(),

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dml_core::{Digest, ledger::Batch};
-use dml_net_protocol::{clock::now, ledger::REQUEST_TIMEOUT};
+use dml_net_protocol::{clock::cluster_time, ledger::REQUEST_TIMEOUT};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -92,7 +92,7 @@ pub(super) async fn collect(context: &Context) {
     loop {
         let replica = context.local.running().await;
         if is_epoch_over(context, &replica, ended_epoch) {
-            let mut batch = Batch::new(now().as_millis() as u64, context.options.quota, Vec::new());
+            let mut batch = Batch::new(cluster_time().as_millis() as u64, context.options.quota, Vec::new());
             batch.ends_epoch = true;
             ended_epoch = Some(Instant::now());
             // If this fails, the epoch lasts longer.
@@ -114,7 +114,7 @@ fn is_epoch_over(context: &Context, replica: &Replica, last_ended: Option<Instan
     let started = Duration::from_millis(replica.machine.read().ledger.epoch_started_ms());
     replica.leader() == Some(replica.id)
         && replica.is_caught_up()
-        && now().abs_diff(started) > context.options.epoch
+        && cluster_time().abs_diff(started) > context.options.epoch
         && last_ended.is_none_or(|at| at.elapsed() > context.options.epoch)
 }
 

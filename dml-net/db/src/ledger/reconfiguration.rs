@@ -11,7 +11,7 @@ use dml_core::{
     ledger::{Batch, Presence, best_tolerance, next_voters, tolerated_failures},
 };
 use dml_net_protocol::{
-    clock::now,
+    clock::cluster_time,
     ledger::{REQUEST_TIMEOUT, upgrade_incomplete},
 };
 use openraft::ChangeMembers;
@@ -90,7 +90,7 @@ async fn raise_level(context: &Context, replica: &Replica, survey: &Survey) {
     let nodes = replica.members().hosts.into_values().chain(survey.0.keys().copied());
     let lowest = nodes.map(|node| Some(survey.0.get(&node)?.as_ref().ok()?.level)).min().flatten();
     let Some(level) = lowest.filter(|lowest| *lowest > replica.machine.read().ledger.level()) else { return };
-    let mut batch = Batch::new(now().as_millis() as u64, context.options.quota, Vec::new());
+    let mut batch = Batch::new(cluster_time().as_millis() as u64, context.options.quota, Vec::new());
     batch.barrier = Some(level);
     if let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.client_write(batch)).await {
         tracing::info!(%level, "raised the ledger's feature level");

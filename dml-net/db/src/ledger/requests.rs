@@ -7,7 +7,7 @@ use dml_core::{
     ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS},
 };
 use dml_net_protocol::{
-    clock::now,
+    clock::cluster_time,
     ledger::{Consistency, REQUEST_TIMEOUT, ReadRequest, ReadResponse, no_quorum, slow_nodes},
     problem::Problem,
 };
@@ -179,7 +179,7 @@ impl Context {
         }
         // A leader in a minority would keep the entry in its log, and might commit it long after the client gave up.
         self.leader_of(&replica)?;
-        let batch = Batch::new(now().as_millis() as u64, self.options.quota, commands);
+        let batch = Batch::new(cluster_time().as_millis() as u64, self.options.quota, commands);
         let commit = async {
             let committed = replica.raft.client_write(batch).await.map_err(|_| no_leader())?;
             self.wait_for_replicas(&replica, committed.log_id.index).await?;

@@ -12,7 +12,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     calendar::{CronCalendar, format_time},
-    clock::now,
+    clock::cluster_time,
     literal,
     view::{
         AttemptLog, ItemView, RunSummary, RunView, StepStatus, StepView, WorkflowVersionView, WorkflowView,
@@ -151,7 +151,8 @@ impl Reader<'_> {
         let definition = &workflow.current().definition;
         let schedule = workflow.triggered().and_then(|(_, definition)| definition.triggers.schedule.as_ref());
         let next_times = schedule.into_iter().flat_map(|schedule| {
-            let times = schedule.after(&CronCalendar, workflow.handled_ms.max(now().as_millis() as u64));
+            let times =
+                schedule.after(&CronCalendar, workflow.handled_ms.max(cluster_time().as_millis() as u64));
             times.take(next_times).map(|time| format_time(schedule.zone(), time))
         });
         let (running, queued) = self.ledger.active_runs(key);
@@ -271,7 +272,7 @@ impl Reader<'_> {
         let report =
             (item.state == StepState::Running).then(|| self.scheduler.report(run, step, index)).flatten();
         let last = item.attempts.last();
-        let delay_s = item.not_before_ms.saturating_sub(now().as_millis() as u64).div_ceil(1000);
+        let delay_s = item.not_before_ms.saturating_sub(cluster_time().as_millis() as u64).div_ceil(1000);
         let note = match report {
             Some(report) => report.progress.clone(),
             None if item.state == StepState::Retrying && delay_s > 0 => {

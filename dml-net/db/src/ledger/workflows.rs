@@ -9,7 +9,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     calendar::CronCalendar,
-    clock::now,
+    clock::cluster_time,
     ledger::{LedgerStage, REQUEST_TIMEOUT, STAGE_WAIT},
     problem::Problem,
     random::random,
@@ -81,7 +81,7 @@ impl Context {
         loop {
             applied.borrow_and_update();
             let assignment = self.with_scheduler(replica, |scheduler, elapsed, ledger| {
-                scheduler.assign(elapsed, now().as_millis() as u64, ledger, claim, ticket)
+                scheduler.assign(elapsed, cluster_time().as_millis() as u64, ledger, claim, ticket)
             })?;
             match assignment {
                 Some(assignment) if assignment.is_empty() && Instant::now() < deadline => {}
@@ -126,7 +126,7 @@ impl Context {
             let changes = self.with_scheduler(&replica, |scheduler, elapsed, ledger| {
                 let mut changes = scheduler.expire(elapsed, ledger);
                 if self.options.fires_triggers {
-                    changes.extend(scheduler.fire(now().as_millis() as u64, ledger, &CronCalendar));
+                    changes.extend(scheduler.fire(cluster_time().as_millis() as u64, ledger, &CronCalendar));
                 }
                 changes
             });

@@ -39,6 +39,9 @@ pub struct UsageSample {
     /// The file system of a db node's data directory, or of a worker's temporary files. Absent if there is none.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub disk: Option<DiskUsage>,
+    /// The milliseconds by which the machine's clock is ahead of the cluster's time. 0 if they are within 30 s.
+    #[serde(default)]
+    pub clock_skew_ms: i64,
 }
 
 /// The usage of a file system, by all programs.

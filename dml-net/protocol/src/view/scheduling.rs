@@ -29,6 +29,9 @@ pub struct NodeDetails {
     /// Set if the responding db node cannot reach any holder of some resource, or cannot rule that out. Absent otherwise.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub lacks_resources: bool,
+    /// Set with `lacks_resources` if the audit trail and the prediction logs are complete all the same. Absent otherwise.
+    #[serde(skip_serializing_if = "std::ops::Not::not", default)]
+    pub has_all_logs: bool,
 }
 
 impl NodeDetails {
@@ -52,7 +55,7 @@ impl NodeDetails {
 
 impl From<NodeView> for NodeDetails {
     fn from(node: NodeView) -> Self {
-        Self { node, resources: None, slow_disk: false, lacks_resources: false }
+        Self { node, resources: None, slow_disk: false, lacks_resources: false, has_all_logs: false }
     }
 }
 

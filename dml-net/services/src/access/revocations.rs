@@ -59,9 +59,9 @@ impl Credentials<'_> {
     ) -> Result<Page<RevocationView>, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
-        let (entries, next) = fetch_page(&cx, RecordKind::Revocation, paging).await?;
+        let (entries, end) = fetch_page(&cx, RecordKind::Revocation, paging).await?;
         let items = entries.into_iter().filter_map(view).collect();
-        Ok(Page { items, next_cursor: next })
+        Ok(Page { items, next_cursor: end.next_cursor })
     }
 }
 

@@ -106,9 +106,9 @@ impl Credentials<'_> {
     pub async fn tokens(&self, user: &Requester, paging: &Paging) -> Result<Page<TokenDetails>, Problem> {
         let cx = self.0.authorize(user, Scope::Admin)?;
         require_authentication(&cx)?;
-        let (entries, next) = fetch_page(&cx, RecordKind::Token, paging).await?;
+        let (entries, end) = fetch_page(&cx, RecordKind::Token, paging).await?;
         let items = entries.into_iter().filter_map(view).collect();
-        Ok(Page { items, next_cursor: next })
+        Ok(Page { items, next_cursor: end.next_cursor })
     }
 
     /// Deletes a token, which revokes it.

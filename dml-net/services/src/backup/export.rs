@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dml_core::{Body, Digest, ErrorCode, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp};
+use dml_core::{
+    Body, Digest, ErrorCode, Job, Parent, Record, RecordKind, Scope, Work, ledger::Stamp, stream::Segment,
+};
 use dml_net_client::link::{LinkError, pointer_target};
 use dml_net_protocol::{
     backup::{ExportRequest, LedgerExport, ListedResource, RecordQuery, SavedResource},
@@ -44,16 +46,18 @@ impl Backup<'_> {
             .filter(|kind| *kind != RecordKind::Job)
             .ok_or_else(|| Problem::not_found("there is no such type of resource"))?;
         authorize_kind(user, kind)?;
-        let (mut entries, next) = fetch_page(&cx, kind, paging).await?;
+        let (mut entries, end) = fetch_page(&cx, kind, paging).await?;
         entries.retain(|entry| entry.record.is_writable_by(&user.actor));
+        entries.iter_mut().for_each(|entry| entry.record.names.clear_creations());
         let items =
             entries.into_iter().map(|entry| ListedResource { id: entry.id, names: entry.record.names });
-        Ok(Page { items: items.collect(), next_cursor: next })
+        Ok(Page { items: items.collect(), next_cursor: end.next_cursor })
     }
 
-    /// Returns the IDs of the segments of all streams.
+    /// Returns the IDs of the segments of the user's streams, or of all streams for an administrator.
     pub async fn segments(&self, user: &Requester) -> Result<Vec<Digest>, Problem> {
-        self.0.authorize(user, Scope::Admin)?.worker.streams.segment_ids().await
+        let owner = (!user.actor.is_admin).then_some(user.actor.owner.as_str());
+        self.0.authorize(user, Scope::Read)?.worker.streams.segment_ids(owner).await
     }
 
     /// Exports the records of a resource.
@@ -74,6 +78,7 @@ impl Backup<'_> {
             }
         }
         root.names.clear_prefixes();
+        root.names.clear_creations();
         let parent = root.body.as_ref().and_then(Parent::of);
         // The intermediate results of a running job would be gone before they are downloaded.
         if parent.is_some_and(|parent| parent.is_unfinished(id, |job| jobs.get(job)?.job())) {
@@ -156,7 +161,10 @@ async fn fetch(
     if !user.actor.is_admin && record.dataset().and_then(Stamp::of).is_some() {
         let is_own = match query.key.as_ref().filter(|key| user.actor.may_write(key)) {
             Some(key) => cx.worker.link.ledger_refers(key, id).await?,
-            None => false,
+            None => record
+                .dataset()
+                .and_then(Segment::of)
+                .is_some_and(|segment| segment.owner() == user.actor.owner),
         };
         if !is_own {
             audit::conceal(id);

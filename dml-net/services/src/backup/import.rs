@@ -22,6 +22,7 @@ use crate::{
     Requester,
     access::tokens::require_authentication,
     byte_stream::{ByteStream, next_chunk},
+    content::is_bucket_file,
     datasets::dataset_record::after_write,
     idempotency::IdempotencyKey,
 };
@@ -68,8 +69,7 @@ impl Backup<'_> {
             return Err(invalid("it is private, which needs `dml cluster isolate`"));
         }
         let uses_bucket = match &query.key {
-            // Models and logs stay on the db nodes.
-            Some(key) => matches!(key.namespace(), Namespace::File | Namespace::Task),
+            Some(key) => is_bucket_file(key) || key.namespace() == Namespace::Task,
             None if is_segment => body.bytes() >= MIN_BUCKET_BYTES,
             None => matches!(body, Body::Dataset(_) | Body::Job(_)),
         };

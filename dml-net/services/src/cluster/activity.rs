@@ -103,8 +103,20 @@ impl Cluster<'_> {
     pub async fn metrics(&self, user: &Requester) -> Result<MetricsPage, Problem> {
         let ledger = self.0.ledger(user, Scope::Read)?;
         let mut page = dml_net_worker::metrics::page(&ledger.cx.worker);
-        let report = ledger.cx.worker.link.health(&user.actor);
-        let (report, ()) = tokio::join!(report, deployments::metrics::add_to(&mut page, &ledger));
+        let link = &ledger.cx.worker.link;
+        let (report, bucket, ()) = tokio::join!(
+            link.health(&user.actor),
+            link.bucket_failure(),
+            deployments::metrics::add_to(&mut page, &ledger)
+        );
+        page.gauge(
+            "dml_bucket_failing",
+            "1 if this worker cannot use the cluster's bucket, otherwise 0",
+            bucket.is_some().into(),
+        );
+        if let Some(add_db_metrics) = ledger.cx.worker.embedded_db_metrics.get() {
+            add_db_metrics(&mut page).await;
+        }
         health::metrics::add_to(&mut page, report.as_ref().ok());
         Ok(page)
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dml_compute::{model::PredictError, table::BadRows};
+use dml_compute::table::BadRows;
 use dml_core::{Dataset, Digest, Scope};
 use dml_net_client::client::{BatchSink, upload_batches};
 use dml_net_protocol::problem::Problem;
@@ -30,7 +30,7 @@ pub(crate) async fn derive(
     let produce = move |sink: BatchSink<'_>| {
         let mut rows_before = 0;
         raw.chunks.iter().try_for_each(|chunk| {
-            let rows = inputs.rows(chunk, raw.chunks.len()).map_err(PredictError::from)?;
+            let rows = inputs.rows(chunk, raw.chunks.len()).map_err(|error| inputs.explain(error))?;
             transform.apply_in_slices(&rows, &mut rows_before, bad_rows, sink)
         })
     };

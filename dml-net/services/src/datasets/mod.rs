@@ -17,8 +17,8 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{
-        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Page,
-        Paging, RetypeRequest, RowsView,
+        Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Paging,
+        RetypeRequest, RowsView,
     },
 };
 use futures_util::{StreamExt, TryStreamExt};
@@ -33,7 +33,7 @@ use self::{
     upload::TableUpload,
 };
 use crate::{
-    Context, Requester, Services,
+    Context, Listing, Requester, Services,
     byte_stream::ByteStream,
     download::{StoredTable, TableDownload},
     idempotency::IdempotencyKey,
@@ -186,16 +186,16 @@ impl Datasets<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Page<Annotated<DatasetView>>, Problem> {
+    ) -> Result<Listing<Annotated<DatasetView>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let (entries, next) = fetch_page(&cx, RecordKind::Dataset, paging).await?;
+        let (entries, end) = fetch_page(&cx, RecordKind::Dataset, paging).await?;
         let annotations = PageAnnotations::of(&entries);
         let items = entries
             .into_iter()
             .filter_map(|entry| view(entry, cx.own()))
             .map(|view| annotations.attach(view.id, view))
             .collect();
-        Ok(Page { items, next_cursor: next })
+        Ok(end.listing(items))
     }
 
     /// Returns a dataset with its notes.

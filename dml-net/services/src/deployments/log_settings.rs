@@ -27,6 +27,9 @@ pub(super) fn requested(new: &NewDeployment) -> Result<MonitoringChange, Problem
     if let Some(is_on) = new.log_predictions {
         audit::note("log_predictions", is_on);
     }
+    if new.shadow {
+        audit::note("shadow", true);
+    }
     let mut change = MonitoringChange::default();
     change.shadow = new.shadow;
     change.sticky.clone_from(&new.sticky);
@@ -115,7 +118,7 @@ pub(super) fn view(settings: &LogSettings) -> LogSettingsView {
 pub(super) async fn discard(ledger: &UserLedger, key: &Key, settings: &LogSettings) {
     audit::note("deleted_log", true);
     for part in LogPart::ALL {
-        if let Err(error) = ledger.cx.worker.streams.replace(&part.stream(key, settings), None).await {
+        if let Err(error) = ledger.cx.worker.streams.discard(&part.stream(key, settings)).await {
             tracing::warn!(%error, deployment = %key, "failed to delete a prediction log; it will expire");
         }
     }

@@ -87,9 +87,8 @@ impl Deployments<'_> {
             };
             tokio::spawn(finish).await.map_err(internal_error)??
         };
-        if query.until.is_none() {
-            report.dropped += log.cx.worker.streams.unreported_drops(&log.stream(LogPart::Predictions));
-        }
+        let predictions = log.stream(LogPart::Predictions);
+        report.dropped += log.cx.worker.streams.dropped_without_rows(&predictions, extent.range).await?;
         add_warnings(&mut report);
         if log.key.owner() != log.cx.own() {
             report
@@ -147,8 +146,10 @@ async fn load(log: &DeploymentLog) -> Result<Option<StoredReport>, Problem> {
 /// Returns the stored report, and starts an update if one is due.
 async fn stale(log: &DeploymentLog, extent: Extent) -> Result<QualityView, Problem> {
     let stored = load(log).await?;
-    let is_due =
-        stored.as_ref().is_none_or(|stored| stored.source != extent.digest && stored.due_ms <= now_ms());
+    // A report from the future was computed by a wrong clock.
+    let is_paused =
+        |stored: &StoredReport| (stored.report.computed_ms as i64..stored.due_ms).contains(&now_ms());
+    let is_due = stored.as_ref().is_none_or(|stored| stored.source != extent.digest && !is_paused(stored));
     if is_due && let Ok(permit) = log.cx.quality_permit.clone().try_lock_owned() {
         let log = log.clone();
         tokio::spawn(async move {

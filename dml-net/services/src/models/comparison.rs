@@ -81,7 +81,7 @@ impl PreparedModel {
         scan::check_columns(predictor.model(), &input)?;
         // The training dataset may be deleted, or private to another owner.
         let trained = match trained_on {
-            Some(id) => dataset_record::fetch(cx, id).await.ok(),
+            Some(id) => crate::lookup::optional(dataset_record::fetch(cx, id).await)?,
             None => None,
         };
         let is_training_data = trained.map(|trained| {

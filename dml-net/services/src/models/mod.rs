@@ -45,7 +45,7 @@ use self::{
     scan::check_columns,
 };
 use crate::{
-    Context, Requester, Services,
+    Context, Listing, Requester, Services,
     datasets::{dataset_record, model_input::ModelInput, model_reader::ModelReader},
     lookup::FETCH_CONCURRENCY,
     pagination::fetch_page,
@@ -90,9 +90,9 @@ impl Models<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Page<Annotated<ModelView>>, Problem> {
+    ) -> Result<Listing<Annotated<ModelView>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let (entries, next) = fetch_page(&cx, RecordKind::Model, paging).await?;
+        let (entries, end) = fetch_page(&cx, RecordKind::Model, paging).await?;
         let annotations = &PageAnnotations::of(&entries);
         let models: Vec<(Digest, Digest)> = entries
             .into_iter()
@@ -122,7 +122,7 @@ impl Models<'_> {
             async move { resolved.view(&cx).await.map(|view| annotations.attach(resolved.id, view)) }
         });
         let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
-        Ok(Page { items, next_cursor: next })
+        Ok(end.listing(items))
     }
 
     /// Returns the serialized [`ModelDetails`] of a model.
@@ -163,7 +163,7 @@ impl Models<'_> {
                 Ok(None) | Err(_) => {
                     details.categories = categories(model);
                     // The training dataset has the exact ranges, but may have been deleted.
-                    let dataset = dataset_record::fetch(&cx, view.dataset).await;
+                    let dataset = crate::lookup::optional(dataset_record::fetch(&cx, view.dataset).await)?;
                     let columns = dataset.map(|dataset| dataset.view.columns).unwrap_or_default();
                     details.signature =
                         Some(InputSignature::clone(predictor.signature()).with_statistics(&columns));

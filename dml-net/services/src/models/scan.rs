@@ -122,8 +122,9 @@ pub(super) async fn run_reserved<T: Send + 'static>(
             0 => Err(WorkError::Unavailable("the client disconnected".into()).into()),
             _ => Ok(inputs.rows(chunk, chunks.len())?),
         }))
+        .map_err(|error| inputs.explain(error))
     };
     let joined = tokio::task::spawn_blocking(propagate(scan)).await;
     drop(request_alive);
-    Ok(joined.map_err(|error| Problem::internal(error.to_string()))??)
+    joined.map_err(|error| Problem::internal(error.to_string()))?
 }

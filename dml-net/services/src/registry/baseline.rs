@@ -16,7 +16,7 @@ use dml_net_protocol::problem::Problem;
 use dml_net_worker::serving::LoadedModel;
 
 pub(crate) use super::validation_scores::Trained;
-use crate::{Context, models::scan};
+use crate::{Context, lookup::is_outage, models::scan};
 
 /// The number of sampled rows. Within this range, it is as many as the model predicts in [`SAMPLE_TIME`].
 const SAMPLE_ROWS: RangeInclusive<usize> = 1_000..=5_000;
@@ -43,6 +43,7 @@ pub(crate) async fn measure(
     if let Some(trained) = trained {
         match super::validation_scores::measure(cx, &model, trained).await {
             Ok(measured) => validation = measured,
+            Err(error) if is_outage(&error) => return Err(error),
             Err(error) => tracing::warn!(%error, "the baseline for drift lacks out-of-sample predictions"),
         }
     }

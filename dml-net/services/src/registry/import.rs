@@ -1,6 +1,7 @@
 //! Converts an uploaded model of another library, and measures a reference dataset in place of its training data.
 
 use dml_compute::{
+    Model,
     import::{self, ImportError, Spec},
     model::drift::Baseline,
 };
@@ -40,11 +41,15 @@ pub(super) async fn convert(
     if has_manifest {
         file = cx.worker.blob(uploaded.chunks[0].digest).await?;
     }
-    memory.grow_to(import::working_bytes(&file)).await?;
-    let convert =
-        move || import::from_bytes(file.into(), &spec).map(|model| (model.to_bytes(), model.notes, memory));
-    let converted = tokio::task::spawn_blocking(convert).await.map_err(internal_error)?;
-    let (file, notes, _memory) = converted.map_err(refusal)?;
+    let base = import::working_bytes(&file) + Model::column_bytes(&file);
+    memory.grow_to(base).await?;
+    let runtime = tokio::runtime::Handle::current();
+    let convert = move || {
+        let import = || import::from_bytes(file.into(), &spec).map(|model| (model.to_bytes(), model.notes));
+        (memory.try_metered(base, runtime, import), memory)
+    };
+    let (converted, _memory) = tokio::task::spawn_blocking(convert).await.map_err(internal_error)?;
+    let (file, notes) = converted?.map_err(refusal)?;
     Ok((writer.upload(byte_stream::once(file)).await?, notes))
 }
 

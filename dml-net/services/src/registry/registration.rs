@@ -18,7 +18,7 @@ use dml_net_protocol::{
 };
 use dml_net_transport::memory::{MemoryUse, Reservation};
 use dml_net_worker::serving::{
-    LOADED_SIZE_FACTOR, VersionDetails,
+    LOADED_SIZE_FACTOR, VersionDetails, loaded_bytes,
     onnx::{self, OnnxModel},
 };
 use serde::Serialize;
@@ -35,7 +35,7 @@ use crate::{
     content::{ContentReader, ContentUpload, ContentWriter, UploadedChunks, bad_model},
     idempotency::IdempotencyKey,
     ledger::{UserLedger, bad_field},
-    lookup::{fetch_record, mark_used, resolve_id},
+    lookup::{fetch_record, is_outage, mark_used, optional, resolve_id},
     models::{ensembles, model_loader::load, model_resolution, resolved_model::ModelSource},
     trainings::{long_running::LongRunning, training_status::TrainingSnapshot},
 };
@@ -184,28 +184,28 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(ByteStream, Ori
             let trained = Some(baseline::Trained(snapshot.clone(), None));
             return Ok((
                 byte_stream::once(model),
-                Origin { metrics, trained, ..of_training(cx, snapshot).await },
+                Origin { metrics, trained, ..of_training(cx, snapshot).await? },
             ));
         }
         ModelSource::Training { snapshot, index, .. } => {
             let metrics = snapshot.leaderboard(cx).await?.metrics(*index);
             let trained = Some(baseline::Trained(snapshot.clone(), Some(*index)));
-            Origin { model: Some(resolved.id), metrics, trained, ..of_training(cx, snapshot).await }
+            Origin { model: Some(resolved.id), metrics, trained, ..of_training(cx, snapshot).await? }
         }
     };
     Ok((byte_stream::once(cx.worker.blob(resolved.digest).await?), origin))
 }
 
-async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Origin {
+async fn of_training(cx: &Context, snapshot: &TrainingSnapshot) -> Result<Origin, Problem> {
     let dataset = snapshot.training.spec.problem.dataset;
     // The dataset may have been deleted since the training, or may be private to another owner.
-    let record = fetch_record(cx, dataset).await.ok();
+    let record = optional(fetch_record(cx, dataset).await)?;
     let dataset_name = record.and_then(|record| record.names.latest_for(cx.own()));
-    Origin {
+    Ok(Origin {
         training: Some((snapshot.id, snapshot.name.clone())),
         dataset: Some((dataset, dataset_name)),
         ..Origin::default()
-    }
+    })
 }
 
 /// Returns what the ledger stores about an uploaded model: its lineage, its contract and the baseline for drift. Also
@@ -239,10 +239,18 @@ async fn details(
         notes.extend(warnings);
     }
     if let (None, Some(dataset), Some(blob)) = (&baseline, lineage.dataset, uploaded.chunks.first()) {
-        // The dataset may have been deleted since the training, and the model is useful without drift.
-        let measured = baseline::measure(cx, load(cx, blob.digest).await?, dataset, trained.as_ref()).await;
-        baseline =
-            measured.inspect_err(|error| tracing::info!(%error, "registering without a baseline")).ok();
+        match baseline::measure(cx, load(cx, blob.digest).await?, dataset, trained.as_ref()).await {
+            Ok(measured) => baseline = Some(measured),
+            Err(problem) if is_outage(&problem) => return Err(problem),
+            // The dataset may have been deleted since the training, and the model is useful without drift.
+            Err(problem) => notes.push(Note::warning(
+                "no-drift-baseline",
+                format!(
+                    "this version cannot report drift, because its training data cannot be read: {}",
+                    problem.detail
+                ),
+            )),
+        }
     }
     let mut details =
         Details { lineage, serving: VersionDetails { baseline }, contract: StoredContract { contract } };
@@ -275,7 +283,7 @@ async fn lineage(
         }
         return Ok((imported_lineage(&model, origin.source), Some(Contract::of_imported(&model))));
     }
-    memory.grow_to(uploaded.bytes * LOADED_SIZE_FACTOR).await?;
+    memory.grow_to(loaded_bytes(&bytes)).await?;
     let cache = cx.worker.serving.model_cache();
     let loaded = cache.insert(blob, bytes, memory).await.map_err(|problem| bad_model(problem.detail))?;
     if loaded.model().is_imported() {
@@ -300,7 +308,7 @@ async fn lineage(
         outputs: Vec::new(),
     });
     // The feature set may be restored later.
-    Ok((lineage, Contract::of_native(cx, &loaded).await.ok()))
+    Ok((lineage, optional(Contract::of_native(cx, &loaded).await)?))
 }
 
 pub(super) async fn load_imported(

@@ -111,6 +111,7 @@ async fn run<T: Send + 'static>(
 ) -> Result<T, Problem> {
     let _memory = cx.worker.memory.reserve_toward(MemoryUse::Request, bytes).await?;
     let inputs = BlockingInputs::new(cx.worker.clone(), dataset);
-    let joined = tokio::task::spawn_blocking(move || work(&inputs)).await;
-    Ok(joined.map_err(|error| Problem::internal(error.to_string()))?.map_err(PredictError::from)?)
+    let joined =
+        tokio::task::spawn_blocking(move || work(&inputs).map_err(|error| inputs.explain(error))).await;
+    joined.map_err(|error| Problem::internal(error.to_string()))?
 }

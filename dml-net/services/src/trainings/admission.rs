@@ -128,7 +128,7 @@ pub(super) async fn admit_training(
         && is_v3(&training.spec)
         && requirements.of_job("prepare").memory <= capacity.memory
     {
-        let remedy = "use a lower budget and a smaller holdout, or name the models";
+        let remedy = "use a lower budget and a smaller holdout, name the models, or replace the estimate with --require-memory";
         return Err(refusal("the default training", requirements.peak_memory(), capacity, remedy));
     }
     Ok((admission.into_result(body)?, notes))

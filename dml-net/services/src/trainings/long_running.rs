@@ -12,7 +12,7 @@ use dml_core::{
 use dml_net_protocol::{
     json::CachedJson,
     problem::Problem,
-    view::{Annotated, Page, Paging},
+    view::{Annotated, Paging},
 };
 use futures_util::{
     StreamExt,
@@ -22,7 +22,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::{
-    Context,
+    Context, Listing,
     lookup::{FETCH_CONCURRENCY, db_request, mark_used, resolve_id, unexpected_response},
     pagination::fetch_page,
     quotas::admission::admit_record,
@@ -162,8 +162,8 @@ pub(super) async fn create(
 pub(super) async fn list<W: LongRunning>(
     cx: &Context,
     paging: &Paging,
-) -> Result<Page<Annotated<W::View>>, Problem> {
-    let (entries, next) = fetch_page(cx, W::KIND, paging).await?;
+) -> Result<Listing<Annotated<W::View>>, Problem> {
+    let (entries, end) = fetch_page(cx, W::KIND, paging).await?;
     let annotations = &PageAnnotations::of(&entries);
     let views = stream::iter(entries).map(|entry| {
         let cx = cx.clone();
@@ -182,7 +182,7 @@ pub(super) async fn list<W: LongRunning>(
             Err(problem) => return Err(problem),
         }
     }
-    Ok(Page { items, next_cursor: next })
+    Ok(end.listing(items))
 }
 
 pub(super) async fn show<W: LongRunning>(

@@ -19,7 +19,7 @@ use dml_net_protocol::{
     compile_once,
     json::CachedJson,
     problem::Problem,
-    view::{Annotated, Created, FitOptions, Note, Page, Paging, TrainingDetails, TrainingRequest},
+    view::{Annotated, Created, FitOptions, Note, Paging, TrainingDetails, TrainingRequest},
 };
 use dml_net_sql::FeatureSetVersion;
 
@@ -28,7 +28,7 @@ use self::{
     training_status::TrainingSnapshot,
 };
 use crate::{
-    Context, Requester, Services,
+    Context, Listing, Requester, Services,
     datasets::{dataset_record::record_notes, import::resolve_dataset},
     idempotency::IdempotencyKey,
     lookup::{check_name, fetch_family, internal_error, resolve_id},
@@ -74,7 +74,7 @@ impl Trainings<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Page<Annotated<TrainingDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<TrainingDetails>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         long_running::list::<TrainingSnapshot>(&cx, paging).await
     }

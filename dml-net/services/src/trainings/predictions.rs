@@ -14,7 +14,7 @@ use dml_net_protocol::{
     literal,
     problem::Problem,
     view::{
-        Annotated, Created, DownloadOptions, NoteList, Page, Paging, PredictionDetails, PredictionInputs,
+        Annotated, Created, DownloadOptions, NoteList, Paging, PredictionDetails, PredictionInputs,
         PredictionRequest, PredictionView, RowsView, failed_rows,
     },
 };
@@ -25,7 +25,7 @@ use super::{
     long_running::{self, LongRunning, RecordSnapshot, Updates},
 };
 use crate::{
-    Context, Requester, Services,
+    Context, Listing, Requester, Services,
     datasets::{
         dataset_record,
         model_input::ModelInput,
@@ -130,9 +130,9 @@ impl Predictions<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Page<Annotated<PredictionDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<PredictionDetails>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
-        let (entries, next) = fetch_page(&cx, RecordKind::Prediction, paging).await?;
+        let (entries, end) = fetch_page(&cx, RecordKind::Prediction, paging).await?;
         let annotations = PageAnnotations::of(&entries);
         let items = entries
             .into_iter()
@@ -141,7 +141,7 @@ impl Predictions<'_> {
             })
             .map(|view| annotations.attach(view.id, view))
             .collect();
-        Ok(Page { items, next_cursor: next })
+        Ok(end.listing(items))
     }
 
     /// Returns a prediction, after waiting up to `wait` for it to finish.

@@ -8,7 +8,7 @@ use dml_net_protocol::{
     compile_once,
     json::CachedJson,
     problem::Problem,
-    view::{Annotated, Created, Page, Paging, StudyDetails, StudyRequest, TrialsView},
+    view::{Annotated, Created, Paging, StudyDetails, StudyRequest, TrialsView},
 };
 
 use super::{
@@ -20,7 +20,7 @@ use super::{
     training_table,
 };
 use crate::{
-    Requester, Services,
+    Listing, Requester, Services,
     idempotency::IdempotencyKey,
     lookup::{check_name, resolve_id},
 };
@@ -75,7 +75,7 @@ impl Studies<'_> {
         &self,
         user: &Requester,
         paging: &Paging,
-    ) -> Result<Page<Annotated<StudyDetails>>, Problem> {
+    ) -> Result<Listing<Annotated<StudyDetails>>, Problem> {
         let cx = self.0.authorize(user, Scope::Read)?;
         long_running::list::<StudySnapshot>(&cx, paging).await
     }

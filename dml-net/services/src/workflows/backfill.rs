@@ -9,7 +9,7 @@ use dml_core::{
 };
 use dml_net_protocol::{
     calendar::{CronCalendar, format_time, parse_time},
-    clock::now,
+    clock::cluster_time,
     compile_once,
     format::counted,
     literal,
@@ -107,7 +107,11 @@ fn intervals(schedule: &Schedule, new: &NewBackfill) -> Result<Vec<Interval>, Pr
         })
     };
     let from = time(&new.from, false)?;
-    let to = new.to.as_deref().map_or(Ok(u64::MAX), |text| time(text, true))?.min(now().as_millis() as u64);
+    let to = new
+        .to
+        .as_deref()
+        .map_or(Ok(u64::MAX), |text| time(text, true))?
+        .min(cluster_time().as_millis() as u64);
     if from > to {
         return Err(bad_field("from must be in the past, and not after to"));
     }

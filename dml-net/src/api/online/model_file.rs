@@ -9,7 +9,7 @@ use axum::{
 use dml_core::ErrorCode;
 use dml_net_protocol::problem::Problem;
 use dml_net_transport::memory::{Reservation, parsed_json_bytes};
-use dml_net_worker::serving::LOADED_SIZE_FACTOR;
+use dml_net_worker::serving::loaded_bytes;
 
 use super::{
     predict::predict_rows,
@@ -29,7 +29,7 @@ pub(crate) async fn predict(
     let form = PredictionForm::receive(request).await?;
     let input_format = request_format(&form.rows_headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
-    let bytes = LOADED_SIZE_FACTOR * form.model.len() as u64 + parsed_json_bytes(&form.rows);
+    let bytes = loaded_bytes(&form.model) + parsed_json_bytes(&form.rows);
     Reservation::of_request().grow_to(bytes).await?;
     let target = services.inference().model_file(&user, form.model).await?;
     let rows = RowsBody::receive(input_format, &query, Request::new(Body::from(form.rows))).await?;

@@ -46,8 +46,10 @@ pub(super) fn declare(api: &mut Operations) {
         "One page of results.",
         stored(),
     );
-    api.get(SEGMENTS, Admin, segments, "Lists the segments of the audit trail and other streams")
-        .description("For `dml snapshot`.")
+    api.get(SEGMENTS, Read, segments, "Lists the segments of the audit trail and other streams")
+        .description(
+            "For `dml snapshot`. Only an administrator gets the audit trail and the streams of other owners.",
+        )
         .json::<Vec<Digest>>("200", "The IDs of their records.");
     api.path_parameter("record", text(), "The full ID.");
     api.get(RECORD, Read, records, "Exports the records of a resource")

@@ -196,7 +196,7 @@ async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<Annotated<DatasetView>>, Problem> {
-    Ok(PageResponse::new(services.datasets().list(&user, &paging).await?, paging))
+    Ok(PageResponse::of_records(services.datasets().list(&user, &paging).await?, paging))
 }
 
 async fn show(Call(services, user): Call, Path(id): Path<String>) -> Result<CachedJson, Problem> {

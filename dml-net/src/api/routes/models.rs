@@ -142,7 +142,7 @@ async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<Annotated<ModelView>>, Problem> {
-    Ok(PageResponse::new(services.models().list(&user, &paging).await?, paging))
+    Ok(PageResponse::of_records(services.models().list(&user, &paging).await?, paging))
 }
 
 async fn show(Call(services, user): Call, Path(id): Path<String>) -> Result<CachedJson, Problem> {

@@ -85,7 +85,7 @@ async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<Annotated<PredictionDetails>>, Problem> {
-    Ok(PageResponse::new(services.predictions().list(&user, &paging).await?, paging))
+    Ok(PageResponse::of_records(services.predictions().list(&user, &paging).await?, paging))
 }
 
 async fn show(

@@ -95,7 +95,7 @@ async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<Annotated<StudyDetails>>, Problem> {
-    Ok(PageResponse::new(services.studies().list(&user, &paging).await?, paging))
+    Ok(PageResponse::of_records(services.studies().list(&user, &paging).await?, paging))
 }
 
 async fn show(

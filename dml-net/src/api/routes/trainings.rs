@@ -59,7 +59,7 @@ async fn list(
     Call(services, user): Call,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<Annotated<TrainingDetails>>, Problem> {
-    Ok(PageResponse::new(services.trainings().list(&user, &paging).await?, paging))
+    Ok(PageResponse::of_records(services.trainings().list(&user, &paging).await?, paging))
 }
 
 async fn show(

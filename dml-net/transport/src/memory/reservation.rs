@@ -258,6 +258,18 @@ impl Reservation {
         Meter::run(Box::new(reserve), work)
     }
 
+    /// Like [`Self::metered`], for work whose own errors cannot carry a refusal.
+    pub fn try_metered<T>(&self, base: u64, runtime: Handle, work: impl FnOnce() -> T) -> Result<T, Problem> {
+        let reservation = self.clone();
+        let (refuse, refusals) = std::sync::mpsc::channel();
+        let reserve = move |demand| {
+            let outcome = reservation.meet(base, demand, Some(&runtime));
+            outcome.inspect_err(|problem| drop(refuse.send(problem.clone()))).map_err(io::Error::other)
+        };
+        let result = Meter::run(Box::new(reserve), work);
+        refusals.try_recv().map_or(Ok(result), Err)
+    }
+
     fn meet(&self, base: u64, demand: Demand, runtime: Option<&Handle>) -> Result<(), Problem> {
         let data = base.saturating_add(demand.data);
         let wanted = data.saturating_add(demand.buffers);

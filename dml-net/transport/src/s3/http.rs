@@ -113,7 +113,8 @@ impl HttpService for BucketService {
         let deadline = Instant::now() + THROTTLING_TIMEOUT;
         let mut attempt = 1;
         loop {
-            let response = self.service.send(request.clone()).await?;
+            let mut response = self.service.send(request.clone()).await?;
+            super::lifecycle::expose(response.headers_mut());
             if let Some(region) = self.other_region(&response) {
                 return Err(give_up(S3Failure::WrongRegion(region)));
             }

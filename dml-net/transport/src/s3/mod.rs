@@ -9,6 +9,7 @@ mod credentials;
 mod environment;
 mod error;
 mod http;
+mod lifecycle;
 mod listing;
 mod profiles;
 mod settings;
@@ -22,6 +23,7 @@ pub use self::{
 };
 #[doc(hidden)]
 pub use self::{
+    lifecycle::Lifecycle,
     listing::ListedObject,
     upload::{PART_BYTES, put_parts},
 };

@@ -44,7 +44,7 @@ pub use self::{
     decoding_notes::add_decoding_notes,
     meter::Mode,
     mirror_queue::{MirrorLane, MirrorPermit, MirrorQueue},
-    model_cache::{LOADED_SIZE_FACTOR, ModelCache, ModelOrigin},
+    model_cache::{LOADED_SIZE_FACTOR, ModelCache, ModelOrigin, loaded_bytes},
     pipeline::{InferencePipeline, Invocation, VersionDetails},
     prediction_log::{LogPart, LoggedRows, PredictionLog, log_columns},
     request_ids::REQUEST_ID_COLUMN,

@@ -30,6 +30,12 @@ use super::runtime::LoadedModel;
 #[doc(hidden)]
 pub const LOADED_SIZE_FACTOR: u64 = 5;
 
+/// Estimates the memory of a loaded model with its file.
+#[doc(hidden)]
+pub fn loaded_bytes(file: &[u8]) -> u64 {
+    file.len() as u64 * LOADED_SIZE_FACTOR + dml_compute::Model::column_bytes(file)
+}
+
 /// The time after which an unused model is released, even if there is memory for it.
 const MAX_IDLE: Duration = Duration::from_secs(600);
 
@@ -126,7 +132,7 @@ impl<M: Send + Sync + 'static> ModelCache<M> {
             let file = file.await?;
             let memory = cache.budget.reservation(MemoryUse::Cache);
             memory.set(file.len() as u64);
-            memory.grow_to(file.len() as u64 * LOADED_SIZE_FACTOR).await?;
+            memory.grow_to(loaded_bytes(&file)).await?;
             let model = cache.decode_once(digest, file).await?;
             cache.retain(digest, Some(memory));
             Ok(model)

@@ -28,7 +28,7 @@ use tokio::{
 
 use super::{
     feature_sets::FeatureSets,
-    model_cache::{LOADED_SIZE_FACTOR, ModelCache},
+    model_cache::{LOADED_SIZE_FACTOR, ModelCache, loaded_bytes},
     onnx::{LoadError, OnnxModel, OnnxOptions, has_magic, host_bytes, load_predictor},
     pipeline::{InferencePipeline, VersionDetails},
     runtime::{LoadedModel, ModelRuntime},
@@ -333,7 +333,9 @@ impl ModelSlot {
         let memory = self.lock().memory.clone();
         memory.grow_to(bytes * LOADED_SIZE_FACTOR).await?;
         let (digest, file) = self.fetch(*bytes).await?;
-        if !Model::has_magic(&file) {
+        if Model::has_magic(&file) {
+            memory.grow_to(loaded_bytes(&file)).await?;
+        } else {
             // The processes of an imported model have reservations of their own.
             memory.set(*bytes);
         }

@@ -57,14 +57,22 @@ pub enum LogPart {
 impl LogPart {
     pub const ALL: [Self; 4] = [Self::Predictions, Self::Shadow, Self::Outcomes, Self::Quality];
 
-    pub fn stream(self, deployment: &Key, settings: &LogSettings) -> Stream {
-        let part = match self {
+    /// Returns the start of the names of a log's streams.
+    pub fn directory(deployment: &Key, settings: &LogSettings) -> String {
+        format!("deployments/{}/{}/", deployment.name(), settings.epoch)
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
             Self::Predictions => "predictions",
             Self::Shadow => "shadow",
             Self::Outcomes => "outcomes",
             Self::Quality => "quality",
-        };
-        let name = format!("deployments/{}/{}/{part}", deployment.name(), settings.epoch);
+        }
+    }
+
+    pub fn stream(self, deployment: &Key, settings: &LogSettings) -> Stream {
+        let name = format!("{}{}", Self::directory(deployment, settings), self.name());
         Stream::new(Some(deployment.owner()), &name, Duration::from_secs(settings.retention_seconds))
             .within_quota()
     }

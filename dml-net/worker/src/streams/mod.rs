@@ -21,10 +21,10 @@ use std::{
     time::Duration,
 };
 
-use arrow_array::RecordBatch;
+use arrow_array::{RecordBatch, cast::AsArray, types::Int64Type};
 use dml_core::{Digest, Feature, stream::Position};
 use dml_net_client::link::Link;
-use dml_net_protocol::{clock::now, compile_once, problem::Problem, random::random};
+use dml_net_protocol::{clock::cluster_time, compile_once, problem::Problem, random::random};
 use futures_util::future::join_all;
 use tokio::{
     sync::Semaphore,
@@ -36,11 +36,14 @@ pub use self::{
     chunk::{DROPPED_COLUMN, TIME_COLUMN, positions},
     reader::{Selection, StreamReader},
 };
-use self::{compaction::Compactor, writer::Writer};
+use self::{compaction::Compactor, reader::Unstored, writer::Writer};
 
 /// The memory for buffered rows. The cluster's streams have their own, so that no owner can crowd them out.
 const CLUSTER_BUFFER_BYTES: usize = 8 << 20;
 const OWNER_BUFFER_BYTES: usize = 32 << 20;
+
+/// The column of a stream's [counts of dropped rows](Stream::drop_counts).
+const COUNT_COLUMN: &str = "rows";
 
 /// The mean interval at which a worker compacts and expires the streams that no one writes.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -66,6 +69,11 @@ impl Stream {
     /// Drops the rows that are appended while the owner's storage quota is used up.
     pub(crate) fn within_quota(self) -> Self {
         Self { obeys_quota: true, ..self }
+    }
+
+    /// Returns the stream that counts dropped rows while there is no later row to carry the count. No quota applies to it.
+    fn drop_counts(&self) -> Self {
+        Self { key: format!("{}/dropped", self.key), obeys_quota: false, ..*self }
     }
 
     fn has_owner(&self) -> bool {
@@ -142,14 +150,25 @@ impl Streams {
         self.writer(stream).count_dropped(rows);
     }
 
-    /// Returns the number of rows that this worker has dropped, and that no stored row accounts for yet.
-    pub fn unreported_drops(&self, stream: &Stream) -> u64 {
+    /// Returns the number of rows that were dropped within a range, apart from those in [`DROPPED_COLUMN`].
+    pub async fn dropped_without_rows(&self, stream: &Stream, selection: Selection) -> Result<u64, Problem> {
+        let mut reader = self.read(&stream.drop_counts(), selection).await?;
+        let mut count = 0;
+        while let Some(rows) = reader.next_batch().await? {
+            let counts =
+                rows.column_by_name(COUNT_COLUMN).and_then(|column| column.as_primitive_opt::<Int64Type>());
+            count += counts.map_or(0, |counts| counts.values().iter().sum::<i64>()) as u64;
+        }
         let writers = self.writers();
-        writers
-            .iter()
-            .filter(|writer| writer.stream.key == stream.key)
-            .map(|writer| writer.unreported_drops())
-            .sum()
+        let own =
+            writers.iter().filter(|writer| writer.stream.key == stream.key && selection.until_ms.is_none());
+        Ok(count + own.map(|writer| writer.unreported_drops()).sum::<u64>())
+    }
+
+    /// Deletes a stream with its counts of dropped rows.
+    pub async fn discard(&self, stream: &Stream) -> Result<(), Problem> {
+        self.replace(stream, None).await?;
+        self.replace(&stream.drop_counts(), None).await
     }
 
     /// Stores the rows that followed [`Self::close`], unless that has failed. Returns `false` if some remain.
@@ -157,27 +176,30 @@ impl Streams {
         !self.has_failed_to_close.load(Relaxed) && self.flush(None).await
     }
 
-    /// Opens a range of a stream as a table. It includes what this worker has buffered.
+    /// Opens a range of a stream as a table. It includes what this worker has buffered, even if that cannot be stored.
     pub async fn read(&self, stream: &Stream, selection: Selection) -> Result<StreamReader, Problem> {
         self.link.require(Feature::Streams).await?;
-        if !self.flush(Some(stream)).await && selection.until_ms.is_none() {
-            return Err(Problem::unavailable(
-                "this worker cannot store the latest rows: see its log, or set `until` to read only the stored ones",
-            ));
+        let mut unstored = Unstored::default();
+        if !self.flush(Some(stream)).await {
+            for writer in self.writers().iter().filter(|writer| writer.stream.key == stream.key) {
+                writer.add_unstored_to(&mut unstored).await;
+            }
         }
-        if self.link.cluster_details().await?.iter().any(|node| node.lacks_resources) {
+        if self.link.cluster_details().await?.iter().any(|node| node.lacks_resources && !node.has_all_logs) {
             return Err(Problem::unavailable(
                 "some rows may be only on unreachable db nodes: start those, or remove them if they are lost",
             ));
         }
-        StreamReader::open(&self.link, &stream.key, selection).await
+        StreamReader::open(&self.link, &stream.key, selection, Arc::new(unstored)).await
     }
 
-    /// Returns the IDs of the segments of all streams, after storing what this worker has buffered.
-    pub async fn segment_ids(&self) -> Result<Vec<Digest>, Problem> {
+    /// Returns the IDs of the segments of one owner or of all streams, after storing what this worker has buffered.
+    pub async fn segment_ids(&self, owner: Option<&str>) -> Result<Vec<Digest>, Problem> {
         self.link.require(Feature::Streams).await?;
         self.flush(None).await;
-        Ok(segments::list_consistently(&self.link, None).await?.into_keys().collect())
+        let mut all = segments::list_consistently(&self.link, None).await?;
+        all.retain(|_, segment| owner.is_none_or(|owner| segment.owner() == owner));
+        Ok(all.into_keys().collect())
     }
 
     /// Returns the number of rows that were dropped since the worker started.
@@ -224,22 +246,32 @@ impl Streams {
     }
 
     fn writer(&self, stream: &Stream) -> Arc<Writer> {
-        let mut writers = self.writers.lock().expect("lock poisoned");
+        self.writer_in(&mut self.writers.lock().expect("lock poisoned"), stream)
+    }
+
+    fn writer_in(&self, writers: &mut BTreeMap<Stream, Arc<Writer>>, stream: &Stream) -> Arc<Writer> {
         if let Some(writer) = writers.get(stream) {
             return writer.clone();
         }
         let memory = if stream.has_owner() { &self.owner_memory } else { &self.cluster_memory };
-        let writer =
-            Arc::new(Writer::new(stream.clone(), self.link.clone(), self.compactor.clone(), memory.clone()));
+        let drop_counts = stream.obeys_quota.then(|| self.writer_in(writers, &stream.drop_counts()));
+        let writer = Writer::new(
+            stream.clone(),
+            self.link.clone(),
+            self.compactor.clone(),
+            memory.clone(),
+            drop_counts,
+        );
+        let writer = Arc::new(writer);
         self.tasks.lock().expect("lock poisoned").spawn(writer.clone().run());
         writers.insert(stream.clone(), writer.clone());
         writer
     }
 }
 
-/// Returns the time of this worker's clock, as streams store it.
+/// Returns the cluster's time, as streams store it.
 pub fn now_ms() -> i64 {
-    now().as_millis() as i64
+    cluster_time().as_millis() as i64
 }
 
 fn malformed(error: impl std::fmt::Display) -> Problem {

@@ -2,14 +2,16 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
+    sync::Arc,
 };
 
 use arrow_array::RecordBatch;
 use arrow_select::interleave::interleave_record_batch;
+use axum::body::Bytes;
 use dml_core::{
-    ColumnType, Digest,
+    Chunk, ColumnType, Digest,
     stream::{Position, Segment},
 };
 use dml_net_client::link::Link;
@@ -17,7 +19,7 @@ use dml_net_protocol::{compile_once, problem::Problem};
 
 use super::{
     blocking,
-    chunk::{self, Columns},
+    chunk::{self, Columns, EncodedChunk},
     malformed, now_ms,
     segments::{Segments, list_consistently},
 };
@@ -70,6 +72,25 @@ struct OpenChunk {
     remaining: VecDeque<(Key, usize)>,
 }
 
+/// Segments that are only in this worker's memory, with the bytes of their chunks.
+#[derive(Default)]
+pub(super) struct Unstored {
+    segments: Segments,
+    chunks: BTreeMap<Digest, Bytes>,
+}
+
+impl Unstored {
+    pub(super) fn add(&mut self, mut segment: Segment, chunks: &[EncodedChunk]) {
+        for EncodedChunk { bytes, rows, bounds } in chunks {
+            let digest = Digest::of(bytes);
+            segment.chunks.push(Chunk { digest, rows: *rows, bytes: bytes.len() as u64 });
+            segment.bounds.push(*bounds);
+            self.chunks.insert(digest, bytes.clone());
+        }
+        self.segments.insert(segment.record().id(), segment);
+    }
+}
+
 /// A range of a stream, as a sequence of batches with the same columns. A clone reads the same rows.
 #[derive(Clone)]
 pub struct StreamReader {
@@ -83,15 +104,22 @@ pub struct StreamReader {
     /// Sorted so that the next chunk is the last.
     unread: Vec<UnreadChunk>,
     open: Vec<OpenChunk>,
+    unstored: Arc<Unstored>,
 }
 
 #[compile_once]
 impl StreamReader {
-    pub(super) async fn open(link: &Link, stream: &str, selection: Selection) -> Result<Self, Problem> {
+    pub(super) async fn open(
+        link: &Link,
+        stream: &str,
+        selection: Selection,
+        unstored: Arc<Unstored>,
+    ) -> Result<Self, Problem> {
         let mut segments = list_consistently(link, Some(stream)).await?;
+        segments.extend(unstored.segments.clone());
         let now_ms = now_ms();
         segments.retain(|_, segment| !segment.has_expired(now_ms));
-        Ok(Self::new(link, Some(stream.into()), selection, &segments))
+        Ok(Self { unstored, ..Self::new(link, Some(stream.into()), selection, &segments) })
     }
 
     pub(super) fn of_segments(link: &Link, segments: &Segments) -> Self {
@@ -130,6 +158,7 @@ impl StreamReader {
             layouts,
             unread,
             open: Vec::new(),
+            unstored: Arc::default(),
         }
     }
 
@@ -165,7 +194,10 @@ impl StreamReader {
     /// Returns the next rows, or `None` at the end.
     pub async fn next_batch(&mut self) -> Result<Option<RecordBatch>, Problem> {
         while let Some(UnreadChunk { segment, digest, rows, keys }) = self.unread.last().cloned() {
-            let fetched = self.link.chunk(segment, digest).await;
+            let fetched = match self.unstored.chunks.get(&digest) {
+                Some(bytes) => Ok(bytes.clone()),
+                None => self.link.chunk(segment, digest).await,
+            };
             let bytes = match fetched {
                 Ok(bytes) => bytes,
                 Err(error) => {
@@ -220,7 +252,7 @@ impl StreamReader {
         if self.link.content_chunks(segment).await?.is_some() {
             return Err(error);
         }
-        let current = Self::open(&self.link, stream, self.selection).await?;
+        let current = Self::open(&self.link, stream, self.selection, self.unstored.clone()).await?;
         if current.unread.iter().any(|chunk| chunk.segment == segment) {
             return Err(error);
         }

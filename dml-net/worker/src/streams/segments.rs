@@ -46,10 +46,9 @@ impl SegmentUpload {
     }
 }
 
-/// Returns the segments of one stream or of all, and the time at which a db node last created one.
-pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<(Segments, i64), Problem> {
+/// Returns the segments of one stream or of all.
+pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<Segments, Problem> {
     let mut segments = Segments::new();
-    let mut latest_ms = 0;
     let mut after = None;
     loop {
         let response = link.ask(&list_request(stream, after)).await?;
@@ -59,10 +58,9 @@ pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<(Segments,
             let segment =
                 segment.ok_or_else(|| malformed("a segment has a later format; upgrade this worker"))?;
             segments.insert(entry.id, segment);
-            latest_ms = entry.created_ms.max(latest_ms);
         }
         if next.is_none() {
-            return Ok((segments, latest_ms as i64));
+            return Ok(segments);
         }
         after = next;
     }
@@ -73,9 +71,9 @@ pub(super) async fn list(link: &Link, stream: Option<&str>) -> Result<(Segments,
 /// A listing is not atomic. It can miss both the result of a concurrent merge and its inputs, but then the next one
 /// shows a result that is new.
 pub(super) async fn list_consistently(link: &Link, stream: Option<&str>) -> Result<Segments, Problem> {
-    let (mut segments, _) = list(link, stream).await?;
+    let mut segments = list(link, stream).await?;
     for _ in 0..MAX_LISTINGS {
-        let (next, _) = list(link, stream).await?;
+        let next = list(link, stream).await?;
         if next.iter().all(|(id, segment)| segment.merged_from.is_none() || segments.contains_key(id)) {
             return Ok(segments);
         }

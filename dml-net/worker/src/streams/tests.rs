@@ -59,7 +59,7 @@ async fn open(streams: &Streams) -> StreamReader {
 }
 
 async fn stored(streams: &Streams) -> Segments {
-    segments::list(&streams.link, None).await.unwrap().0
+    segments::list(&streams.link, None).await.unwrap()
 }
 
 #[tokio::test]
@@ -168,11 +168,41 @@ async fn an_outage_drops_and_counts_only_what_does_not_fit_and_retries_add_nothi
     for _ in 0..2 {
         assert!(!streams.flush(None).await);
     }
+    assert_eq!(column(open(&streams).await, "n").await, Vec::from_iter(0..3000));
     is_down.store(false, SeqCst);
     streams.close(Duration::from_secs(60)).await;
     assert_eq!((streams.dropped_rows(), streams.owner_memory.available_permits()), (7000, 100_000));
     assert_eq!(column(open(&streams).await, "n").await, Vec::from_iter(0..3000));
     assert_eq!(column(open(&streams).await, DROPPED_COLUMN).await.iter().sum::<i64>(), 7000);
+}
+
+#[tokio::test]
+async fn rows_that_cannot_be_stored_are_read_from_memory() {
+    let db = Db::in_memory().unwrap();
+    connect(&db).write(&log("hr"), now_ms() - 1, numbers([0])).await.unwrap();
+    let streams =
+        connect_with_fault(&db, |path| path.starts_with("/v1/blobs/").then(|| Problem::internal("full")));
+    streams.append(&log("hr"), now_ms(), numbers([1]));
+    let newest = Selection { newest_first: true, ..Selection::default() };
+    let mut reader = streams.read(&log("hr"), newest).await.unwrap();
+    assert_eq!(reader.max_rows(), 2);
+    let rows = reader.next_batch().await.unwrap().unwrap();
+    assert_eq!(rows["n"].as_primitive::<Int64Type>().values(), &[1]);
+}
+
+#[tokio::test]
+async fn dropped_rows_stay_counted_without_a_later_row_until_the_stream_is_discarded() {
+    let db = Db::in_memory().unwrap();
+    let log = log("hr").within_quota();
+    for count in [50, 7] {
+        let streams = connect(&db);
+        streams.count_dropped(&log, count);
+        streams.close(Duration::from_secs(60)).await;
+    }
+    let streams = connect(&db);
+    assert_eq!(streams.dropped_without_rows(&log, Selection::default()).await.unwrap(), 57);
+    streams.discard(&log).await.unwrap();
+    assert!(stored(&streams).await.is_empty());
 }
 
 #[tokio::test]

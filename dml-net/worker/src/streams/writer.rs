@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, Int64Array, RecordBatch};
 use dml_core::{
     Feature,
     stream::{FAN_IN, Position, Segment},
@@ -26,12 +26,13 @@ use tokio::{
 };
 
 use super::{
-    Stream, blocking,
+    COUNT_COLUMN, Stream, blocking,
     buffer::{Buffer, EncodedSegment, Part, join},
     chunk,
     compaction::Compactor,
     malformed, now_ms,
     quota::QuotaCheck,
+    reader::Unstored,
     segments::SegmentUpload,
 };
 
@@ -48,6 +49,8 @@ pub(super) struct Writer {
     compactor: Arc<Compactor>,
     memory: Arc<Semaphore>,
     quota: QuotaCheck,
+    /// The writer of the [counts of dropped rows](Stream::drop_counts).
+    drop_counts: Option<Arc<Self>>,
     id: i64,
     next_sequence: AtomicI64,
     buffer: Mutex<Buffer>,
@@ -66,7 +69,13 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(stream: Stream, link: Link, compactor: Arc<Compactor>, memory: Arc<Semaphore>) -> Self {
+    pub(super) fn new(
+        stream: Stream,
+        link: Link,
+        compactor: Arc<Compactor>,
+        memory: Arc<Semaphore>,
+        drop_counts: Option<Arc<Self>>,
+    ) -> Self {
         Self {
             stream,
             dropped_rows: Counter::default(),
@@ -74,6 +83,7 @@ impl Writer {
             compactor,
             memory,
             quota: QuotaCheck::default(),
+            drop_counts,
             id: (random() >> 1) as i64,
             next_sequence: AtomicI64::new(0),
             buffer: Mutex::default(),
@@ -202,7 +212,38 @@ impl Writer {
             unstored.pop_front();
         }
         self.is_failing.store(false, Relaxed);
+        self.store_drop_count().await;
         true
+    }
+
+    /// Stores the number of the dropped rows that no stored row accounts for. A failure leaves it for the next flush.
+    async fn store_drop_count(&self) {
+        let count = self.unreported_drops();
+        let Some(writer) = self.drop_counts.as_ref().filter(|_| count > 0) else { return };
+        let column: ArrayRef = Arc::new(Int64Array::from(vec![count as i64]));
+        let row = RecordBatch::try_from_iter([(COUNT_COLUMN, column)]).expect("one column is a table");
+        let part = writer.assign_positions(now_ms(), row);
+        let Ok(segment) = blocking(move || part.encode(0)).await else { return };
+        // The other writer repeats the very same segment, so a lost response counts nothing twice.
+        let mut unstored = writer.unstored.lock().await;
+        if unstored.is_empty() {
+            self.buffer().dropped -= count;
+            if writer.store(&segment).await.is_err() {
+                unstored.push_back(segment);
+                writer.has_rows.notify_one();
+            }
+        }
+    }
+
+    /// Adds the segments that a flush could not store.
+    pub(super) async fn add_unstored_to(&self, all: &mut Unstored) {
+        for encoded in self.unstored.lock().await.iter() {
+            all.add(self.empty_segment(encoded), &encoded.chunks);
+        }
+    }
+
+    fn empty_segment(&self, encoded: &EncodedSegment) -> Segment {
+        Segment::new(self.stream.key.clone(), self.stream.retention_ms, encoded.columns.clone())
     }
 
     /// Compacts the stream if this writer has added to it.
@@ -216,8 +257,7 @@ impl Writer {
         if !self.is_supported.load(Relaxed) {
             self.link.require(Feature::Segments).await?;
         }
-        let segment =
-            Segment::new(self.stream.key.clone(), self.stream.retention_ms, encoded.columns.clone());
+        let segment = self.empty_segment(encoded);
         let mut upload = SegmentUpload::begin(&self.link, segment, encoded.bytes() as u64).await?;
         upload.add(encoded.chunks.clone()).await?;
         upload.finish().await?;
@@ -249,6 +289,9 @@ impl Writer {
     pub(super) fn count_dropped(&self, rows: u64) {
         self.dropped_rows.inc_by(rows);
         self.buffer().dropped += rows;
+        if rows > 0 {
+            self.has_rows.notify_one();
+        }
     }
 
     fn buffer(&self) -> MutexGuard<'_, Buffer> {

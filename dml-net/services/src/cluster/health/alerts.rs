@@ -2,8 +2,9 @@
 
 use dml_core::ledger::{Actor, Delay};
 use dml_net_protocol::{
-    format::{counted, size, span},
+    format::{counted, size, span, utc_time},
     health::{HealthReport, OwnerUse, RunProblems, fraction},
+    problem::Problem,
     view::{Alert, LedgerState, NodeDetails, Role},
 };
 
@@ -93,6 +94,20 @@ pub(super) fn of_node(node: &NodeDetails, disk_use: Option<f64>) -> Vec<Alert> {
     alerts
 }
 
+pub(super) fn of_clock(node: &str, skew_ms: i64) -> Option<Alert> {
+    let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
+    let distance = span(skew_ms.unsigned_abs() / 1000);
+    let message =
+        format!("the clock of {node} is {distance} {direction} the cluster's time: check its time service");
+    (skew_ms != 0).then(|| Alert::warning("DmlClockSkew", Some(node), message))
+}
+
+pub(super) fn of_bucket(failure: Problem) -> Alert {
+    let message =
+        format!("the cluster's bucket fails, so uploads are refused and jobs wait: {}", failure.detail);
+    Alert::critical("DmlBucketFailing", None, message)
+}
+
 pub(super) fn of_snapshot(last_ms: Option<u64>, now_ms: u64) -> Option<Alert> {
     let remedy = "run `dml snapshot` daily, as an administrator";
     let Some(last_ms) = last_ms else {
@@ -120,6 +135,13 @@ pub(super) fn of_workflows(report: &HealthReport, user: &Actor) -> Vec<Alert> {
             let runs = counted(workflow.recent_failures, "run");
             let message = format!("{runs} of the workflow '{name}' failed in the last 24 h: {remedy}");
             alerts.push(Alert::warning("DmlWorkflowRunFailed", Some(&name), message));
+        }
+        if let Some(time_ms) = workflow.premature_ms {
+            let message = format!(
+                "a wrong clock has already started the run of the workflow '{name}' for {}: see `dml run ls`",
+                utc_time(time_ms)
+            );
+            alerts.push(Alert::warning("DmlClockSkew", Some(&name), message));
         }
         if let Some((overdue_ms, delay)) = workflow.overdue {
             let reason = if delay == Delay::Missed {

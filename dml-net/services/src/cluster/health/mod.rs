@@ -5,7 +5,7 @@ pub(super) mod metrics;
 
 use dml_core::Scope;
 use dml_net_protocol::{
-    clock::now, compile_once, health::fraction, literal, problem::Problem, view::HealthView,
+    clock::cluster_time, compile_once, health::fraction, literal, problem::Problem, view::HealthView,
 };
 use dml_net_transport::telemetry::activity::ActivityQuery;
 
@@ -19,23 +19,28 @@ impl Cluster<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let link = &cx.worker.link;
         let query = ActivityQuery::LatestUsage;
-        let (report, nodes, activity) =
-            tokio::join!(link.health(&user.actor), link.cluster_details(), link.activity(&query));
+        let (report, nodes, activity, bucket) = tokio::join!(
+            link.health(&user.actor),
+            link.cluster_details(),
+            link.activity(&query),
+            link.bucket_failure()
+        );
         let report = report?;
         let nodes = nodes?;
         let usage = activity?.usage;
-        let now_ms = now().as_millis() as u64;
+        let now_ms = cluster_time().as_millis() as u64;
         let own = user.actor.owner.as_str();
 
         let mut alerts = alerts::of_ledger(&report);
+        alerts.extend(bucket.map(alerts::of_bucket));
         let mut disks = Vec::new();
         let mut expiries = Vec::new();
         for node in &nodes {
             // The samples of a node outlast it.
             let usage = usage.iter().find(|usage| node.active && usage.node == node.id);
-            let sampled = usage
-                .and_then(|usage| usage.samples.last()?.disk)
-                .map(|disk| fraction(disk.used, disk.total));
+            let sample = usage.and_then(|usage| usage.samples.last());
+            alerts.extend(sample.and_then(|sample| alerts::of_clock(&node.id, sample.clock_skew_ms)));
+            let sampled = sample.and_then(|sample| sample.disk).map(|disk| fraction(disk.used, disk.total));
             let disk_use =
                 node.disk.map(|disk| fraction(disk.total.saturating_sub(disk.free), disk.total)).or(sampled);
             alerts.extend(alerts::of_node(node, disk_use));

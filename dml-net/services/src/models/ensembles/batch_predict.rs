@@ -3,10 +3,7 @@
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
-use dml_compute::{
-    model::PredictError,
-    table::{OutputFormat, TableWriter},
-};
+use dml_compute::table::{OutputFormat, TableWriter};
 use dml_core::dataset::Chunk;
 use dml_net_protocol::{
     problem::Problem,
@@ -62,7 +59,7 @@ impl ResolvedEnsemble {
         let notes = input.notes.clone();
         let chunk_count = dataset.chunks.len();
         let predict = move |chunk: &Chunk| -> Result<RecordBatch, Problem> {
-            let batch = inputs.rows(chunk, chunk_count).map_err(PredictError::from)?;
+            let batch = inputs.rows(chunk, chunk_count).map_err(|error| inputs.explain(error))?;
             let (rows, errors) = input.valid_rows(&batch)?;
             let scores = available.members.iter().map(|member| member.scores(&rows));
             let scores = scores.collect::<Result<Vec<_>, _>>()?;

@@ -83,7 +83,8 @@ impl Sampler {
                 age_ms: 0,
                 cpu: (cores * 1000.0).round() / 1000.0,
                 memory,
-                disk
+                disk,
+                clock_skew_ms: dml_net_protocol::clock::skew_ms(),
             })],
         }))
     }

@@ -106,7 +106,8 @@ async fn samples_are_bounded_and_expire() {
     let store = ActivityStore::default();
     for memory in 0..1_000 {
         advance(SECOND).await;
-        let samples = vec![literal!(UsageSample { age_ms: 0, cpu: 0.5, memory, disk: None })];
+        let samples =
+            vec![literal!(UsageSample { age_ms: 0, cpu: 0.5, memory, disk: None, clock_skew_ms: 0 })];
         let node = "another".into();
         let usage =
             Some(literal!(NodeUsage { node, cpus: 2, memory_limit: None, certificate: None, samples }));

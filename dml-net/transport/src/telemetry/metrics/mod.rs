@@ -35,3 +35,7 @@ impl DurationHistogram {
         self.0.observe(duration.as_secs_f64());
     }
 }
+
+/// A function that adds the metrics of another node in the same process.
+pub type MetricsSource =
+    Box<dyn Fn(&mut MetricsPage) -> futures_util::future::BoxFuture<'_, ()> + Send + Sync>;

@@ -2,12 +2,12 @@
 
 use std::fs;
 
-use dml_net_protocol::VERSION;
+use dml_net_protocol::{VERSION, clock};
 
 use super::MetricsPage;
 use crate::identity::Identity;
 
-/// Adds the build information and, where `/proc` is available, resident memory and open file descriptors.
+/// Adds the build information, the skew of the clock and, where `/proc` is available, resident memory and open file descriptors.
 pub fn add_process_metrics(page: &mut MetricsPage) {
     if let Some(bytes) = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident_bytes(&text)) {
         page.gauge("process_resident_memory_bytes", "Resident memory of the process", bytes);
@@ -15,6 +15,11 @@ pub fn add_process_metrics(page: &mut MetricsPage) {
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
         page.gauge("process_open_fds", "Open file descriptors", files.count() as u64);
     }
+    page.gauge(
+        "dml_clock_skew_seconds",
+        "Distance between the machine's clock and the cluster's time, or 0 if it is at most 30 s",
+        clock::skew_ms().unsigned_abs() / 1000,
+    );
     let protocol = VERSION.to_string();
     page.gauges(
         "dml_build_info",
