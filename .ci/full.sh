@@ -1,5 +1,5 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(simulation injected-bugs fuzz openapi fair-scaling drift disks chaos memory static release containers
+FULL=(simulation injected-bugs fuzz openapi fair-scaling drift disks chaos faults memory static release containers
     kubernetes install wheel upgrade aarch64 type-check semver advisories)
 source tests/platforms/toolchain.sh
 
@@ -36,6 +36,8 @@ full_disks() {
     packages e2fsprogs mount
     run_tests --test programs nodes::disks:: -- --ignored
 }
+
+full_faults() { DML_FAULT_ROUNDS=${DML_FAULT_ROUNDS:-5} gate_faults; }
 
 full_chaos() {
     packages faketime iproute2 iptables

@@ -1,7 +1,7 @@
 # Sourced by .ci/run: the steps of the gate that test DML against other programs.
 
 gate_integration-tools() {
-    packages chromium-driver nginx-light prometheus tinyproxy-bin
+    packages chromium-driver faketime nginx-light prometheus tinyproxy-bin
     database_servers
     conda_tools seaweedfs=4.18
     bash tests/clients/venv.sh clients tests/clients/requirements.txt
@@ -12,9 +12,11 @@ gate_integration-tools() {
 gate_external-tools() {
     (python_tools && run_tests --test sql -- --ignored)
     run_tests --test it workflow_commands::datasets_and_results -- --ignored
-    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade:: \
+    run_tests --test programs -- --ignored --skip chaos:: --skip faults:: --skip nodes::disks:: --skip ledger::upgrade:: \
         --skip deployments::query_rates
 }
+
+gate_faults() { packages faketime && run_tests --test programs faults:: -- --ignored; }
 
 gate_fair-scaling() {
     run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
