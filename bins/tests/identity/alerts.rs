@@ -56,7 +56,7 @@ fn the_nodes_serve_every_metric_of_the_rules_and_report_their_certificates() {
     done(cluster.admin(&["file", "put", RULE_TESTS, "f"]));
     done(cluster.admin(&[
         "train",
-        "penguins",
+        concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv"),
         "--target",
         "species",
         "--model",
