@@ -36,6 +36,6 @@ for tree in "$root" "$root"/tests/compat/release/[0-9]*; do
     [[ $tree != "$root" ]] && ((${#changed[@]})) || continue
     mkdir "release-${tree##*/}"
     export DML_TEST_URL=http://127.0.0.1:$((port++))
-    work=$work/release-${tree##*/} cluster "$DML_TEST_URL"
+    VIRTUAL_ENV=$venv work=$work/release-${tree##*/} cluster "$DML_TEST_URL"
     DML_PROGRAM=$programs/dml "$python" -m pytest -q -p no:cacheprovider "${changed[@]}"
 done

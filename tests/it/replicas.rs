@@ -201,14 +201,20 @@ async fn a_training_fails_if_its_dataset_was_deleted_during_a_partition() {
     let dbs = [1, 2].map(node);
     let workers = [0, 1].map(|n: usize| worker_of(dbs[n].router()));
     let clients = workers.each_ref().map(client_of);
+    let connect = || (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
+    connect();
+    wait_for_members(&clients[0], 2).await;
+    upload(&clients[0], "penguins", penguins()).await;
+    wait_for_replicas(&clients[1], "penguins", 2).await;
+    [1, 2].into_iter().for_each(|n| transport.remove(at(n)));
     for client in &clients {
-        upload(client, "penguins", penguins()).await;
+        wait_for_members(client, 1).await;
     }
     clients[0].delete(RecordKind::Dataset, "penguins").await.unwrap();
     let view = clients[1].train(&training("penguins", "species")).await.unwrap();
 
-    // Connect the nodes, so that the deletion reaches the second one.
-    (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
+    // The deletion now reaches the second node.
+    connect();
     let start = Instant::now();
     while clients[1].dataset("penguins").await.is_ok() {
         assert!(start.elapsed() < Duration::from_secs(30), "the deletion did not propagate");
