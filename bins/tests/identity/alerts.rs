@@ -15,6 +15,7 @@ use crate::support::{
 };
 
 const RULES: &str = include_str!("../../../deploy/prometheus/rules.yaml");
+const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
 const RULE_TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/prometheus/rules-test.yaml");
 
 /// Returns the identifiers in a text that start with `prefix`, each with the text after it.
@@ -54,21 +55,17 @@ fn the_nodes_serve_every_metric_of_the_rules_and_report_their_certificates() {
     let (_worker, worker) = node(&cluster, WORKER, "short", &[]);
     // The first file creates the ledger.
     done(cluster.admin(&["file", "put", RULE_TESTS, "f"]));
-    done(cluster.admin(&[
-        "train",
-        concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv"),
-        "--target",
-        "species",
-        "--model",
-        "gaussian_nb",
-        "--name",
-        "m",
-    ]));
+    done(cluster.admin(&["train", PENGUINS, "--target", "species", "--model", "gaussian_nb", "--name", "m"]));
     done(cluster.admin(&["deploy", "m/gaussian_nb"]));
 
     let admin = cluster.certify(Principal::admin());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     until(TIMEOUT, "every selector matches", || {
+        // Drift is measured once there are enough queries.
+        let queries = hyper::Request::post("/v1/deployments/m/predict").header("content-type", "text/csv");
+        let queries = queries.body(Body::from(fs::read(PENGUINS).unwrap())).unwrap();
+        runtime
+            .block_on(async { admin.dial(Role::Worker).unwrap().peer(worker).call(queries).await.unwrap() });
         let pages = [(Role::Db, cluster.dbs[0]), (Role::Worker, worker)]
             .map(|(role, at)| runtime.block_on(scrape(&admin, role, at)));
         assert!(pages[0].contains("\ndml_certificate_lifetime_seconds 315360000\n"), "{}", pages[0]);

@@ -1,6 +1,6 @@
 //! The wall clock, and the cluster's time, which one wrong clock cannot change.
 //!
-//! A process ignores a step of its own clock until that has lasted for [`HOLD_MS`]. The db nodes compare the results, and a
+//! A process ignores a step of its own clock until that has lasted five minutes. The db nodes compare the results, and a
 //! process whose clock disagrees follows the majority. The state is global, as the system's clock is.
 
 use std::{
