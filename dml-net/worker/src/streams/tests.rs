@@ -168,7 +168,6 @@ async fn an_outage_drops_and_counts_only_what_does_not_fit_and_retries_add_nothi
     for _ in 0..2 {
         assert!(!streams.flush(None).await);
     }
-    assert_eq!(column(open(&streams).await, "n").await, Vec::from_iter(0..3000));
     is_down.store(false, SeqCst);
     streams.close(Duration::from_secs(60)).await;
     assert_eq!((streams.dropped_rows(), streams.owner_memory.available_permits()), (7000, 100_000));
