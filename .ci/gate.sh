@@ -3,8 +3,8 @@ GATE=(
     "compiler runner format"
     "build, tools integration-tools"
     # The last lane has a low priority. Steps must not share fixed ports.
-    "first-model tests external-tools transfers storage faults,
-     python console onnx import clients openapi s3 sso balancer examples,
+    "first-model tests external-tools transfers storage,
+     python console onnx import clients openapi s3 sso balancer examples faults,
      python-lint dependencies book manifests compute-tests portability simulation fuzz docs clippy"
     "fair-scaling"
 )

@@ -16,7 +16,8 @@ gate_external-tools() {
         --skip deployments::query_rates
 }
 
-gate_faults() { packages faketime && run_tests --test programs faults:: -- --ignored; }
+# These tests mostly wait, so they run side by side.
+gate_faults() { packages faketime && run_tests --test programs faults:: -- --ignored --test-threads 4; }
 
 gate_fair-scaling() {
     run_tests --test programs deployments::query_rates_of_two -- --ignored --nocapture
