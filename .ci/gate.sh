@@ -4,9 +4,10 @@ GATE=(
     "build, tools integration-tools"
     # The last lane has a low priority. Steps must not share fixed ports.
     "first-model tests external-tools transfers storage,
-     python console onnx import clients openapi s3 sso balancer examples faults,
+     python console onnx import clients openapi s3 sso balancer examples,
      python-lint dependencies book manifests compute-tests portability simulation fuzz docs clippy"
-    "fair-scaling"
+    # These need the machine to themselves.
+    "faults fair-scaling"
 )
 
 gate_runner() { bash .ci/test-stages.sh && bash .ci/test-cache.sh; }

@@ -16,7 +16,7 @@ gate_external-tools() {
         --skip deployments::query_rates
 }
 
-# These tests mostly wait, so they run side by side.
+# The four clusters run side by side.
 gate_faults() { packages faketime && run_tests --test programs faults:: -- --ignored --test-threads 4; }
 
 gate_fair-scaling() {
