@@ -1,4 +1,4 @@
-//! What a worker of 400 MiB accepts.
+//! Admission control on a worker of 400 MiB.
 
 use dml::{
     Client, Db, Peer, Registry, Worker,

@@ -1,4 +1,4 @@
-//! What the cluster has acknowledged, in the order in which the client learned of it.
+//! The history of acknowledged writes, which is the oracle of the fault matrix.
 
 use std::collections::{BTreeMap, BTreeSet};
 

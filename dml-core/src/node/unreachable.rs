@@ -1,4 +1,4 @@
-//! What a node can tell of the data that only inactive nodes have.
+//! Checks for data whose only replicas are on inactive nodes.
 
 use alloc::collections::BTreeSet;
 

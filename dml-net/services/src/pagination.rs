@@ -23,7 +23,7 @@ pub struct Listing<T> {
     pub notes: Vec<Note>,
 }
 
-/// What a [`Listing`] has besides its items.
+/// The cursor and the notes of a [`Listing`].
 pub(super) struct PageEnd {
     pub(super) next_cursor: Option<String>,
     notes: Vec<Note>,
