@@ -26,12 +26,14 @@ if ! command -v cargo-semver-checks >/dev/null; then
         --version 0.51.0 --root "$cache/tools" cargo-semver-checks
 fi
 
-# Writes the rustdoc JSON of each library in the tar archive on standard input to a new directory: `document DIRECTORY`.
+# Writes the rustdoc JSON of each library in the tar archive on standard input to a new directory:
+# `document DIRECTORY [SED_SCRIPT]`. The script edits the Rust files first.
 document() {
     rm -rf "$work/tree" "$cache/build/doc"
     mkdir -p "$work/tree" "$(dirname "$1")"
     # The trees share their dependencies. Current file times make Cargo analyze each tree's own crates.
     tar -x --touch -C "$work/tree"
+    [[ -z ${2:-} ]] || find "$work/tree" -name '*.rs' -exec sed -i "$2" {} +
     RUSTC_BOOTSTRAP=1 \
         RUSTDOCFLAGS='-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow' \
         cargo doc --locked --manifest-path "$work/tree/Cargo.toml" --target-dir "$cache/build" \
@@ -39,10 +41,10 @@ document() {
     mv "$cache/build/doc" "$1"
 }
 
+# Programs that use a hidden item still compile, but the tool reports it as removed, and rustdoc omits its auto traits.
 git ls-files -z --cached --others --exclude-standard |
-    tar -c --null --ignore-failed-read --files-from - | document "$work/current"
-# The tool reports a hidden item as removed, although programs that use it still compile.
-python3 tests/compat/freeze/merge.py --unhide "$work/current" "${crates[@]}" >"$work/current.json"
+    tar -c --null --ignore-failed-read --files-from - | document "$work/current" 's/#\[doc(hidden)\]//'
+python3 tests/compat/freeze/merge.py "$work/current" "${crates[@]}" >"$work/current.json"
 
 # Both sides of a comparison must come from the same version of rustdoc.
 toolchain=$(rustdoc --version | sha256sum | cut -c1-12)

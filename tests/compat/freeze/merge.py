@@ -30,6 +30,19 @@ def renumbered(node: object, new_id: Callable[[int], int], field: str = "") -> A
     return new_id(node) if field in ID_FIELDS and isinstance(node, int) else node
 
 
+def as_reexport(item: Json) -> Json:
+    """Presents `type Old<T> = New<T>` as `use New as Old`, as the tool does unless `T` has a default."""
+    alias = item["inner"].get("type_alias")
+    target = alias and alias["type"].get("resolved_path")
+    if not target or not target["args"]:
+        return item
+    parameters = [{"type": {"generic": parameter["name"]}} for parameter in alias["generics"]["params"]]
+    if not parameters or target["args"].get("angle_bracketed", {}).get("args") != parameters:
+        return item
+    use = {"source": target["path"], "name": item["name"], "id": target["id"], "is_glob": False}
+    return item | {"name": None, "inner": {"use": use}}
+
+
 class Workspace:
     """Copies the items that are reachable from the stable crates, which keeps the comparison fast."""
 
@@ -74,6 +87,7 @@ class Workspace:
             self.paths[new_id(id)] = summary | {"crate_id": self._crate_id(crate, summary["crate_id"])}
         if not (item := index.get(str(id))):
             return
+        item = as_reexport(item)
         [(kind, inner)] = item["inner"].items()
         if kind in ("module", "impl"):
             members = [each for each in inner["items"] if index[str(each)]["visibility"] in VISIBLE]
@@ -106,16 +120,12 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("documents", type=pathlib.Path, help="the directory with the JSON of each crate")
     parser.add_argument("stable", nargs="+", help="the stable crates; a release need not have all of them")
-    parser.add_argument("--unhide", action="store_true", help="remove #[doc(hidden)] from every item")
     arguments = parser.parse_args()
     # The documents are millions of objects without cycles.
     gc.disable()
     files = sorted(arguments.documents.glob("*.json"))
     workspace = Workspace({file.stem: json.loads(file.read_bytes()) for file in files})
     merged = workspace.merge([name.replace("-", "_") for name in arguments.stable])
-    if arguments.unhide:
-        for item in merged["index"].values():
-            item["attrs"] = [attribute for attribute in item["attrs"] if "doc(hidden)" not in str(attribute)]
     print(json.dumps(merged))
 
 
