@@ -12,7 +12,7 @@ use alloc::{
 use core::{cmp::Reverse, time::Duration};
 
 use super::{
-    QualityTrigger,
+    CatchUp, QualityTrigger,
     advance::AttemptEnd,
     definition::{Definition, StepDefinition},
     message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason},
@@ -368,8 +368,10 @@ impl Scheduler {
                     self.ahead.remove(key);
                 }
                 let latest = schedule.before(calendar, wall_ms.min(workflow.handled_ms) + 1);
+                let applied_ms = workflow.version(version).map_or(u64::MAX, |version| version.created_ms);
+                let catches_up = definition.triggers.catch_up != CatchUp::None;
                 let interval = latest
-                    .filter(|time| wall_ms - time <= GRACE_MS)
+                    .filter(|time| wall_ms - time <= GRACE_MS || catches_up && *time > applied_ms)
                     .map(|time| schedule.interval(calendar, time));
                 let start = interval.and_then(|interval| ledger.start_passed_over(key, interval));
                 changes.extend(start.map(|start| (key.clone(), Operation::Workflow(start))));

@@ -100,7 +100,7 @@ async fn clean(
     let postponed = || {
         let running = store.locate(RUNNING);
         Ok(Some(format!(
-            "another snapshot is marked as running in {running}, so freeing space is left to the next one"
+            "another snapshot has just ended or is marked as running in {running}, so freeing space is left to the next one"
         )))
     };
     // The files are listed first, so that those of a save that starts later are not among them.
@@ -111,6 +111,7 @@ async fn clean(
     if save.sees_other(SAVE).await? {
         return postponed();
     }
+    let known = BTreeSet::from_iter(store.list(EARLIER).await?.into_iter().map(|entry| entry.name));
     let mut kept = history::list(store).await?;
     let oldest = kept.iter().enumerate().filter(|(_, saved)| saved.is_good()).nth(count.get() - 1);
     let end = oldest.map_or(kept.len(), |(at, _)| at + 1);
@@ -129,7 +130,10 @@ async fn clean(
         });
         for (done, batch) in unused.chunks(BATCH_FILES).enumerate() {
             store.progress("freeing space", done * BATCH_FILES, unused.len());
-            if save.sees_other(SAVE).await? {
+            // A save that has come and gone meanwhile has left an index, which `needed` does not cover.
+            if save.sees_other(SAVE).await?
+                || store.list(EARLIER).await?.iter().any(|entry| !known.contains(&entry.name))
+            {
                 return postponed();
             }
             store.delete(directory, batch.iter().map(|file| file.name.clone()).collect()).await?;

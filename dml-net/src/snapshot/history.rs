@@ -234,7 +234,7 @@ pub(super) async fn set_aside(
             adopt_data(store, index, current.clone()).await?;
             Ok(format!(
                 "this snapshot is of another cluster, so it {place} instead. If the cluster replaces a lost one, restore all of that first. \
-                 Otherwise choose another place, or add --take-over"
+                 If you have, and have deleted something since, add --take-over. Otherwise choose another place"
             ))
         }
     }

@@ -169,8 +169,9 @@ impl Snapshot {
             let note = format!("this is the snapshot of {}", exact_time(index.created_ms));
             (index, Some(note))
         } else if let Some(index) = Index::read(&self.store).await? {
-            let note = history::note_later(&self.store, &index).await?;
-            (index, note)
+            // Credentials that can only read objects must be enough.
+            let note = history::note_later(&self.store, &index).await;
+            (index, note.unwrap_or_else(|error| Some(format!("later snapshots may exist: {error}"))))
         } else if self.only.is_empty() {
             return Ok(None);
         } else {

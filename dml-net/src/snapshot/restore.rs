@@ -61,7 +61,7 @@ pub(super) async fn run(
     }
     ledger.restore(&[Namespace::Task, Namespace::Workflow, Namespace::Run], &mut report).await?;
     ledger.restore(&[Namespace::Quota], &mut report).await?;
-    index.segments.restore(store, client, &ledger.log_moves(&mut report), &mut report).await?;
+    index.segments.restore(store, client, &ledger.log_moves(&mut report).await?, &mut report).await?;
     ledger.wait_for_deployments(&mut report).await?;
     Ok(report)
 }
@@ -121,10 +121,18 @@ fn yield_names(
         .flat_map(|resource| resource.names.all().map(|name| (resource.id, name.into())))
         .collect();
     let mut taken = BTreeSet::new();
-    for resource in saved {
+    for resource in saved.iter_mut() {
         taken.extend(give_up_names(&mut resource.names, |names, name| {
             latest.get(kind, names, name).is_some_and(|(_, id)| !bearers.contains(&(id, name.into())))
         }));
+    }
+    // The resource that keeps a name has its substitute too, if the snapshot has adopted it from this cluster.
+    for resource in saved {
+        for name in &taken {
+            if latest.get(kind, &resource.names, name).is_some_and(|(_, id)| id == resource.id) {
+                resource.names.0.remove(&substitute(name));
+            }
+        }
     }
     report.notes.extend(taken.iter().map(|name| {
         format!(

@@ -186,7 +186,7 @@ impl<'a> LedgerRestore<'a> {
     }
 
     /// Returns where the saved logs go. Call it after the deployments are restored.
-    pub(super) fn log_moves(&self, report: &mut Report) -> LogMoves {
+    pub(super) async fn log_moves(&self, report: &mut Report) -> Result<LogMoves, SnapshotError> {
         let mut moves = LogMoves::default();
         for SavedItem { key, state, .. } in &self.index.ledger {
             let (SavedState::Deployment(saved), Some(SavedState::Deployment(current))) =
@@ -196,7 +196,16 @@ impl<'a> LedgerRestore<'a> {
             };
             let Some(from) = saved.log.as_ref().map(|log| log_prefix(key, log)) else { continue };
             let to = current.log.as_ref().map(|log| log_prefix(key, log));
-            if to.is_none() {
+            if to.is_none()
+                && self
+                    .index
+                    .segments
+                    .select(self.store, std::slice::from_ref(&from))
+                    .await?
+                    .iter()
+                    .next()
+                    .is_some()
+            {
                 let reason = "that deployment now has none: turn logging on, and restore again";
                 report.omit("prediction log", describe(key).1, reason);
             }
@@ -204,7 +213,7 @@ impl<'a> LedgerRestore<'a> {
                 moves.0.insert(from, to.filter(|_| !self.conflicts.contains(key)));
             }
         }
-        moves
+        Ok(moves)
     }
 
     /// Waits until the restored deployments serve.

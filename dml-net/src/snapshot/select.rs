@@ -135,8 +135,9 @@ impl Selection {
         for resource in Vec::from_iter(resources) {
             let saved = read_records(store, resource.records).await?;
             self.resources.extend(unfinished_dataset(resource.id, &saved));
-            if let Some(model) = saved.models().find_map(|job| job.result()) {
-                self.items.extend(feature_set(store, &saved, model).await?);
+            if let Some(job) = saved.models().find(|job| job.result().is_some()) {
+                let blobs = Vec::from_iter(job.result().into_iter().chain(job.result_parts()));
+                self.items.extend(feature_set(store, &saved, &blobs).await?);
             }
         }
         let models = index
@@ -146,9 +147,7 @@ impl Selection {
         for content in Vec::from_iter(models.flat_map(|item| item.state.contents())) {
             if let Some(records) = index.contents.get(&content.id) {
                 let saved = read_records(store, *records).await?;
-                if let Some(first) = saved.chunks().first() {
-                    self.items.extend(feature_set(store, &saved, *first).await?);
-                }
+                self.items.extend(feature_set(store, &saved, &saved.chunks()).await?);
             }
         }
         Ok(())
@@ -165,13 +164,18 @@ fn unfinished_dataset(id: Digest, saved: &SavedResource) -> Option<Digest> {
     parent.is_unfinished(id, job).then(|| parent.dataset())
 }
 
-/// Returns the file with the feature set of the model in a blob, if it is a whole model and has one.
+/// Returns the file with a model's feature set, if it has one. `blobs` are the model, or a manifest and its parts.
 async fn feature_set(
     store: &Store,
     saved: &SavedResource,
-    blob: Digest,
+    blobs: &[Digest],
 ) -> Result<Option<Key>, SnapshotError> {
-    let Some(file) = blob_files(saved).into_iter().find(|file| file.digest == blob) else { return Ok(None) };
-    let model = Model::from_bytes(&store.read_checked(&file.path, blob).await?).ok();
+    let files = blob_files(saved);
+    let mut bytes = Vec::new();
+    for blob in &blobs[usize::from(blobs.len() > 1)..] {
+        let Some(file) = files.iter().find(|file| file.digest == *blob) else { return Ok(None) };
+        bytes.extend_from_slice(&store.read_checked(&file.path, *blob).await?);
+    }
+    let model = Model::from_bytes(&bytes).ok();
     Ok(model.as_ref().and_then(FeatureSetVersion::of_model).map(|version| version.file))
 }

@@ -249,8 +249,8 @@ async fn compare_clocks(link: &Link) {
     loop {
         let report = link.clocks().await;
         if let Ok(Some(report)) = &report {
-            // Each db node counts twice, so that a worker's clock only breaks a tie between them.
-            clock::compare_with(&report.times_ms.repeat(2));
+            // Several db nodes count twice, so that a worker's clock only breaks a tie. One alone outvotes no one.
+            clock::compare_with(&report.times_ms.repeat(report.times_ms.len().min(2)));
         }
         tokio::time::sleep(clock::COMPARISON_INTERVAL / if report.is_ok() { 1 } else { 10 }).await;
     }

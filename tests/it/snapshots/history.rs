@@ -251,3 +251,74 @@ async fn an_old_index_in_the_place_of_the_current_one_does_not_reorder_the_histo
     }
     assert_eq!(Vec::from_iter(snapshot.list().await.unwrap().iter().map(|saved| saved.datasets)), [1, 1]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_table_returns_beside_the_one_that_a_new_cluster_has_under_its_name() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let lost = Api::start(1, None).await;
+    lost.upload("t", 30).await;
+    save(&snapshot, &lost).await;
+    let new = Api::start(1, None).await;
+    new.upload("t", 31).await;
+    save(&snapshot, &new).await;
+    snapshot.restore(&new.client, RestoreOptions::default()).await.unwrap();
+    assert_eq!(new.get("/v1/datasets/t").await["rows"], 31);
+    assert_eq!(new.get("/v1/datasets/t-restored").await["rows"], 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cleanup_gives_way_to_a_save_that_has_ended_meanwhile() {
+    let directory = tempfile::tempdir().unwrap();
+    let api = Api::start(1, None).await;
+    api.upload("t", 30).await;
+    let other_index = directory.path().join("earlier/before-1.json");
+    let snapshot = Snapshot::in_directory(directory.path());
+    save(&snapshot, &api).await;
+    let reused = directory.path().join(format!("tables/{}.arrows", dml::Digest::of(b"")));
+    fs::write(&reused, "").unwrap();
+    let snapshot = snapshot.with_progress(move |activity, _, _| {
+        if activity == "finding unused files" {
+            fs::write(&other_index, "").unwrap();
+        }
+    });
+    keep(&snapshot, &api, 1).await;
+    assert!(reused.exists());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_needs_neither_the_history_nor_a_log_that_was_empty() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let api = serving().await;
+    deploy_with_log(&api, "idle").await;
+    save(&snapshot, &api).await;
+    api.ok("DELETE", "/v1/deployments/idle", Value::Null).await;
+    api.ok("PUT", "/v1/deployments/idle", json!({"model": "live@1"})).await;
+    fs::write(directory.path().join("earlier"), "cannot be listed").unwrap();
+    let report = snapshot.restore(&api.client, RestoreOptions::default()).await.unwrap();
+    assert!(report.notes.concat().contains("later snapshots may exist"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_model_in_several_parts_is_restored_with_its_feature_set() {
+    let directory = tempfile::tempdir().unwrap();
+    let snapshot = Snapshot::in_directory(directory.path());
+    let api = Api::start(1, None).await;
+    api.upload("t", 30).await;
+    api.client
+        .put_feature_set("f", "select x * 2 as z, y from input", "t", Default::default())
+        .await
+        .unwrap();
+    api.client.apply_feature_set("f", "t", "derived", |_| ()).await.unwrap();
+    api.train("m", "derived", 1).await;
+    api.ok("POST", "/v1/registry/small/versions", json!({"model": "m"})).await;
+    let mut model = dml::Model::from_bytes(&api.client.download("m", "native").await.unwrap()).unwrap();
+    model.params.0.insert("padding".into(), dml_core::Value::Text("y".repeat(5 << 20)));
+    let file = futures_util::stream::iter([Ok(model.to_bytes().into())]);
+    api.client.register_file("large", &Default::default(), file).await.unwrap();
+    save(&snapshot, &api).await;
+    for item in ["model/small", "model/large"] {
+        restored(&snapshot.clone().only(item)).await.client.feature_set("f").await.unwrap();
+    }
+}

@@ -30,6 +30,16 @@ fn a_schedule_goes_on_and_no_time_runs_twice() {
 }
 
 #[test]
+fn a_time_that_was_passed_over_is_caught_up_after_an_outage() {
+    let mut model = upgraded(hourly(|_| ()));
+    model.pass(5 * HOUR);
+    model.work(|_| success());
+    set_back(&mut model, 5 * HOUR - 600);
+    model.pass(HOUR + 600);
+    assert_eq!(model.times("w"), [5 * HOUR, HOUR]);
+}
+
+#[test]
 fn a_time_that_has_run_too_early_is_reported() {
     let mut model = upgraded(hourly(|definition| definition.triggers.catch_up = CatchUp::All));
     let premature =

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use arrow_array::{ArrayRef, Float64Array, Int64Array, StringArray, cast::AsArray, types::Int64Type};
 use axum::{
+    Json,
     extract::Request,
     middleware::{Next, from_fn},
     response::IntoResponse,
@@ -11,7 +12,10 @@ use axum::{
 use dml_compute::table::to_json_rows;
 use dml_core::{ColumnType, RecordKind, node};
 use dml_net_db::Db;
-use dml_net_protocol::routes::{LEVEL, OWNED, RECIPE};
+use dml_net_protocol::{
+    clock::{CLOCKS, ClockReport},
+    routes::{LEVEL, OWNED, RECIPE},
+};
 use dml_net_transport::peer::Peer;
 use serde_json::json;
 
@@ -150,6 +154,21 @@ async fn columns_may_change_and_rows_expire_only_by_two_clocks() {
     assert_eq!(stored(&streams).await.len(), 3);
     streams.compactor.run(None, now + 1000 * DAY_MS).await;
     assert_eq!(stored(&streams).await.len(), 2);
+}
+
+#[tokio::test]
+async fn rows_are_read_until_the_db_nodes_confirm_that_they_have_expired() {
+    let db = Db::in_memory().unwrap();
+    let behind = from_fn(|request: Request, next: Next| async move {
+        if request.uri().path() != CLOCKS {
+            return next.run(request).await;
+        }
+        let time = now_ms() - 2 * DAY_MS;
+        Json(ClockReport { times_ms: vec![time], expiry_ms: time, prune_ms: time }).into_response()
+    });
+    let streams = Streams::new(Link::new([Peer::router(db.router().layer(behind))]));
+    streams.write(&log("hr"), now_ms() - 17 * DAY_MS, numbers([7])).await.unwrap();
+    assert_eq!(column(open(&streams).await, "n").await, [7]);
 }
 
 #[tokio::test]
