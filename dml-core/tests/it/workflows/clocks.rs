@@ -36,7 +36,7 @@ fn a_time_that_was_passed_over_is_caught_up_after_an_outage() {
     model.work(|_| success());
     set_back(&mut model, 5 * HOUR - 600);
     model.pass(HOUR + 600);
-    assert_eq!(model.times("w"), [5 * HOUR, HOUR]);
+    assert_eq!(model.times("w"), [5, 1].map(|hour| hour * 3600));
 }
 
 #[test]
