@@ -1,5 +1,7 @@
 //! `dml login`, `dml logout` and `dml whoami`.
 
+use std::io::{self, IsTerminal, Read};
+
 use dml_net::view::{NewSession, UserView};
 use serde_json::json;
 
@@ -10,7 +12,7 @@ pub(crate) async fn login(session: &Session<'_>, owner: Option<String>) -> Resul
     let console = session.console;
     let started = session.client.start_login().await?;
     console.eprint(&format!(
-        "Open this page in a browser, and sign in:\n\n{}\n\nThen paste its code here:",
+        "Open this page in a browser, and sign in:\n\n{}\n\nThen paste its code here, and press Enter:",
         started.url
     ));
     let mut new = NewSession::new(started.verifier, read_code().await?);
@@ -53,12 +55,34 @@ fn addresses<'a>(session: &Session<'a>) -> Result<&'a str, CliError> {
 }
 
 async fn read_code() -> Result<String, CliError> {
-    match tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await {
-        Ok(Some(Ok(code))) if !code.trim().is_empty() => Ok(code),
+    match tokio::task::spawn_blocking(read_long_line).await {
+        Ok(Ok(code)) if !code.trim().is_empty() => Ok(code),
         Ok(_) | Err(_) => {
             Err(CliError::input("no code was entered").hint("in a script, set DML_TOKEN instead"))
         }
     }
+}
+
+/// Reads a line in raw mode, because a terminal's own line buffer may hold only 1,024 bytes. Ctrl-C discards it.
+fn read_long_line() -> io::Result<String> {
+    let input = io::stdin().lock();
+    let is_raw = input.is_terminal() && crossterm::terminal::enable_raw_mode().is_ok();
+    let mut line = String::new();
+    for byte in input.bytes().map_while(Result::ok) {
+        match byte {
+            b'\r' | b'\n' | b'\x04' => break,
+            b'\x03' => {
+                line.clear();
+                break;
+            }
+            b'\x08' | b'\x7f' => drop(line.pop()),
+            _ => line.push(byte.into()),
+        }
+    }
+    if is_raw {
+        crossterm::terminal::disable_raw_mode()?;
+    }
+    Ok(line)
 }
 
 fn describe(user: &UserView) -> String {

@@ -3,9 +3,11 @@
 import base64
 import json
 import os
+import pty
 import re
 import shutil
 import subprocess
+import termios
 import time
 from pathlib import Path
 
@@ -73,6 +75,36 @@ def test_invalid_tokens_are_refused_with_the_reason(site):
     ]:
         response = site.call(token)
         assert response.status_code == 401 and reason in response.json()["detail"], response.text
+
+
+def test_a_bearer_token_must_be_meant_for_the_cluster(site):
+    sign = site.provider.token
+    for token in [sign(azp="dml"), sign(azp="billing", aud="dml-api"), sign(aud=None, client_id="dml")]:
+        assert site.call(token).ok
+    id_token = session_token(site, "operator").rsplit(".", 1)[0]
+    for token, reason in [
+        (sign("operator", azp="wiki", aud=["dml", "account"]), "application 'wiki'"),
+        (sign(aud=None, client_id="wiki"), "application 'wiki'"),
+        (id_token, "ID token"),
+        (sign(iss="https://sts.windows.net/tenant/"), "requestedAccessTokenVersion"),
+    ]:
+        response = site.call(token)
+        assert response.status_code == 401 and reason in response.json()["detail"], response.text
+    assert "more groups" in site.call(sign(realm=None, _claim_names={"realm.groups": "src1"})).text
+
+
+def test_a_terminal_takes_a_code_that_is_longer_than_its_line_buffer(site):
+    keyboard, terminal = pty.openpty()
+    with subprocess.Popen(site.command("login"), stdin=terminal, stderr=subprocess.PIPE, text=True) as login:
+        url = next(line.strip() for line in login.stderr if line.startswith("http"))
+        deadline = time.monotonic() + 120
+        while termios.tcgetattr(terminal)[3] & termios.ICANON:
+            assert time.monotonic() < deadline
+            time.sleep(0.05)
+        os.write(keyboard, (" " * 5000 + shown_code(site, url, "writer") + "\r").encode())
+        assert login.wait(120) == 0
+    assert termios.tcgetattr(terminal)[3] & termios.ICANON
+    assert site.dml("logout").returncode == 0
 
 
 def test_every_algorithm(site):

@@ -86,7 +86,7 @@ fn names_belong_to_the_owner_of_a_token() {
         "only its own"
     );
     let backup = backup.to_str().unwrap();
-    assert!(failed(dml(&risk, &format!("restore {backup}")), 1).contains("needs an administrator"));
+    assert!(done(dml(&risk, &format!("restore {backup}"))).contains("1 version of"));
     done(cluster.admin(&["snapshot", backup]));
     let copy = SecuredCluster::start();
     assert!(done(copy.admin(&["restore", backup])).contains("4 tokens"));
@@ -99,6 +99,46 @@ fn names_belong_to_the_owner_of_a_token() {
         failed(cluster.admin(&["token", "add", "x", "--scope", "read", "--owner", "a:b"]), 4)
             .contains("an owner")
     );
+}
+
+#[test]
+fn a_write_token_restores_its_own_snapshot() {
+    let [old, new] = [SecuredCluster::start(), SecuredCluster::start()];
+    let token = |cluster: &SecuredCluster| {
+        done(cluster.admin(&["token", "add", "t", "--scope", "write", "--owner", "hr"]))
+    };
+    let [old_token, new_token] = [token(&old), token(&new)];
+    let on_old = |line: &str| done(old.with_token(old_token.trim(), &Vec::from_iter(line.split(' '))));
+    let on_new = |line: &str| done(new.with_token(new_token.trim(), &Vec::from_iter(line.split(' '))));
+    let [table, workflow, backup] =
+        ["t.csv", "w.toml", "backup"].map(|name| old.path(name).display().to_string());
+    let rows = (0..40).map(|n| format!("{n},2025-0{},{}.5\n", 1 + n % 9, 2 * n));
+    std::fs::write(&table, format!("x,month,y\n{}", String::from_iter(rows))).unwrap();
+    std::fs::write(&workflow, "name = 'w'\nsteps.a.set = {}").unwrap();
+    on_old(&format!("train {table} --target y --model ridge --name m"));
+    on_old(&format!("file put {table} rows.csv"));
+    on_old("deploy m --name live");
+    on_old(&format!("workflow apply {workflow}"));
+    on_old(&format!("snapshot {backup}"));
+    for _ in 0..2 {
+        on_new(&format!("restore {backup}"));
+    }
+    for line in [
+        format!("predict m {table}"),
+        format!("deployment query live {table}"),
+        "file get rows.csv -o -".into(),
+    ] {
+        assert_eq!(on_new(&line), on_old(&line), "{line}");
+    }
+    let shown =
+        |json: String, field: &str| serde_json::from_str::<serde_json::Value>(&json).unwrap()[field].take();
+    for (line, field) in [
+        ("--json training show m", "id"),
+        ("--json dataset show t", "time_spellings"),
+        ("--json workflow show w", "version"),
+    ] {
+        assert_eq!(shown(on_new(line), field), shown(on_old(line), field), "{line}");
+    }
 }
 
 #[test]

@@ -57,10 +57,12 @@ impl Secret {
     /// Parses an `Authorization` header: either `Bearer SECRET`, or Basic authentication with the secret as the
     /// password, as browsers send it.
     pub fn from_authorization(header: &str) -> Option<Self> {
-        if let Some(secret) = header.strip_prefix("Bearer ") {
-            return secret.trim().parse().ok();
+        let (scheme, value) = header.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("Bearer") {
+            return value.trim().parse().ok();
         }
-        let credentials = BASE64_STANDARD.decode(header.strip_prefix("Basic ")?.trim()).ok()?;
+        let credentials =
+            BASE64_STANDARD.decode(value.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
         let (_, password) = std::str::from_utf8(&credentials).ok()?.split_once(':')?;
         password.parse().ok()
     }
@@ -108,8 +110,12 @@ mod tests {
     fn parses_bearer_and_basic_authorization() {
         let token = format!("dml_{}", "0a".repeat(32));
         let encoded = |text: String| format!("Basic {}", BASE64_STANDARD.encode(text));
-        let valid =
-            [format!("Bearer {token}"), encoded(format!("alice:{token}")), encoded(format!(":{token}"))];
+        let valid = [
+            format!("Bearer {token}"),
+            format!("bearer {token}"),
+            encoded(format!("alice:{token}")),
+            encoded(format!(":{token}")),
+        ];
         for header in &valid {
             assert_eq!(
                 Secret::from_authorization(header).map(|secret| secret.reveal().to_string()),

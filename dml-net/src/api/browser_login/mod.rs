@@ -155,6 +155,7 @@ struct CallbackQuery {
     state: String,
     code: Option<String>,
     error: String,
+    error_description: String,
 }
 
 async fn callback(
@@ -167,8 +168,11 @@ async fn callback(
         // Anyone can link to this page, so it shows an error's code and no free text.
         let error: String =
             query.error.chars().take_while(|c| c.is_ascii_lowercase() || *c == '_').take(40).collect();
+        let reason: String = query.error_description.chars().filter(|c| !c.is_control()).take(500).collect();
+        tracing::warn!(error, reason, "the identity provider refused a sign-in");
         let detail = format!(
-            "the identity provider refused the sign-in ({error}): try again, or ask its administrator"
+            "the identity provider refused the sign-in ({error}): try again, or ask an administrator to look up the \
+             reason in the worker's log"
         );
         return Err(Problem::of(ErrorCode::LoginFailed, detail));
     };

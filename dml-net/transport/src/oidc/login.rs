@@ -10,7 +10,7 @@ use hyper::{Method, Request, header};
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
-use super::{IdentityProvider, discovery::unavailable};
+use super::{IdentityProvider, discovery::unavailable, verification::printable};
 
 /// The state of a sign-in from a terminal. Its callback only shows the code, which is useless without the verifier.
 #[doc(hidden)]
@@ -99,14 +99,18 @@ impl IdentityProvider {
         }
         let (status, body) = self.remote.send(url, request, form(&fields).into()).await?;
         let response: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let reason = response["error_description"].as_str().map(printable);
         match (response["id_token"].as_str(), response["error"].as_str()) {
             (Some(id_token), _) if status.is_success() => Ok(id_token.into()),
             (_, Some("invalid_grant")) => {
-                let detail = "the code is wrong, has expired or was already used: sign in again";
+                let reason = reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
+                let detail =
+                    format!("the code is wrong, has expired or was already used{reason}: sign in again");
                 Err(Problem::of(ErrorCode::LoginFailed, detail))
             }
             (_, Some(error)) => {
-                Err(unavailable(url, format!("{error:.100}; check client_id and client_secret_file")))
+                let reason = reason.as_deref().unwrap_or("check client_id and client_secret_file");
+                Err(unavailable(url, format!("{error:.100}; {reason}")))
             }
             (_, None) => Err(unavailable(url, format!("{status} without an ID token"))),
         }

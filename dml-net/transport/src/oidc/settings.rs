@@ -28,6 +28,9 @@ pub(super) struct Settings {
     /// Accepted in bearer tokens, in addition to the client ID.
     #[serde(default)]
     pub(super) audiences: Vec<String>,
+    /// The other applications whose bearer tokens are accepted.
+    #[serde(default)]
+    pub(super) clients: Vec<String>,
     /// Requested in addition to `openid`.
     #[serde(default = "default_scopes")]
     pub(super) scopes: Vec<String>,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use dml_core::{ErrorCode, Scope, ledger::check_owner};
 use dml_net_protocol::{clock::now, compile_once, literal, problem::Problem, secret::Secret, view::UserView};
 use jsonwebtoken::{
@@ -10,12 +11,20 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 
-use super::{IdentityProvider, discovery::Published, login::nonce, settings::GroupRule};
+use super::{
+    IdentityProvider,
+    discovery::Published,
+    login::nonce,
+    settings::{GroupRule, Settings},
+};
 
 /// The tolerated difference between the clocks of the provider and a node, in seconds.
 const LEEWAY: u64 = 60;
 
 const MAX_NAME_BYTES: usize = 200;
+
+/// The claims in which providers name the application that obtained a token.
+const CLIENT_CLAIMS: [&str; 4] = ["azp", "client_id", "appid", "cid"];
 
 /// A user whom the provider has authenticated.
 #[doc(hidden)]
@@ -40,6 +49,7 @@ impl IdentityProvider {
             Some((dot, _)) => self.verify_session(&token[..dot], &token[dot + 1..]).await?,
             None => {
                 let claims = self.decode(token, &self.settings.audiences, true).await?;
+                self.check_bearer(&claims)?;
                 let expires = seconds(&claims["exp"]);
                 (claims, expires)
             }
@@ -50,14 +60,44 @@ impl IdentityProvider {
             self.settings.name_claim.as_deref().into_iter().chain(["preferred_username", "email"]);
         let name = names.find_map(text).unwrap_or_else(|| subject.clone());
         let access = self.access(&name, &claims, owner);
+        if let Err(reason) = &access {
+            let groups = printable(&claim(&claims, &self.settings.groups_claim).to_string());
+            tracing::info!(reason, groups, "refused a user of the identity provider");
+        }
         Ok(Account { subject, name, expires_ms: expires.saturating_mul(1000), access })
+    }
+
+    /// Fails unless a token was obtained for use with the cluster. The client ID in its audience does not show that,
+    /// because Keycloak lists there every client in which the user has a role.
+    fn check_bearer(&self, claims: &Value) -> Result<(), Problem> {
+        let Settings { client_id, audiences, clients, .. } = &*self.settings;
+        let is_id_token = claims["typ"] == "ID"
+            || claims["token_use"] == "id"
+            || !claims["nonce"].is_null() && claims["typ"] != "Bearer";
+        if is_id_token {
+            return Err(invalid("it is the ID token of a sign-in, and not an access token"));
+        }
+        let client = CLIENT_CLAIMS.iter().find_map(|name| claims[*name].as_str());
+        let is_listed = |audience: &Value| audiences.iter().any(|listed| audience == listed);
+        match client {
+            Some(client) if client == client_id || clients.iter().any(|listed| listed == client) => Ok(()),
+            Some(_) if clients.is_empty() && as_list(&claims["aud"]).iter().any(is_listed) => Ok(()),
+            Some(client) => Err(invalid(&format!(
+                "it was issued to the application '{}', which the setting `clients` does not list",
+                printable(client)
+            ))),
+            None if as_list(&claims["aud"]).iter().any(Value::is_string) => Ok(()),
+            None => Err(invalid("it lacks a required claim: aud")),
+        }
     }
 
     /// Returns the claims and the end of a session. It outlasts its ID token, which many providers limit to minutes.
     async fn verify_session(&self, id_token: &str, verifier: &str) -> Result<(Value, u64), Problem> {
         let claims = self.decode(id_token, &[], false).await?;
         let is_for_client = claims["azp"].as_str().is_none_or(|client| client == self.settings.client_id);
-        if !is_for_client || claims["nonce"] != nonce(verifier) {
+        let has_audience =
+            as_list(&claims["aud"]).iter().any(|audience| *audience == self.settings.client_id);
+        if !is_for_client || !has_audience || claims["nonce"] != nonce(verifier) {
             return Err(invalid("it belongs to another sign-in"));
         }
         let issued = seconds(&claims["iat"]);
@@ -72,7 +112,8 @@ impl IdentityProvider {
         Ok((claims, expires))
     }
 
-    /// Returns the claims of a JWT that the provider signed for this client, or for one of `audiences`.
+    /// Returns the claims of a JWT that the provider signed for this client, for one of `audiences`, or, as Cognito
+    /// does, without an audience.
     pub(super) async fn decode(
         &self,
         jwt: &str,
@@ -83,7 +124,7 @@ impl IdentityProvider {
         let header = header
             .ok_or_else(|| invalid("it is not a JWT that is signed with RSA, ES256, ES384 or EdDSA"))?;
         let mut validation = Validation::new(header.alg);
-        validation.set_required_spec_claims(&["iss", "sub", "aud", "exp"]);
+        validation.set_required_spec_claims(&["iss", "sub", "exp"]);
         validation.set_issuer(&[&self.settings.issuer]);
         validation.aud = Some(audiences.iter().chain([&self.settings.client_id]).cloned().collect());
         validation.validate_exp = checks_expiry;
@@ -99,18 +140,25 @@ impl IdentityProvider {
         }
         let issuer = &self.settings.issuer;
         let decoded = decoded.ok_or_else(|| invalid(&format!("no current key of {issuer} has signed it")))?;
-        decoded.map_err(|error| self.explain(&error))
+        decoded.map_err(|error| self.explain(&error, jwt))
     }
 
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "the library's own message serves for the rare errors"
     )]
-    fn explain(&self, error: &errors::Error) -> Problem {
+    fn explain(&self, error: &errors::Error, jwt: &str) -> Problem {
         match error.kind() {
             ErrorKind::ExpiredSignature => invalid("it has expired"),
             ErrorKind::ImmatureSignature => invalid("it is not valid yet; check the clocks"),
-            ErrorKind::InvalidIssuer => invalid(&format!("its issuer is not {}", self.settings.issuer)),
+            ErrorKind::InvalidIssuer => {
+                let issuer = stated_issuer(jwt).unwrap_or_default();
+                let remedy = match issuer.starts_with("https://sts.windows.net/") {
+                    true => "; in the application's manifest, set requestedAccessTokenVersion to 2",
+                    false => "",
+                };
+                invalid(&format!("its issuer is '{issuer}', not {}{remedy}", self.settings.issuer))
+            }
             ErrorKind::InvalidAudience => {
                 invalid(&format!("its audience is not '{}'", self.settings.client_id))
             }
@@ -121,13 +169,19 @@ impl IdentityProvider {
     fn access(&self, name: &str, claims: &Value, owner: Option<&str>) -> Result<UserView, String> {
         let groups_claim = &self.settings.groups_claim;
         let groups = claim(claims, groups_claim);
+        if groups.is_null() && !claims["_claim_names"][groups_claim].is_null() {
+            return Err(format!(
+                "{name} is in more groups than the identity provider puts into a token: ask an administrator to use \
+                 application roles, or to send only the groups that are assigned to the application"
+            ));
+        }
         if groups.is_null() {
             return Err(format!(
                 "the token of {name} has no claim '{groups_claim}': ask an administrator to add you to a group, and to \
                  make the identity provider include the groups"
             ));
         }
-        let groups = groups.as_array().map_or(std::slice::from_ref(groups), Vec::as_slice);
+        let groups = as_list(groups);
         let is_member = |rule: &&GroupRule| groups.iter().any(|group| *group == rule.name);
         let rules: Vec<&GroupRule> = self.settings.groups.iter().filter(is_member).collect();
         let first = rules.first().ok_or_else(|| {
@@ -189,12 +243,22 @@ fn claim<'a>(claims: &'a Value, name: &str) -> &'a Value {
     claims.get(name).unwrap_or_else(|| name.split('.').fold(claims, |parent, field| &parent[field]))
 }
 
+/// Returns the items of a claim that is either one value or a list.
+fn as_list(claim: &Value) -> &[Value] {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice)
+}
+
+fn stated_issuer(jwt: &str) -> Option<String> {
+    let payload = BASE64_URL_SAFE_NO_PAD.decode(jwt.split('.').nth(1)?).ok()?;
+    serde_json::from_slice::<Value>(&payload).ok()?["iss"].as_str().map(printable)
+}
+
 /// Reads a time, which may have a fraction. A missing one is long past.
 fn seconds(time: &Value) -> u64 {
     time.as_f64().unwrap_or_default() as u64
 }
 
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     text[..text.floor_char_boundary(MAX_NAME_BYTES)].replace(char::is_control, " ")
 }
 
