@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Builds this platform's archives, wheels and images in dist/release, with their checksums.
 
-Needs Rust, a C compiler, Python 3.10 and, on Linux, Docker. The programs are compiled once against the shared
+Needs Rust, a C compiler, Python 3.11 and, on Linux, Docker. The programs are compiled once against the shared
 C library, and on Linux once more against the static one. Every artifact contains one of these two builds.
 The Python extension module is a shared library, so the static build has none.
 """
@@ -154,6 +154,8 @@ def main() -> None:
     parser.add_argument("--no-images", action="store_true", help="leave out the images, which need Docker")
     parser.add_argument("--tag", help="fail unless this git tag, such as v1.2.3, matches the version")
     arguments = parser.parse_args()
+    if sys.version_info[:2] <= (3, 10):
+        sys.exit("error: the pinned ONNX Runtime and DuckDB need Python 3.11: run this with a newer one")
     with_images = IS_LINUX and not arguments.no_images
     if with_images and not has_docker():
         sys.exit("error: the images need a running Docker engine: start one, or pass --no-images")

@@ -11,6 +11,7 @@ import pathlib
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tarfile
 import tempfile
 from collections.abc import Mapping
@@ -26,12 +27,28 @@ MODULE = "dml/_native.pyd" if sys.platform == "win32" else "dml/_native.abi3.so"
 TAGS = ["--python-tag=cp310", "--abi-tag=abi3"]
 
 
+def check_requirements() -> None:
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        sys.exit("error: dml-cluster does not support free-threaded Python: install dml-client instead")
+    if not shutil.which("cargo"):
+        sys.exit("error: building dml-cluster needs Rust: install it with rustup, or install a wheel")
+
+
+def prepare_metadata_for_build_wheel(
+    metadata_directory: str, config_settings: Mapping[str, Any] | None = None
+) -> str:
+    """Lets pip resolve the dependencies without compiling."""
+    check_requirements()
+    return maturin.prepare_metadata_for_build_wheel(metadata_directory)
+
+
 def build_wheel(
     wheel_directory: str,
     config_settings: Mapping[str, Any] | None = None,
     metadata_directory: str | None = None,
 ) -> str:
     """Builds the wheel. The setting `profile` names a Cargo profile."""
+    check_requirements()
     profile = (config_settings or {}).get("profile", "release")
     module = build_module(profile)
     with tempfile.TemporaryDirectory() as name:
@@ -53,9 +70,11 @@ def build_wheel(
 
 def build_sdist(sdist_directory: str, config_settings: Mapping[str, Any] | None = None) -> str:
     """Archives the checkout. maturin would leave out the module, which the program does not depend on."""
+    if not pathlib.Path(".git").exists():
+        sys.exit("error: a source distribution is built from a git clone: here, use `pip wheel .`")
     files = subprocess.check_output(["git", "ls-files", "-z"], encoding="utf-8").split("\0")[:-1]
     with tempfile.TemporaryDirectory() as scratch:
-        metadata = pathlib.Path(scratch, maturin.prepare_metadata_for_build_wheel(scratch))
+        metadata = pathlib.Path(scratch, prepare_metadata_for_build_wheel(scratch))
         with tarfile.open(pathlib.Path(sdist_directory, f"{metadata.stem}.tar.gz"), "w:gz") as archive:
             archive.add(metadata / "METADATA", f"{metadata.stem}/PKG-INFO")
             for file in files:

@@ -50,13 +50,21 @@ fn acquire(py: Python<'_>, threads: usize) -> PyResult<ThreadPool> {
     pool.map_err(|error| PyRuntimeError::new_err(format!("cannot start threads: {error}")))
 }
 
-/// Runs `work` on `threads` threads, or on one per core for 0. Its argument becomes true if a signal handler raises an
-/// exception, which is then returned.
+/// Returns the limit that joblib sets for its child processes, or 0 for one thread per core.
+fn default_threads() -> usize {
+    let Ok(limit) = std::env::var("OMP_NUM_THREADS") else { return 0 };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    limit.split(',').next().and_then(|outer| outer.trim().parse().ok()).unwrap_or(0).min(cores)
+}
+
+/// Runs `work` on `threads` threads, or on the default number for 0. Its argument becomes true if a signal handler raises
+/// an exception, which is then returned.
 pub(crate) fn run<T: Send>(
     py: Python<'_>,
     threads: usize,
     work: impl FnOnce(&AtomicBool) -> T + Send,
 ) -> PyResult<T> {
+    let threads = if threads == 0 { default_threads() } else { threads };
     let pool = acquire(py, threads)?;
     let interrupted = &AtomicBool::new(false);
     let result = py.detach(|| {
