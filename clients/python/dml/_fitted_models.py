@@ -209,6 +209,8 @@ def _lightgbm(model: Fitted, rows: ArrayLike) -> _Export:
     stored = [list(map(_label, labels)) for labels in booster.pandas_categorical or ()]
     if len(stored) == len(categorical):
         spec["categories"] = dict(zip(categorical, stored, strict=True))
+    if model is booster:
+        spec["default_output"] = "probabilities"
     return _Export(booster.model_to_string().encode(), spec, rows, model.predict)
 
 
@@ -221,11 +223,14 @@ def _xgboost(model: Fitted, rows: ArrayLike) -> _Export:
     missing = getattr(model, "missing", None)
     if missing is not None and not np.isnan(missing):
         spec["missing"] = float(missing)
-    has_labels = tuple(map(int, xgboost.__version__.split(".")[:2])) >= (3, 1)
+    if model is booster:
+        spec["default_output"] = "probabilities"
+    version = tuple(map(int, xgboost.__version__.split(".")[:2]))
     for at, feature_type in enumerate(booster.feature_types or ()):
         labels = _categories(rows, at)
-        # XGBoost truncates the labels that it saves unless they are ASCII.
-        if feature_type == "c" and not (has_labels and labels and "".join(labels).isascii()):
+        # Before 3.4, XGBoost truncates the labels that it saves unless they are ASCII.
+        is_saved = labels and version >= ((3, 1) if "".join(labels).isascii() else (3, 4))
+        if feature_type == "c" and not is_saved:
             spec.setdefault("categories", {})[columns[at]] = labels or "codes"
 
     def predict(rows: ArrayLike) -> ArrayLike:
@@ -417,4 +422,11 @@ def _require(module: str, purpose: str) -> ModuleType:
     except ModuleNotFoundError as error:
         raise ModuleNotFoundError(
             f"registering {purpose} needs {module}: run `pip install {module}`"
+        ) from error
+    except ImportError as error:
+        if module != "skl2onnx":
+            raise
+        raise ImportError(
+            f"skl2onnx does not support the installed scikit-learn ({error}): run "
+            "`pip install skl2onnx 'scikit-learn<1.10'`, as the extra `onnx` does, and fit the model again"
         ) from error

@@ -71,7 +71,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<TreeModel, ImportError> {
         tree(&ensemble.trees[index], output as usize, weight.0).map_err(|error| error.in_tree(index))
     };
     let trees = (0..count).map(read).collect::<Result<Vec<_>, _>>()?;
-    let inputs = inputs(&learner, ensemble, &trees, &mut warnings)?;
+    let inputs = inputs(&learner, ensemble, &trees, version, &mut warnings)?;
     let base = base_scores(&params.base_score, link, outputs, version)?;
     let labels = estimator_labels(&learner.attributes)?;
     let is_classifier = objective == "binary:logistic" || matches!(link, Link::Softmax | Link::Step);
@@ -103,6 +103,7 @@ fn link(objective: &str, version: [u32; 3]) -> Result<Link, ImportError> {
         "reg:absoluteerror" | "reg:quantileerror" | "rank:pairwise" | "rank:ndcg" | "rank:map" => {
             Link::Identity
         }
+        "reg:expectileerror" => Link::Identity,
         // Earlier versions differ in the meaning of this objective's base score.
         "binary:logitraw" if version >= [1, 4, 0] => Link::Identity,
         "binary:logistic" | "reg:logistic" => Link::Logistic(1.0),
@@ -236,6 +237,7 @@ fn inputs(
     learner: &Learner,
     ensemble: &Ensemble,
     trees: &[Tree],
+    version: [u32; 3],
     warnings: &mut Vec<String>,
 ) -> Result<Vec<Input>, ImportError> {
     let Number(width) = learner.learner_model_param.num_feature;
@@ -254,9 +256,9 @@ fn inputs(
     for index in 0..width {
         let name = learner.feature_names.get(index).cloned().unwrap_or_else(|| format!("f{index}"));
         let kind = match encodings.get(index).filter(|encoding| !encoding.values.is_empty()) {
-            // From pandas, XGBoost counts offsets in characters but copies that many bytes, which loses the end.
+            // From pandas, earlier versions count offsets in characters but copy that many bytes, which loses the end.
             Some(Encoding { offsets: Some(_), values, .. })
-                if values.iter().any(|byte| !(0..128).contains(byte)) =>
+                if version < [3, 4, 0] && values.iter().any(|byte| !(0..128).contains(byte)) =>
             {
                 warnings
                     .push(format!("XGBoost does not reliably save non-ASCII categories, as {name:?} has"));
@@ -285,7 +287,7 @@ fn inputs(
 fn categories(Encoding { integer_type, offsets, values }: &Encoding) -> Option<Categories> {
     let string = |ends: &[u32]| {
         let bytes = values.get(ends[0] as usize..ends[1] as usize)?;
-        Some(bytes.iter().map(|byte| char::from(*byte as u8)).collect::<String>())
+        String::from_utf8(bytes.iter().map(|byte| *byte as u8).collect()).ok()
     };
     let integer = |&value: &i64| match *integer_type {
         Some(UINT16) => (value as u16).to_string(),

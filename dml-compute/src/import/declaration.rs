@@ -16,6 +16,9 @@ use crate::{
 /// The maximum length of a column name or a label.
 const MAX_NAME_BYTES: usize = 1 << 10;
 
+/// The field of a declaration, and the parameter of a model, that makes probabilities the default output.
+pub(super) const DEFAULT_OUTPUT: &str = "default_output";
+
 const UNKNOWN_MISSING: &str = "XGBoost files do not record which value was missing in training, so NaN is assumed; \
                                declare `missing` as the number given to `missing=`, as 0 if the model was trained on a \
                                sparse matrix, or as null to confirm NaN";
@@ -32,6 +35,16 @@ struct TreeDeclaration {
     /// The types of columns, as MLflow names them.
     #[serde(default)]
     types: BTreeMap<String, String>,
+    default_output: Option<DefaultOutput>,
+}
+
+/// What a classifier returns in the protocols of MLflow and KServe.
+#[derive(Deserialize, PartialEq)]
+#[serde(rename_all = "lowercase")]
+enum DefaultOutput {
+    Labels,
+    /// As `Booster.predict` does, unless the objective has no probabilities.
+    Probabilities,
 }
 
 #[derive(Deserialize)]
@@ -66,10 +79,23 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
         ("trees".into(), Value::Int(trees.trees() as i64)),
     ];
     model.params = Params(params.into());
+    let has_probabilities =
+        trees.classes().is_some() && !["multi:softmax", "binary:hinge"].contains(&trees.objective());
+    if has_probabilities && declared.default_output == Some(DefaultOutput::Probabilities) {
+        model.params.0.insert(DEFAULT_OUTPUT.into(), Value::Text("probabilities".into()));
+    }
     model.pipeline.sections.imported = Some(ImportSection { missing: declared.missing });
     model.pipeline.sections.float32_features = (!float32_features.is_empty()).then_some(float32_features);
     model.learner = file;
     Ok(Imported { content: Content::Model(Box::new(model)), notes })
+}
+
+impl Model {
+    /// Returns `true` for an imported booster, whose clients expect probabilities instead of labels.
+    #[doc(hidden)]
+    pub fn predicts_probabilities(&self) -> bool {
+        self.pipeline.sections.imported.is_some() && self.params.0.contains_key(DEFAULT_OUTPUT)
+    }
 }
 
 impl TreeDeclaration {

@@ -8,7 +8,9 @@ use serde::Deserialize;
 use yaml_rust2::{Event, Yaml, YamlLoader, parser::Parser};
 
 use super::{
-    ImportError, Imported, Spec, error, from_file, onnx,
+    ImportError, Imported, Spec,
+    declaration::DEFAULT_OUTPUT,
+    error, from_file, onnx,
     package::{MAX_METADATA_BYTES, Package},
 };
 
@@ -74,7 +76,18 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
             add_types(&mut spec, &inputs);
         }
     }
+    // Before MLflow recorded the class, it logged only boosters.
+    let is_booster = flavors[flavor]["model_class"].as_str().is_none_or(|class| class.ends_with(".Booster"));
+    if is_booster && matches!(flavor, "lightgbm" | "xgboost") {
+        spec.entry(DEFAULT_OUTPUT).or_insert_with(|| "probabilities".into());
+    }
     let mut imported = from_file(file, &spec)?;
+    let is_classifier =
+        matches!(&imported.content, super::Content::Model(model) if !model.classes.is_empty());
+    if is_classifier && flavors[flavor]["model_type"].as_str() == Some("CatBoost") {
+        let message = "MLflow serves the raw scores of CatBoost's base class, whereas DML serves labels or probabilities";
+        imported.notes.push(Note::warning("imported-model", message));
+    }
     if manifest["signature"]["params"].as_str().is_some_and(|params| params != "[]") {
         imported.notes.push(Note::warning(
             "imported-model",

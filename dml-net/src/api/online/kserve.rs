@@ -69,7 +69,10 @@ pub(super) fn concatenate_frames<'a>(instances: Datum<'a>, signature: ModelSigna
         } else if let Datum::Object(columns) = instance
             && columns.len() > 1
             && !columns.iter().any(|(name, _)| is_tensor(name))
-            && let Some(records) = transpose(columns, MAX_COPIED_NAME_BYTES / instances.len())
+            && let Some(records) = transpose(
+                unindexed(columns).as_deref().unwrap_or(columns),
+                MAX_COPIED_NAME_BYTES / instances.len(),
+            )
         {
             rows.extend(records);
         } else {
@@ -77,6 +80,22 @@ pub(super) fn concatenate_frames<'a>(instances: Datum<'a>, signature: ModelSigna
         }
     }
     Datum::Array(rows)
+}
+
+/// Converts columns in the form of `DataFrame.to_dict()`, which maps row numbers to values, to arrays.
+fn unindexed<'a>(columns: &[Field<'a>]) -> Option<Vec<Field<'a>>> {
+    let (_, Datum::Object(first)) = columns.first()? else { return None };
+    let to_array = |(name, column): &Field<'a>| {
+        let Datum::Object(cells) = column else { return None };
+        let is_indexed = cells.len() == first.len()
+            && cells
+                .iter()
+                .zip(first)
+                .all(|((row, _), (other, _))| row == other && row.parse::<u64>().is_ok());
+        is_indexed
+            .then(|| (name.clone(), Datum::Array(cells.iter().map(|(_, value)| value.clone()).collect())))
+    };
+    columns.iter().map(to_array).collect()
 }
 
 /// Returns the only output, or an object for each instance. Outputs of different lengths stay whole.

@@ -58,9 +58,9 @@ pub(crate) async fn invoke(
     finish(&deployed, invoke_on(&deployed.target, Dialect::Mlflow, method, &query, request).await)
 }
 
-pub(super) fn predict_method(query: &TableQuery) -> Result<PredictMethod, Problem> {
+pub(super) fn predict_method(query: &TableQuery) -> Result<Option<PredictMethod>, Problem> {
     query.allow_only(&[PredictMethod::PARAMETER])?;
-    Ok(query.get(PredictMethod::PARAMETER)?.map(PredictMethod::parse).transpose()?.unwrap_or_default())
+    query.get(PredictMethod::PARAMETER)?.map(PredictMethod::parse).transpose()
 }
 
 fn body_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
@@ -77,28 +77,33 @@ fn body_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
 pub(super) async fn invoke_on(
     target: &Target,
     dialect: Dialect,
-    method: PredictMethod,
+    method: Option<PredictMethod>,
     query: &TableQuery,
     request: Request,
 ) -> Result<Response, Problem> {
-    let encode =
-        move |target: &Target, (method, mut notes): (_, Vec<Note>), predicted, unseen: CategoryReport| {
-            notes.extend(unseen.notes());
-            notes.extend_from_slice(target.routing_notes());
-            target.record_warnings(&notes);
-            match predicted {
-                Predictions::Table(table) => response::from_table(
-                    &table,
-                    target.signature().label_type,
-                    method,
-                    target.id_prefix(),
-                    &notes,
-                ),
-                Predictions::Tensors(tensors) => {
-                    response::from_tensors(&tensors, dialect, target.id_prefix(), &notes)
-                }
+    let encode = move |target: &Target,
+                       (method, mut notes): (Option<PredictMethod>, Vec<Note>),
+                       predicted,
+                       unseen: CategoryReport| {
+        notes.extend(unseen.notes());
+        notes.extend_from_slice(target.routing_notes());
+        target.record_warnings(&notes);
+        let is_booster = target.signature().trained.is_some_and(|model| model.predicts_probabilities());
+        let method =
+            method.unwrap_or(if is_booster { PredictMethod::Booster } else { PredictMethod::Predict });
+        match predicted {
+            Predictions::Table(table) => response::from_table(
+                &table,
+                target.signature().label_type,
+                method,
+                target.id_prefix(),
+                &notes,
+            ),
+            Predictions::Tensors(tensors) => {
+                response::from_tensors(&tensors, dialect, target.id_prefix(), &notes)
             }
-        };
+        }
+    };
     let options = PredictOptions { checks_categories: true, ..Default::default() };
     // KServe takes JSON under any content type, such as the default of `curl -d`.
     let format =
@@ -113,7 +118,7 @@ pub(super) async fn invoke_on(
             })?;
             let mut notes = Vec::new();
             let queries = input.into_queries(target.signature(), &mut notes)?;
-            Ok((queries, (requested.unwrap_or(method), notes)))
+            Ok((queries, (requested.or(method), notes)))
         };
         return target.predict(offload, options, decode, encode).await;
     }

@@ -28,11 +28,12 @@ use crate::api::{
 };
 
 /// The scikit-learn method whose result a response has.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PredictMethod {
-    #[default]
     Predict,
     PredictProba,
+    /// `Booster.predict`, which for two classes gives only the probability of the second.
+    Booster,
 }
 
 impl PredictMethod {
@@ -91,10 +92,14 @@ pub(crate) fn from_table(
     let rows = 0..predicted.num_rows();
     let prediction_ids = generated_ids(id_prefix, predicted.num_rows());
     let document = match (method, predicted.column_by_name("prediction")) {
-        (PredictMethod::PredictProba, _) if classes.is_empty() => {
+        (PredictMethod::Booster, _) if classes.len() == 2 => {
+            let values = rows.map(|row| cell(probabilities[1], row, LabelType::Text));
+            Predictions { predictions: Datum::Array(values.collect()), classes: None, prediction_ids, notes }
+        }
+        (PredictMethod::PredictProba | PredictMethod::Booster, _) if classes.is_empty() => {
             return Err(bad_field("this model has no class probabilities: omit predict_method"));
         }
-        (PredictMethod::PredictProba, _) => {
+        (PredictMethod::PredictProba | PredictMethod::Booster, _) => {
             let row =
                 |row| Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect());
             let classes = classes.iter().map(|class| label_type.convert(class)).collect();
