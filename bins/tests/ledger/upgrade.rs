@@ -55,6 +55,20 @@ fn put_feature_set(worker: SocketAddr, query: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
 }
 
+/// Saves a cluster with the current CLI, and checks that a restored copy predicts the same.
+fn copy_by_snapshot(worker: SocketAddr) {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("rows.csv"), table(0)).unwrap();
+    let dml = |line: &str| {
+        let output = program(DML).args(line.split(' ')).current_dir(&directory).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        output.stdout
+    };
+    dml(&format!("--cluster http://{worker} snapshot backup"));
+    dml("--data copy restore backup");
+    assert_eq!(dml("--data copy predict m0 rows.csv -o -"), predict(worker, "m0", 0));
+}
+
 fn predict(worker: SocketAddr, model: &str, number: usize) -> Vec<u8> {
     let path = format!("/v1/models/{model}/predict");
     let (status, body) =
@@ -272,6 +286,9 @@ fn upgrade(version: &str, check: impl Fn(&MixedCluster, usize)) {
         for n in 0..3 {
             wait_for_load();
             check(&mixed, n);
+            if n == 0 {
+                copy_by_snapshot(old_api);
+            }
             assert!(cluster.end(n).success());
             cluster.run(n);
             cluster.wait_for_membership();

@@ -135,7 +135,8 @@ impl Snapshot {
         })
     }
 
-    /// Verifies the snapshot, and adds what a cluster lacks. It needs an administrator, and can be repeated after a failure.
+    /// Verifies the snapshot, and adds what a cluster lacks. It can be repeated after a failure. Unless the client's user
+    /// is an administrator, it restores only that owner's items, and trains again.
     pub fn restore<'a>(
         &'a self,
         client: &'a Client,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use dml_core::{Digest, ErrorCode, Feature, RecordKind, Revocation, ledger::Namespace};
+use dml_core::{Digest, Feature, RecordKind, Revocation, ledger::Namespace};
 use dml_net_client::{Client, ClientError};
-use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low, problem::Problem};
+use dml_net_protocol::{backup::ListedResource, format::counted, ledger::level_too_low};
 use futures_util::{StreamExt, stream};
 
 use super::{
@@ -26,11 +26,6 @@ pub(super) async fn run(
     check_level(client).await?;
     // Without items to restore, the cluster needs no majority.
     let existing = client.export_ledger(index.ledger.is_empty()).await?;
-    if !existing.actor.is_admin {
-        let detail =
-            "a restore needs an administrator: use `--identity admin.pem`, or a token of scope admin";
-        return Err(ClientError::from(Problem::of(ErrorCode::OutOfScope, detail)).into());
-    }
     let is_same_cluster = client.nodes().await?.iter().any(|node| index.db_nodes.contains(&node.id));
     let mut report = Report::default();
     for omission in &index.omissions {
@@ -41,6 +36,10 @@ pub(super) async fn run(
         report
             .notes
             .push(format!("the snapshot was not pruned, and includes {kept} that its cluster no longer had"));
+    }
+    if !existing.actor.is_admin {
+        return super::format_1::restore_for(&existing.actor.owner, store, client, index, paused, report)
+            .await;
     }
     let mut resources = std::mem::take(&mut index.resources);
     restore_isolation(client, &mut resources, &mut report).await?;

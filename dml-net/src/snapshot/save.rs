@@ -63,6 +63,9 @@ async fn save(
     let mut saving = Saving { store, client, index, report: Report::default(), is_stale: false };
     // A snapshot of a later version must be refused before anything is transferred.
     Previous::read(store).await?;
+    if matches!(found(client.feature_level().await), Ok(None)) {
+        return format_1::save::run(store, client).await;
+    }
     let actor = saving.save_ledger().await?;
     for kind in KINDS.into_iter().rev() {
         if actor.is_admin || !needs_admin(kind) {

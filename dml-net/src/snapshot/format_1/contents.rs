@@ -22,13 +22,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use axum::body::Bytes;
+use dml_compute::table::{STREAM_END, stream_part};
 use dml_core::{Digest, id::Digester, training::State};
 use dml_net_client::client::UploadChunk;
 use dml_net_protocol::view::{
     Annotations, BackupItem, Collection, DatasetDetails, StudyView, TrainedView, TrainingView,
 };
-use futures_util::{Stream, stream};
-use serde::{Deserialize, de::DeserializeOwned};
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 use tokio::io::AsyncReadExt;
 
@@ -41,8 +46,13 @@ use crate::snapshot::{
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// The metadata of a snapshot. Resources are in the order in which they must receive their names.
+#[derive(Default)]
 pub(super) struct Contents {
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
+    /// The data that is not in `directory`, by the ID of its dataset or the digest of its content.
+    pub(super) elsewhere: BTreeMap<Digest, DataFile>,
+    /// True if the user may not restore versions as they were, so that they are written as new ones.
+    pub(super) rewrites_versions: bool,
     pub(super) datasets: Vec<DatasetDetails>,
     pub(super) trainings: Vec<TrainingView>,
     pub(super) studies: Vec<StudyView>,
@@ -55,7 +65,7 @@ pub(super) struct Contents {
     pub(super) annotations: BTreeMap<Collection, BTreeMap<String, Annotations>>,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct SavedDeployment {
     pub(super) serving: SavedVersion,
     pub(super) canary: Option<SavedCanary>,
@@ -64,13 +74,13 @@ pub(super) struct SavedDeployment {
     pub(super) min_workers: u16,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct SavedCanary {
     pub(super) version: SavedVersion,
     pub(super) percent: u8,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct SavedVersion {
     /// `OWNER:NAME@NUMBER`.
     pub(super) model: String,
@@ -78,7 +88,7 @@ pub(super) struct SavedVersion {
     pub(super) digest: Digest,
 }
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct SavedWorkflow {
     /// The source of each version before the applied one, oldest first.
     pub(super) earlier: Vec<String>,
@@ -87,8 +97,14 @@ pub(super) struct SavedWorkflow {
     pub(super) paused: bool,
 }
 
-/// A table, a model or the content of a version, with its digest if one was recorded.
-pub(super) struct DataFile(PathBuf, Option<Digest>);
+/// A table, a model or the content of a version.
+#[derive(Clone)]
+pub(super) enum DataFile {
+    /// A file, with its digest if one was recorded.
+    Whole(PathBuf, Option<Digest>),
+    /// Files of a later format, with their digests. Those of a table are each an Arrow stream.
+    Chunks { store: Store, files: Vec<(String, Digest)>, is_table: bool },
+}
 
 pub(super) fn finished_models(training: &TrainingView) -> Vec<&TrainedView> {
     let mut models: Vec<_> = training.models.iter().filter(|model| model.state == State::Succeeded).collect();
@@ -114,6 +130,8 @@ impl Contents {
         let studies = directory.join("studies");
         let mut contents = Self {
             directory: directory.into(),
+            elsewhere: BTreeMap::new(),
+            rewrites_versions: false,
             datasets: read_views(&directory.join("datasets"))?,
             trainings: read_views(&directory.join("trainings"))?,
             studies: if studies.exists() { read_views(&studies)? } else { Vec::new() },
@@ -132,18 +150,22 @@ impl Contents {
     }
 
     pub(super) fn table(&self, dataset: Digest) -> DataFile {
+        if let Some(file) = self.elsewhere.get(&dataset) {
+            return file.clone();
+        }
         let path = self.directory.join(format!("datasets/{dataset}.arrows"));
         let digest =
             fs::read_to_string(path.with_extension("digest")).ok().and_then(|text| text.trim().parse().ok());
-        DataFile(path, digest)
+        DataFile::Whole(path, digest)
     }
 
     pub(super) fn model(&self, digest: Digest) -> DataFile {
-        DataFile(self.directory.join(format!("models/{digest}.dml")), Some(digest))
+        DataFile::Whole(self.directory.join(format!("models/{digest}.dml")), Some(digest))
     }
 
     pub(super) fn content(&self, digest: Digest) -> DataFile {
-        DataFile(self.directory.join(format!("ledger/content/{digest}")), Some(digest))
+        let whole = || DataFile::Whole(self.directory.join(format!("ledger/content/{digest}")), Some(digest));
+        self.elsewhere.get(&digest).cloned().unwrap_or_else(whole)
     }
 
     pub(super) fn data_files(&self) -> Vec<DataFile> {
@@ -173,24 +195,45 @@ impl Contents {
 }
 
 impl DataFile {
+    /// Checks a whole file. Chunks are checked as they are read.
     pub(super) async fn check(&self) -> Result<(), SnapshotError> {
-        match with_file(self.0.clone(), |path| if_present(digest_of(path))).await? {
-            Some(found) if self.1.is_none_or(|recorded| recorded == found) => Ok(()),
-            Some(_) => Err(SnapshotError::damaged(self.0.display(), "does not match its recorded digest")),
-            None => Err(SnapshotError::damaged(self.0.display(), "is missing")),
+        let Self::Whole(path, recorded) = self else { return Ok(()) };
+        match with_file(path.clone(), |path| if_present(digest_of(path))).await? {
+            Some(found) if recorded.is_none_or(|recorded| recorded == found) => Ok(()),
+            Some(_) => Err(SnapshotError::damaged(path.display(), "does not match its recorded digest")),
+            None => Err(SnapshotError::damaged(path.display(), "is missing")),
         }
     }
 
     /// Checks the file, and returns its bytes.
-    pub(super) async fn open(
-        self,
-    ) -> Result<impl Stream<Item = UploadChunk> + Send + 'static, SnapshotError> {
+    pub(super) async fn open(self) -> Result<BoxStream<'static, UploadChunk>, SnapshotError> {
         self.check().await?;
-        let file = tokio::fs::File::from_std(with_file(self.0, |path| fs::File::open(path)).await?);
-        Ok(stream::try_unfold(file, |mut file| async move {
-            let mut buffer = Vec::with_capacity(BUFFER_BYTES);
-            Ok((file.read_buf(&mut buffer).await? > 0).then(|| (buffer.into(), file)))
-        }))
+        match self {
+            Self::Whole(path, _) => {
+                let file = tokio::fs::File::from_std(with_file(path, |path| fs::File::open(path)).await?);
+                let bytes = stream::try_unfold(file, |mut file| async move {
+                    let mut buffer = Vec::with_capacity(BUFFER_BYTES);
+                    Ok((file.read_buf(&mut buffer).await? > 0).then(|| (buffer.into(), file)))
+                });
+                Ok(bytes.boxed())
+            }
+            Self::Chunks { store, files, is_table } => {
+                let chunks = stream::iter(files).enumerate().then(move |(index, (path, digest))| {
+                    let store = store.clone();
+                    async move {
+                        let bytes = store.read_checked(&path, digest).await.map_err(io::Error::other)?;
+                        let part = if is_table {
+                            stream_part(&bytes, index == 0).map_err(io::Error::other)?
+                        } else {
+                            &bytes
+                        };
+                        Ok(bytes.slice_ref(part))
+                    }
+                });
+                let end = is_table.then(|| Ok(Bytes::copy_from_slice(&STREAM_END)));
+                Ok(chunks.chain(stream::iter(end)).boxed())
+            }
+        }
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dml_core::ledger::{Key, Version};
+use dml_core::ledger::{Key, Namespace, Version};
 use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
-    view::{BackupItem, NameQuery, NewDeployment, NewWorkflow},
+    view::{Annotations, BackupItem, NameQuery, NewDeployment, NewModelVersion, NewWorkflow},
 };
 use dml_net_workflows as workflows;
 
@@ -46,6 +46,8 @@ pub(super) async fn restore_versions(
                 ))
             } else if current.iter().any(|version| version.number == item.version.number) {
                 Ok(())
+            } else if contents.rewrites_versions {
+                rewrite_version(client, contents, item).await
             } else {
                 let mut restored = item.clone();
                 restored.header = newest.unwrap_or(item).header.clone();
@@ -80,6 +82,37 @@ async fn restore_version(
         *content = client.restore_content(&item.key, contents.content(content.digest).open().await?).await?;
     }
     client.restore_item(&item).await?;
+    Ok(())
+}
+
+/// Writes a version as its owner would, with the aliases that point to it. Fails if it gets another number.
+async fn rewrite_version(
+    client: &Client,
+    contents: &Contents,
+    item: &BackupItem,
+) -> Result<(), SnapshotError> {
+    let BackupItem { key, version, header, .. } = item;
+    let Some(content) = version.content else { return Ok(()) };
+    let bytes = contents.content(content.digest).open().await?;
+    let number = if key.namespace() == Namespace::File {
+        client.upload_file(key.name(), bytes, None).await?.version
+    } else {
+        let Annotations { description, tags, .. } = version.annotations.clone();
+        client
+            .register_file(
+                key.name(),
+                &literal!(NewModelVersion { description, tags, ..NewModelVersion::default() }),
+                bytes,
+            )
+            .await?
+            .version
+    };
+    if number != version.number {
+        return Err(SnapshotError::Conflict(format!("it is now version {number}")));
+    }
+    for (alias, _) in header.aliases.iter().filter(|(_, alias)| alias.version == Some(number)) {
+        client.set_alias(key.name(), alias, number, None).await?;
+    }
     Ok(())
 }
 

@@ -1,8 +1,10 @@
 //! Snapshots of releases 0.1.0 and 0.2.0. They hold requests instead of results, so restoring them trains again.
 
 mod contents;
+mod from_index;
 mod ledger;
 mod resources;
+pub(super) mod save;
 
 use std::fs;
 
@@ -10,6 +12,7 @@ use dml_net_client::Client;
 
 use self::contents::Contents;
 use super::{
+    index::Index,
     report::{Report, SnapshotError, found},
     store::{Store, if_present, with_file},
 };
@@ -40,17 +43,44 @@ pub(super) async fn restore(store: &Store, client: &Client, paused: bool) -> Res
     let limits = "a snapshot of format 1 has no tokens, runs, tasks or batch predictions, and only the latest name of each \
                   resource: if a resource had several, check what the others refer to";
     report.notes.push(limits.into());
+    replay(store, client, &contents, paused, report).await
+}
+
+/// Restores a snapshot of the current format in the same way, which an owner may do without an administrator.
+pub(super) async fn restore_for(
+    owner: &str,
+    store: &Store,
+    client: &Client,
+    index: Index,
+    paused: bool,
+    mut report: Report,
+) -> Result<Report, SnapshotError> {
+    let limits = "without an administrator, a restore trains again, and keeps only the latest name of each resource. Files and \
+                  registered models get new authors, times and lineage, and are not shared. It leaves \
+                  out runs, tasks, logs, and a deployment's history, log settings, shadow, sticky column and strict inputs";
+    report.notes.push(limits.into());
+    let contents = from_index::contents(store, index, owner, &mut report).await?;
+    replay(store, client, &contents, paused, report).await
+}
+
+async fn replay(
+    store: &Store,
+    client: &Client,
+    contents: &Contents,
+    paused: bool,
+    mut report: Report,
+) -> Result<Report, SnapshotError> {
     if found(client.isolation().await)?.is_some_and(|view| view.is_isolated) {
         let note = "this cluster is isolated, so the datasets, trainings and studies get new IDs, and are private to your owner";
         report.notes.push(note.into());
     }
     // Registered models come first, because they are what production uses and they need no retraining.
-    ledger::restore_versions(store, client, &contents, &mut report).await?;
-    ledger::restore_deployments(client, &contents, &mut report).await?;
-    let ids = resources::restore(store, client, &contents, &mut report).await?;
+    ledger::restore_versions(store, client, contents, &mut report).await?;
+    ledger::restore_deployments(client, contents, &mut report).await?;
+    let ids = resources::restore(store, client, contents, &mut report).await?;
     // Workflows come last, so that restored files and aliases trigger no runs.
-    ledger::restore_workflows(client, &contents, paused, &mut report).await?;
-    resources::restore_annotations(client, &contents, &ids).await?;
+    ledger::restore_workflows(client, contents, paused, &mut report).await?;
+    resources::restore_annotations(client, contents, &ids).await?;
     Ok(report)
 }
 

@@ -108,6 +108,12 @@ impl Replay<'_> {
         if !saved.notes.is_empty() {
             self.client.set_dataset_notes(&id.to_string(), &saved.notes).await?;
         }
+        if !saved.formats.is_empty() {
+            self.client.set_dataset_formats(&id.to_string(), &saved.formats).await?;
+        }
+        if !saved.time_spellings.is_empty() {
+            self.client.set_dataset_time_spellings(&id.to_string(), &saved.time_spellings).await?;
+        }
         self.ids.insert(saved.id, id);
         self.report.counts.datasets += 1;
         Ok(())
@@ -136,7 +142,8 @@ impl Replay<'_> {
         // Under an owner of their own, so that every user gets back exactly the registry that was saved.
         let registered = format!("restored:training-{}", saved.id.short());
         let mut models = finished_models(saved);
-        if models.is_empty() {
+        // Only a directory of format 1 has every model as one file.
+        if models.is_empty() || !self.contents.directory.is_dir() {
             return Err(SnapshotError::Conflict("its dataset is missing".into()));
         }
         models.sort_by_key(|model| Some(model.id) == saved.best);
