@@ -18,14 +18,26 @@ pub(crate) struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Opens the file for writing, so that an unwritable path is reported early.
+    /// Opens the file for writing, so that an unwritable path is reported early. Fails if the command also reads the file.
     pub(crate) fn create(path: &Path) -> Result<Self, CliError> {
+        if path.is_file() && mentions(path) > 1 {
+            let message = format!("{} is both an input and the output", path.display());
+            return Err(CliError::usage(message).hint("choose another name for the output"));
+        }
+        Self::replace(path)
+    }
+
+    /// Like [`Self::create`], for a command that reads no file.
+    pub(crate) fn replace(path: &Path) -> Result<Self, CliError> {
         // Resolve symlinks so that the rename replaces the target and not the link.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());
         let is_regular = fs::metadata(&path).map_or(true, |metadata| metadata.is_file());
         let temp_path = is_regular.then(|| {
             let mut name = OsString::from(&path);
             name.push(".part");
+            while mentions(Path::new(&name)) > 0 {
+                name.push(".part");
+            }
             PathBuf::from(name)
         });
         let file = File::create(temp_path.as_ref().unwrap_or(&path))
@@ -60,6 +72,20 @@ impl Drop for AtomicFile {
             let _ = fs::remove_file(temp_path);
         }
     }
+}
+
+/// Returns how often the command line refers to an existing file, by any path or as standard input.
+fn mentions(file: &Path) -> usize {
+    let Ok(file) = fs::canonicalize(file) else { return 0 };
+    let is_same = |path: &str| fs::canonicalize(path).is_ok_and(|other| other == file);
+    let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into()).collect();
+    let values = words.windows(2).filter(|pair| pair[0] != "--name").map(|pair| pair[1].as_str());
+    let named = values.filter(|word| {
+        // A path may follow a short option, a long one, or the name of a table.
+        let assigned = word.match_indices('=').map(|(at, _)| &word[at + 1..]);
+        assigned.chain(word.strip_prefix("-o")).chain([*word]).any(is_same)
+    });
+    named.count() + usize::from(is_same("/dev/stdin"))
 }
 
 /// Writes `bytes` to `path` atomically.

@@ -137,7 +137,7 @@ async fn get(
         return Err(CliError::failed(format!("{} already exists", path.display()))
             .hint("name it with -o to overwrite it"));
     }
-    let mut file = AtomicFile::create(&path)?;
+    let mut file = AtomicFile::replace(&path)?;
     transfer::download(session.console, &label, download.body, expected, &mut file).await?;
     file.finish()?;
     let document = json!({

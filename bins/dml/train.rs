@@ -116,6 +116,7 @@ fn training_request(options: &TrainArgs, dataset: &DatasetDetails) -> Result<Tra
         options.ensemble.map(|method| NewEnsemble { method: method.into(), min_members: None });
     request.name.clone_from(&options.name);
     request.options = options.fit.fit_options(dataset)?;
+    request.options.match_columns(&mut request.target, &dataset.columns);
     request.options.effort = options.effort.map(Into::into);
     request.options.budget = options.budget;
     Ok(request)

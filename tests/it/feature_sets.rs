@@ -285,13 +285,25 @@ async fn a_workflow_trains_with_a_feature_set_and_predicts_raw_rows() {
 }
 
 #[tokio::test]
-async fn months_are_refused_where_the_query_expects_text() {
+async fn months_are_text_where_the_query_expects_text() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
     upload_whole(client, "raw", "month,y\n2019-02,1\nlater,2\n".into()).await;
     put(client, "select month = '2019-02' as is_first, y from input").await.unwrap();
     upload_whole(client, "new", "month,y\n2019-02,1\n2019-03,2\n".into()).await;
-    let error = client.apply_feature_set("f", "new", "derived", |_| ()).await.unwrap_err();
+    let derived = async || {
+        client.apply_feature_set("f", "new", "derived", |_| ()).await.unwrap();
+        json!(client.rows("derived", 0, 1).await.unwrap().rows[0])
+    };
+    assert_eq!(derived().await["is_first"], true);
+    let query = "select substr(month, 6) || '!' as label, y from input";
+    client.put_feature_set("g", query, "new", Default::default()).await.unwrap();
+    client.apply_feature_set("g", "new", "labeled", |_| ()).await.unwrap();
+    assert_eq!(json!(client.rows("labeled", 0, 1).await.unwrap().rows[0])["label"], "02!");
+
+    // These dates may have been months in any spelling.
+    upload_whole(client, "days", "month,y\n2019-02-01,1\n2019-04-01,2\n".into()).await;
+    let error = client.apply_feature_set("f", "days", "derived", |_| ()).await.unwrap_err();
     assert!(error.to_string().contains("needs 'month' as text"), "{error}");
 }
 
@@ -300,7 +312,8 @@ async fn a_feature_set_is_checked_against_the_types_of_its_input() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;
     upload_whole(client, "raw", raw_table()).await;
-    assert_eq!(refusal(put(client, "select day - 7 as x from input").await), (422, "bad-sql".into()));
+    put(client, "select day - 7 as x from input").await.unwrap();
+    assert_eq!(client.feature_set_warnings("f", "raw").await.unwrap()[0].code, "sql-wrong-feature");
     put(client, QUERY).await.unwrap();
     assert!(client.feature_set_warnings("f", "raw").await.unwrap().is_empty());
     put(client, "select zip = 7 as x from input").await.unwrap();

@@ -1,5 +1,6 @@
 //! Options that select the feature columns, the group column and the weight column.
 
+use dml_compute::table::find_columns;
 use dml_net::view::DatasetView;
 
 use crate::error::CliError;
@@ -45,15 +46,18 @@ impl ColumnArgs {
         if self.without.is_empty() {
             return Ok((!self.features.is_empty()).then(|| split_names(&self.features, &all)));
         }
-        let without = split_names(&self.without, &all);
-        if let Some(unknown) = without.iter().find(|name| !all.contains(&name.as_str())) {
-            let message =
-                format!("cannot exclude unknown column '{unknown}'; the columns are {}", all.join(", "));
-            return Err(CliError::usage(message));
-        }
+        let position = |name: &str| find_columns(&[name.into()], &all).ok().map(|found| found[0]);
         let special = [Some(target), self.group.as_deref(), self.weight.as_deref()];
-        let others = all.into_iter().filter(|name| !special.contains(&Some(*name)));
-        Ok(Some(others.map(Into::into).filter(|name| !without.contains(name)).collect()))
+        let mut excluded: Vec<usize> = special.into_iter().flatten().filter_map(position).collect();
+        for name in split_names(&self.without, &all) {
+            excluded.push(position(&name).ok_or_else(|| {
+                CliError::usage(format!(
+                    "cannot exclude unknown column '{name}'; the columns are {}",
+                    all.join(", ")
+                ))
+            })?);
+        }
+        Ok(Some((0..all.len()).filter(|at| !excluded.contains(at)).map(|at| all[at].into()).collect()))
     }
 }
 

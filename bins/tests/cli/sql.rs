@@ -47,10 +47,34 @@ fn months_and_times_of_day_match_their_strings() {
     let table = "id,month,clock\n1,2019-01,09:00\n2,2019-02,08:15\n3,2019-02,08:30\n4,2019-02,22:45\n";
     fs::write(at.join("t.csv"), table).unwrap();
     run(at, "dataset add t.csv").done();
-    let query = "select id from t where month = '2019-02' and clock between '08:30' and '12:00'";
-    let output = dml(at, &["dataset", "sql", query, "-o", "out.csv"]);
-    assert!(output.err.contains("months or times of day"), "{}", output.err);
-    assert_eq!(fs::read_to_string(at.join("out.csv")).unwrap(), "id\n3\n");
+    // The expected values are those of SQLite for the same file as text.
+    for (query, expected) in [
+        ("select id from t where month = '2019-02' and clock between '08:30' and '12:00'", "id\n3\n"),
+        ("select month, clock from t where id = 3", "month,clock\n2019-02,08:30\n"),
+        ("select substr(clock, 1, 2) a, date(month || '-01') b from t where id = 3", "a,b\n08,2019-02-01\n"),
+        ("select count(*) n from t where month like '%-01' or cast(clock as integer) = 22", "n\n2\n"),
+        (
+            "select min(clock) c, max(month) = '2019-02' m, length(min(month)) n from t",
+            "c,m,n\n08:15,true,7\n",
+        ),
+        (
+            "with a as (select nullif(month, '2019-01') m from t) select coalesce(m, 'none') x from a limit 2",
+            "x\nnone\n2019-02\n",
+        ),
+        (
+            "select iif(id = 1, 'all', month) a, case id when 1 then clock else 'x' end b from t limit 2",
+            "a,b\nall,09:00\n2019-02,x\n",
+        ),
+        ("select strftime('%m', month) a, 60 / substr(clock, 1, 2) b from t where id = 2", "a,b\n02,7.5\n"),
+    ] {
+        let output = dml(at, &["dataset", "sql", query, "-o", "out.csv"]);
+        assert!(
+            output.code == 0 && !output.err.contains("date-as-text") && !output.err.contains("months or"),
+            "{query}: {}",
+            output.err
+        );
+        assert_eq!(fs::read_to_string(at.join("out.csv")).unwrap(), expected, "{query}");
+    }
 }
 
 /// The limit is shared by a whole process, so this test needs one of its own.

@@ -168,3 +168,50 @@ fn a_model_remembers_its_formats_and_counts_failed_rows() {
         assert_eq!(first_column(&run.done()), expected, "{model:?}");
     }
 }
+
+#[test]
+fn names_match_in_any_case_and_no_output_replaces_an_input() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let table =
+        format!("X,Note,PROFIT\n{}", String::from_iter((0..40).map(|n| format!("{n},a,{}.5\n", 2 * n))));
+    fs::write(here.join("x.csv"), &table).unwrap();
+    let train = "--json train x.csv --target profit --without note --model ridge --name m";
+    let training = dml(here, &Vec::from_iter(train.split(' '))).json();
+    assert_eq!((&training["target"], &training["features"]), (&"PROFIT".into(), &["X"].into()));
+    for command in [
+        &["predict", "m", "x.csv", "-o", "x.csv"][..],
+        &["predict", "m", "x.csv", "--output=./x.csv"],
+        &["dataset", "sql", "select 1 a from t", "--table", "t=x.csv", "-ox.csv"],
+    ] {
+        assert!(dml(here, command).failed(2).contains("both an input and the output"));
+    }
+    fs::write(here.join("out.csv.part"), &table).unwrap();
+    dml(here, &["predict", "m", "out.csv.part", "-o", "out.csv"]).done();
+    for input in ["x.csv", "out.csv.part"] {
+        assert_eq!(fs::read_to_string(here.join(input)).unwrap(), table);
+    }
+}
+
+#[test]
+fn a_model_of_times_with_offsets_warns_of_a_time_without_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let rows = (0..96).map(|n| format!("2025-01-0{}T{:02}:00:00-05:00,{}.5\n", 1 + n / 24, n % 24, n % 24));
+    fs::write(here.join("t.csv"), format!("at,y\n{}", String::from_iter(rows))).unwrap();
+    dml(here, &["train", "t.csv", "--target", "y", "--model", "decision_tree", "--name", "m"]).done();
+    for (time, warns) in [("2025-01-02T18:00:00", true), ("2025-01-03T18:00:00-05:00", false)] {
+        fs::write(here.join("rows.csv"), format!("at\n{time}\n")).unwrap();
+        for command in
+            [&["predict", "m", "rows.csv"][..], &["dataset", "add", "rows.csv"], &["predict", "m", "rows"]]
+        {
+            let output = dml(here, command);
+            assert_eq!(
+                output.err.contains("UTC offsets"),
+                warns && command[0] == "predict",
+                "{command:?}: {}",
+                output.err
+            );
+        }
+    }
+}

@@ -16,7 +16,7 @@ use crate::{
     engine::missing_column_hint,
     metrics::THRESHOLD_METRICS,
     model::{FEATURE_SET_MARKER, class_index},
-    table::InputFormats,
+    table::{InputFormats, NameIndex},
 };
 
 /// The options of a training or study that apply to all its models.
@@ -85,6 +85,20 @@ pub struct FitOptions {
     /// The resources that each work unit needs.
     #[serde(skip_serializing_if = "NewRequirements::is_empty", default)]
     pub requires: NewRequirements,
+}
+
+impl FitOptions {
+    /// Spells the names of columns, here and in `target`, as the table does. They may differ in case and spacing.
+    #[doc(hidden)]
+    pub fn match_columns(&mut self, target: &mut String, columns: &[Column]) {
+        let index = NameIndex::new(columns.iter().map(|column| column.name.as_str()));
+        let roles = [&mut self.group, &mut self.weight, &mut self.time].into_iter().flatten();
+        for name in roles.chain(self.features.iter_mut().flatten()).chain([target]) {
+            if let Some(at) = index.find(name) {
+                name.clone_from(&columns[at].name);
+            }
+        }
+    }
 }
 
 /// Declares a struct with the options of the recipe between two lists of fields, to deserialize a request or the

@@ -57,8 +57,10 @@ impl StudyRequest {
     /// Validates the request against `dataset`, fills in the defaults, and partitions each job into work units.
     pub fn plan(&self, engine: &Engine, dataset: &Dataset) -> Result<StudySpec, PlanError> {
         self.check_effort()?;
-        let requested = self.requested_recipe(dataset)?;
-        self.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
+        let mut request = self.clone();
+        request.options.match_columns(&mut request.target, &dataset.columns);
+        let requested = request.requested_recipe(dataset)?;
+        request.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
     }
 
     /// Returns the recipe that the request asks for. A cluster may have to use another.

@@ -29,8 +29,10 @@ const MAX_CANDIDATES: usize = 50;
 impl TrainingRequest {
     /// Validates the request against `dataset`, fills in the defaults, and partitions each job into work units.
     pub fn plan(&self, engine: &Engine, dataset: &Dataset) -> Result<TrainingSpec, PlanError> {
-        let requested = self.requested_recipe(engine, dataset)?;
-        self.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
+        let mut request = self.clone();
+        request.options.match_columns(&mut request.target, &dataset.columns);
+        let requested = request.requested_recipe(engine, dataset)?;
+        request.plan_recipe(engine, dataset.id(), dataset, requested.preferred())
     }
 
     /// Returns the recipe that the request asks for. A cluster may have to use another.

@@ -26,7 +26,7 @@ use self::plan::{Plan, PlannedColumn};
 pub(super) use self::{
     rechunk::Rechunker,
     source::{
-        BatchSource, SourceArray, SourceColumn, SourceSchema, SourceType, batch_rows, check_expansion,
+        BatchSource, SourceArray, SourceColumn, SourceSchema, SourceType, Zone, batch_rows, check_expansion,
         child_name, integers, with_views,
     },
 };
@@ -87,6 +87,11 @@ pub(super) trait TypedTable: Iterator<Item = Result<RecordBatch, TableError>> {
     fn losses(&self) -> Vec<Note> {
         Vec::new()
     }
+
+    /// Returns the columns of timestamps that are known to have this kind of zone.
+    fn columns_in(&self, _zone: Zone) -> Vec<&str> {
+        Vec::new()
+    }
 }
 
 impl<S: BatchSource> TypedTable for ColumnarTable<S> {
@@ -109,6 +114,11 @@ impl<S: BatchSource> TypedTable for ColumnarTable<S> {
 
     fn losses(&self) -> Vec<Note> {
         self.plan.columns.iter().flat_map(|column| column.converter.losses.notes(&column.name)).collect()
+    }
+
+    fn columns_in(&self, zone: Zone) -> Vec<&str> {
+        let columns = self.plan.columns.iter().filter(|column| column.zone == Some(zone));
+        columns.map(|column| column.name.as_str()).collect()
     }
 }
 

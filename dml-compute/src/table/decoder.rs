@@ -23,6 +23,7 @@ pub(crate) use self::categories::CategoriesByValue;
 pub use self::row_errors::{ERROR_COLUMN, RowErrors};
 pub(super) use self::{
     cell::{CellDecoder, CellError, Dialect},
+    dates::missing_offset_note,
     findings::{Conventions, TableFindings},
     numbers::evident_mark,
 };

@@ -122,6 +122,19 @@ impl InputFormats {
 }
 
 impl ValueFormat {
+    /// Returns the format of ISO 8601 times with UTC offsets.
+    #[doc(hidden)]
+    pub fn with_utc_offsets() -> Self {
+        Self { date_format: Some(DateFormat::Pattern("%Y-%m-%dT%H:%M:%S%.f%:z".into())), ..Self::default() }
+    }
+
+    /// Returns true if times are written with UTC offsets.
+    #[doc(hidden)]
+    pub fn has_utc_offsets(&self) -> bool {
+        let Some(DateFormat::Pattern(pattern)) = &self.date_format else { return false };
+        ["%z", "%:z", "%+"].iter().any(|field| pattern.contains(field))
+    }
+
     /// Returns true if numbers are written as in `1.250,5`.
     pub fn has_decimal_comma(&self) -> bool {
         self.decimal == Some(DecimalMark::Comma)
@@ -133,7 +146,9 @@ impl ValueFormat {
         // Numbers without a unit and ISO 8601 dates are read in any format.
         separators(self) == separators(other)
             && (other.unit.is_none() || self.unit == other.unit)
-            && (other.date_format.is_none() || self.date_format == other.date_format)
+            && (other.date_format.is_none()
+                || *other == Self::with_utc_offsets()
+                || self.date_format == other.date_format)
     }
 
     /// Accepts times of day if the training timestamps, from `min` to `max`, fall on 1970-01-01. A table that was

@@ -27,7 +27,7 @@ use self::{
     resolve::plan,
 };
 use super::{
-    Limits,
+    Limits, TimeSpellings,
     block::{BlockExtent, CsvBlock, FastPaths},
     boundaries,
     chunks::{Chunker, RowSegment},
@@ -38,6 +38,7 @@ use super::{
     number::NumberParser,
     padding::ZeroPadding,
     records::RecordReader,
+    value::date::has_offset,
 };
 
 /// Number of bytes to parse in one parallel batch of blocks.
@@ -72,11 +73,13 @@ impl BlockColumn<'_> {
         let mut updated = evidence.clone();
         let mut spellings = StringEvidence::default();
         let mut padding = ZeroPadding::default();
+        let mut has_offsets = evidence.dates.has_offset;
         let on_canonical = |text: &str, quoted| {
             spellings.observe_present(text, quoted);
             if format.r#type == ColumnType::Float {
                 padding.observe(text);
             }
+            has_offsets = has_offsets || format.r#type == ColumnType::DateTime && has_offset(text);
         };
         let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
         let Ok(array) = self.block.column(self.index, format, fast, parser, on_canonical, observe) else {
@@ -84,6 +87,7 @@ impl BlockColumn<'_> {
             return None;
         };
         updated.strings.merge(spellings);
+        updated.dates.has_offset |= has_offsets;
         updated.numbers.padding.merge(padding);
         *evidence = updated;
         self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());
@@ -170,6 +174,7 @@ pub(super) struct InferredTable {
     pub(super) notes: Vec<Note>,
     /// The formats of the columns that are not canonical.
     pub(super) formats: Vec<(String, ValueFormat)>,
+    pub(super) time_spellings: TimeSpellings,
     /// The blocks in the spool, in order.
     pub(super) blocks: Vec<BlockExtent>,
     pub(super) total: BlockExtent,
@@ -256,6 +261,7 @@ impl TypeInference {
         let (plan, notes) = self.plan()?;
         let formats =
             formats::found_formats(&plan, &self.evidence, &self.rules, self.header_reader.delimiter());
+        let time_spellings = formats::found_spellings(&plan, &self.evidence, &self.rules);
         let floats = plan.iter().filter(|column| column.format.r#type == ColumnType::Float);
         let irregular_floats =
             floats.map(|column| column.source).filter(|field| self.is_irregular(*field)).collect();
@@ -269,6 +275,7 @@ impl TypeInference {
             plan,
             notes,
             formats,
+            time_spellings,
             blocks,
             total,
             last_row_ends,

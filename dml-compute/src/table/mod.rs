@@ -63,6 +63,7 @@ mod spreadsheet;
 mod statistics;
 mod structural_index;
 mod temporary;
+mod time_spelling;
 mod value;
 mod write;
 mod writer;
@@ -105,6 +106,9 @@ pub use statistics::Statistics;
 #[doc(hidden)]
 pub use temporary::StoredChunk;
 pub use temporary::{TemporaryFile, TemporaryStorage};
+#[doc(hidden)]
+pub use time_spelling::TimeSpelling;
+pub use time_spelling::TimeSpellings;
 pub use value::format_date;
 pub(crate) use value::{MISSING_MARKERS, is_missing};
 pub use write::write_csv;

@@ -187,6 +187,10 @@ pub(super) fn index_note(name: &str) -> Note {
     Note::warning("index-column", message).in_column(name)
 }
 
+pub(super) fn date_index_note(name: &str) -> Note {
+    Note::info("index-column", "kept, although it is a row index, because it holds dates").in_column(name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ const MARKER: &str = "!@";
 // The latest value of these keys is current.
 const NOTES: &str = "notes";
 const FORMATS: &str = "formats";
+const TIME_SPELLINGS: &str = "spellings";
 const REQUIREMENTS: &str = "requires";
 const INPUTS: &str = "inputs";
 const DEPLOYMENTS: &str = "deployments";
@@ -50,6 +51,16 @@ impl<'a> Metadata<'a> {
     /// Returns the name that stores [formats](Self::formats). Panics if they have no JSON form.
     pub fn formats_name(formats: &impl Serialize) -> String {
         Self::encode(FORMATS, formats)
+    }
+
+    /// Returns the way in which a dataset's latest upload wrote months and times of day.
+    pub fn time_spellings<T: DeserializeOwned + Default>(self) -> T {
+        self.decode(TIME_SPELLINGS)
+    }
+
+    /// Returns the name that stores [time spellings](Self::time_spellings). Panics if they have no JSON form.
+    pub fn time_spellings_name(spellings: &impl Serialize) -> String {
+        Self::encode(TIME_SPELLINGS, spellings)
     }
 
     /// Returns the requirements of the resource's jobs.

@@ -10,7 +10,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use dml_compute::table::{self, OutputFormat, TableWriter};
+use dml_compute::table::{self, OutputFormat, TableWriter, TimeSpellings};
 use dml_core::Digest;
 use dml_net_protocol::{problem::Problem, view::DownloadOptions};
 use dml_net_transport::{
@@ -24,7 +24,7 @@ use futures_util::{
 };
 use serde::Serialize;
 
-use crate::{Context, lookup::internal_error};
+use crate::{Context, datasets::dataset_record::fetch, lookup::internal_error};
 
 /// Number of chunks that one download encodes concurrently.
 const ENCODE_CONCURRENCY: usize = 2;
@@ -73,6 +73,8 @@ pub(crate) struct StoredTable {
     pub(crate) chunks: Vec<StoredChunk>,
     pub(crate) format: OutputFormat,
     pub(crate) options: DownloadOptions,
+    /// The dataset's months and times of day that are written as in its file.
+    pub(crate) text_columns: TimeSpellings,
 }
 
 /// A table that a user may download, whole or in part.
@@ -144,7 +146,28 @@ impl StoredTable {
         let dataset = cx.dataset(id).await?;
         let chunks =
             dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
-        Ok(Self { owner: ChunkOwner::Dataset(id), dataset: id, chunks: chunks.collect(), format, options })
+        let text_columns = TimeSpellings::default();
+        Ok(Self {
+            owner: ChunkOwner::Dataset(id),
+            dataset: id,
+            chunks: chunks.collect(),
+            format,
+            options,
+            text_columns,
+        })
+    }
+
+    /// Gives months and times of day their spelling, if the format has no types.
+    pub(crate) async fn spelled(mut self, cx: &Context) -> Result<Self, Problem> {
+        let has_inputs = matches!(self.owner, ChunkOwner::Dataset(_)) || !self.options.keep.is_empty();
+        if has_inputs && matches!(self.format, OutputFormat::Csv | OutputFormat::Tsv) {
+            self.text_columns = fetch(cx, self.dataset).await?.time_spellings;
+        }
+        Ok(self)
+    }
+
+    fn has_stored_rows(&self) -> bool {
+        self.options == DownloadOptions::default() && self.text_columns.is_empty()
     }
 
     /// Streams the whole table. The caller reserves [`Self::working_bytes`].
@@ -174,6 +197,9 @@ impl StoredTable {
     /// Returns the part of an ETag that identifies the encoding.
     fn encoding_tag(&self) -> String {
         let format = self.format.name();
+        if !self.text_columns.is_empty() {
+            return format!("{format}-{}", Digest::of_value(&(&self.options, &self.text_columns)).short());
+        }
         if self.options != DownloadOptions::default() {
             return format!("{format}-{}", Digest::of_value(&self.options).short());
         }
@@ -259,7 +285,7 @@ impl StoredTable {
         let Some(chunk) = self.chunks.get(index) else {
             return writer.finish().map(Bytes::from).map_err(io::Error::other);
         };
-        if self.format == OutputFormat::Arrow && index > 0 && self.options == DownloadOptions::default() {
+        if self.format == OutputFormat::Arrow && index > 0 && self.has_stored_rows() {
             // A stored chunk is an Arrow stream already.
             let bytes = self.fetch(worker, self.owner, chunk.rows).await?;
             return Ok(bytes.slice_ref(table::stream_part(&bytes, false).map_err(io::Error::other)?));
@@ -285,6 +311,7 @@ impl StoredTable {
             ));
         }
         let options = self.options.clone();
+        let text_columns = self.text_columns.clone();
         Ok(move || {
             let decode = |bytes| table::decode_shared(bytes).map_err(io::Error::other);
             let slice = |(bytes, within): (Bytes, Range<usize>)| {
@@ -295,7 +322,8 @@ impl StoredTable {
                 }
             };
             let inputs = inputs.into_iter().map(slice).collect::<io::Result<Vec<_>>>()?;
-            apply_options(&options, &inputs, &decode(rows)?).map_err(io::Error::other)
+            let rows = apply_options(&options, &inputs, &decode(rows)?).map_err(io::Error::other)?;
+            Ok(text_columns.apply(&rows))
         })
     }
 

@@ -25,7 +25,7 @@ mod models;
 mod pagination;
 mod prune;
 mod quotas;
-mod record_annotations;
+pub mod record_annotations;
 mod registry;
 mod sharing;
 pub mod trainings;

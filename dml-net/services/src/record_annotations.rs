@@ -33,7 +33,8 @@ fn edits(names: &Names) -> Vec<Edit> {
     edits
 }
 
-pub(crate) fn current(names: &Names) -> Annotations {
+/// Returns the description and tags that are stored among a record's names.
+pub fn current(names: &Names) -> Annotations {
     let mut annotations = Annotations::default();
     for Edit { change, .. } in edits(names) {
         annotations.apply(change.description.as_deref(), &change.tags);

@@ -16,6 +16,7 @@ mod precision;
 mod probes;
 mod queries;
 mod scope;
+mod spellings;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -27,7 +28,7 @@ use std::{
     fmt::Display,
 };
 
-use dml_compute::table::Note;
+use dml_compute::table::{Note, TimeSpelling};
 use dml_core::ColumnType;
 use dml_net_protocol::problem::Problem;
 use serde_json::Value as Json;
@@ -39,7 +40,6 @@ use self::{
     types::{Type, Typed},
 };
 use crate::{
-    bad_sql,
     database::Database,
     functions::Dialect,
     monitor::{Hazard, Monitor},
@@ -50,7 +50,7 @@ use crate::{
 const MAX_DEPTH: usize = 1_000;
 const MAX_STEPS: usize = 500_000;
 
-/// The number of warnings, and of refusals, that are kept.
+/// The number of warnings, and of mistakes, that are kept.
 pub(super) const MAX_FINDINGS: usize = 20;
 
 /// The number of characters of an expression that a message quotes.
@@ -61,10 +61,17 @@ const EXCERPT_CHARS: usize = 100;
 pub(super) struct Analysis {
     /// The type of each result column, where it follows from the query. Empty if the query could not be read.
     pub(super) types: Vec<Option<ColumnType>>,
-    pub(super) refusals: Vec<String>,
+    /// The spelling of each result column, if it has one.
+    pub(super) spellings: Vec<Option<TimeSpelling>>,
+    /// The descriptions of expressions that SQLite runs, but that almost surely do not mean what they say.
+    pub(super) mistakes: Vec<String>,
     pub(super) warnings: Vec<Note>,
     /// The offsets of the ends of the operands that need [`INSTANT_COLLATION`].
     pub(super) collations: BTreeSet<usize>,
+    /// The bytes of the operands that a step must convert to text.
+    pub(super) spelled: BTreeMap<(usize, usize), TimeSpelling>,
+    /// The columns with a spelling that a feature set uses as text.
+    pub(super) text_columns: BTreeSet<String>,
     pub(super) monitor: Monitor,
     /// The positions of sorted result columns, each with the warning that applies if it has both nulls and values.
     pub(super) null_orders: Vec<(usize, Note)>,
@@ -77,12 +84,8 @@ pub(super) struct Analysis {
 }
 
 impl Analysis {
-    /// Fails if the query is refused.
-    pub(super) fn accepted(self) -> Result<Self, Problem> {
-        match self.refusals.first() {
-            Some(refusal) => Err(bad_sql(refusal.as_str())),
-            None => Ok(self),
-        }
+    pub(super) fn spelling(&self, position: usize) -> Option<TimeSpelling> {
+        self.spellings.get(position).copied().flatten()
     }
 
     pub(super) fn column_type(&self, position: usize) -> Option<ColumnType> {
@@ -152,6 +155,7 @@ pub(super) fn analyze(database: &Database, query: &str, purpose: Purpose<'_>) ->
     let mut analysis = checker.analysis;
     if let Some(result) = result.filter(|_| is_complete) {
         analysis.types = result.columns.iter().map(|column| column.value.r#type.column_type()).collect();
+        analysis.spellings = result.columns.iter().map(|column| column.value.spelling).collect();
     } else {
         analysis.is_incomplete = true;
         analysis.warnings.push(Note::warning(
@@ -164,12 +168,12 @@ pub(super) fn analyze(database: &Database, query: &str, purpose: Purpose<'_>) ->
 }
 
 impl Checker<'_> {
-    fn refuse(&mut self, place: &dyn Display, message: &str) {
+    fn report_mistake(&mut self, place: &dyn Display, message: &str) {
         // An expression that is too deep to check is also too deep to print.
-        if self.analysis.refusals.len() < MAX_FINDINGS && !self.is_exhausted() {
-            let refusal = describe(place, message);
-            if !self.analysis.refusals.contains(&refusal) {
-                self.analysis.refusals.push(refusal);
+        if self.analysis.mistakes.len() < MAX_FINDINGS && !self.is_exhausted() {
+            let mistake = describe(place, message);
+            if !self.analysis.mistakes.contains(&mistake) {
+                self.analysis.mistakes.push(mistake);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use arrow_array::{ArrayRef, RecordBatch};
+use dml_compute::table::TimeSpellings;
 use dml_core::ColumnType;
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::{
@@ -61,6 +62,7 @@ pub(super) struct Table {
     pub(super) nullable: BTreeSet<usize>,
     /// For each column with values, whether all are months or times of day.
     pub(super) partial_dates: BTreeMap<String, bool>,
+    pub(super) spellings: TimeSpellings,
 }
 
 impl Table {
@@ -139,6 +141,13 @@ impl Database {
         self.tables
             .insert(table.to_ascii_lowercase(), Table { columns: columns.to_vec(), ..Table::default() });
         Ok(())
+    }
+
+    /// States how the file of a table wrote its months and times of day.
+    pub fn set_spellings(&mut self, table: &str, spellings: &TimeSpellings) {
+        if let Some(table) = self.tables.get_mut(&table.to_ascii_lowercase()) {
+            table.spellings.clone_from(spellings);
+        }
     }
 
     /// Appends rows that have the table's columns.

@@ -7,7 +7,7 @@ use std::{
 
 use arrow_array::{ArrayRef, RecordBatch, new_null_array};
 use arrow_schema::DataType;
-use dml_compute::table::{InputColumn, Note};
+use dml_compute::table::{InputColumn, Note, TimeSpellings};
 use dml_core::{ColumnType, ErrorCode, Feature};
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::types::ValueRef;
@@ -97,21 +97,9 @@ impl FeatureSet {
         example: &RecordBatch,
         types: &BTreeMap<String, ColumnType>,
     ) -> Result<Self, Problem> {
-        let names = || example.schema_ref().fields().iter().map(|field| field.name().as_str());
-        if let Some(version) = FeatureSetVersion::find(names()) {
-            return Err(bad_feature_set(format!(
-                "the example is the output of the feature set {version}: use raw rows"
-            )));
-        }
-        let inputs = names().zip(example.columns()).map(|(name, values)| {
-            InputColumn::describe(name, values)
-                .ok_or_else(|| bad_feature_set(format!("the column '{name}' has an unsupported type")))
-        });
-        let inputs = inputs.collect::<Result<_, _>>()?;
-        let mut set = Self { format: FORMAT, query: query.into(), inputs, outputs: Vec::new() };
+        let mut set = Self::without_outputs(query, example)?;
         let (columns, analysis, rows) = on_query_thread(|| {
-            let (columns, analysis) = set.analyze(example, types)?;
-            let analysis = analysis.accepted()?;
+            let (columns, analysis) = set.analyze(example, types, &TimeSpellings::default())?;
             // Where possible, keep the format that older nodes can read.
             if !(analysis.depends_on_dialect || analysis.is_incomplete || set.calls_added_function()?) {
                 set.format = ORIGINAL_FORMAT;
@@ -134,6 +122,44 @@ impl FeatureSet {
         Ok(set)
     }
 
+    fn without_outputs(query: &str, example: &RecordBatch) -> Result<Self, Problem> {
+        let names = || example.schema_ref().fields().iter().map(|field| field.name().as_str());
+        if let Some(version) = FeatureSetVersion::find(names()) {
+            return Err(bad_feature_set(format!(
+                "the example is the output of the feature set {version}: use raw rows"
+            )));
+        }
+        let inputs = names().zip(example.columns()).map(|(name, values)| {
+            InputColumn::describe(name, values)
+                .ok_or_else(|| bad_feature_set(format!("the column '{name}' has an unsupported type")))
+        });
+        let inputs = inputs.collect::<Result<_, _>>()?;
+        Ok(Self { format: FORMAT, query: query.into(), inputs, outputs: Vec::new() })
+    }
+
+    /// Returns the months and times of day that a new query uses as text, so that it must take them as such. This blocks.
+    #[doc(hidden)]
+    pub fn uses_as_text(
+        query: &str,
+        example: &RecordBatch,
+        spellings: &TimeSpellings,
+    ) -> Result<TimeSpellings, Problem> {
+        if spellings.is_empty() {
+            return Ok(TimeSpellings::default());
+        }
+        let set = Self::without_outputs(query, example)?;
+        let (_, analysis) = on_query_thread(|| set.analyze(example, &BTreeMap::new(), spellings))?;
+        Ok(spellings.restricted_to(|name| analysis.text_columns.contains(name)))
+    }
+
+    /// Returns the months and times of day that are inputs of the type text.
+    #[doc(hidden)]
+    pub fn takes_as_text(&self, spellings: &TimeSpellings) -> TimeSpellings {
+        spellings.restricted_to(|name| {
+            self.inputs.iter().any(|input| input.name == name && input.r#type == ColumnType::Text)
+        })
+    }
+
     fn calls_added_function(&self) -> Result<bool, Problem> {
         let database = self.database(0)?;
         let mut list = database.prepare("select name from pragma_function_list where not builtin")?;
@@ -154,14 +180,13 @@ impl FeatureSet {
     }
 
     /// Returns the warnings for the query. The raw `rows` can add to them, but cannot rule one out. This blocks.
-    ///
-    /// A stored query that [`Self::define`] would refuse gets a warning too, because its models depend on what it computes.
     pub fn warnings(&self, rows: &RecordBatch) -> Result<Vec<Note>, Problem> {
-        let (_, analysis) = on_query_thread(|| self.analyze(rows, &BTreeMap::new()))?;
-        let refusals = analysis.refusals.iter().map(|refusal| {
-            Note::warning("sql-wrong-feature", format!("{refusal}; correct the feature set and train again"))
+        let (_, analysis) =
+            on_query_thread(|| self.analyze(rows, &BTreeMap::new(), &TimeSpellings::default()))?;
+        let mistakes = analysis.mistakes.iter().map(|mistake| {
+            Note::warning("sql-wrong-feature", format!("{mistake}; correct the feature set and train again"))
         });
-        Ok(refusals.chain(analysis.warnings).collect())
+        Ok(mistakes.chain(analysis.warnings).collect())
     }
 
     /// Checks the query with the first of `rows` as its table, and that it has the columns in `types`.
@@ -169,6 +194,7 @@ impl FeatureSet {
         &self,
         rows: &RecordBatch,
         types: &BTreeMap<String, ColumnType>,
+        spellings: &TimeSpellings,
     ) -> Result<(Vec<ResultColumn>, Analysis), Problem> {
         let rows = rows.slice(0, rows.num_rows().min(EXAMPLE_ROWS));
         let absent = new_null_array(&DataType::Int64, rows.num_rows());
@@ -179,6 +205,7 @@ impl FeatureSet {
         let inputs =
             RecordBatch::try_from_iter(inputs).map_err(|error| bad_feature_set(error.to_string()))?;
         let mut database = self.database(rows.num_rows())?;
+        database.set_spellings(TABLE, spellings);
         database.insert(TABLE, &inputs)?;
         let prepared = self.prepare_checked(&database)?;
         prepared.check_overrides(types)?;

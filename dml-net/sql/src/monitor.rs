@@ -163,7 +163,7 @@ impl Monitor {
         // Of two calls that end together, the inner one closes first.
         extents.sort_by_key(|(extent, _)| Reverse(extent.start));
         for (extent, index) in extents {
-            insertions.entry(extent.start).or_default().extend([" ", FUNCTION, "("]);
+            insertions.entry(extent.start).or_default().insert_str(0, &format!(" {FUNCTION}("));
             insertions.entry(extent.end).or_default().extend([", ", index.to_string().as_str(), ") "]);
         }
     }

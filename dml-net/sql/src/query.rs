@@ -177,6 +177,21 @@ fn rewrite(query: &str, tokens: &[Token<'_>], mut insertions: BTreeMap<usize, St
     sql
 }
 
+impl Analysis {
+    /// Returns the conversions and the collations that a step needs, by their offsets in the query.
+    fn insertions(&self) -> BTreeMap<usize, String> {
+        let mut insertions = BTreeMap::<usize, String>::new();
+        for ((start, end), spelling) in &self.spelled {
+            insertions.entry(*start).or_default().extend([" ", time::SPELL_FUNCTION, "("]);
+            insertions.entry(*end).or_default().extend([", '", spelling.pattern(), "') "]);
+        }
+        for end in &self.collations {
+            insertions.entry(*end).or_default().extend([" collate ", INSTANT_COLLATION, " "]);
+        }
+        insertions
+    }
+}
+
 impl Database {
     /// Prepares the query of a step, checks its types and binds its placeholders.
     pub(super) fn prepare_step(
@@ -185,18 +200,34 @@ impl Database {
         bindings: &BTreeMap<String, Json>,
     ) -> Result<(PreparedQuery<'_>, Analysis), Problem> {
         let mut prepared = self.prepare_query(query)?;
-        let mut analysis = analyze(self, query, Purpose::Step(bindings))?.accepted()?;
+        let mut analysis = analyze(self, query, Purpose::Step(bindings))?;
+        let mistakes = analysis.mistakes.iter().map(|mistake| Note::warning("sql-mistake", mistake.as_str()));
+        analysis.warnings.splice(..0, mistakes);
         if analysis.has_partial_dates {
-            // The query may have been written when uploads kept months and times of day as text.
             self.set_collation(time::COLLATION, time::compare_partial)?;
+            self.set_collation(INSTANT_COLLATION, |a, b| {
+                compare_instants(&time::completed(a), &time::completed(b))
+            })?;
+        } else if !analysis.collations.is_empty() {
+            self.set_collation(INSTANT_COLLATION, compare_instants)?;
         }
         let tokens = check_text(query)?;
-        let mut insertions: BTreeMap<usize, String> =
-            analysis.collations.iter().map(|end| (*end, format!(" collate {INSTANT_COLLATION} "))).collect();
-        if analysis.has_partial_dates || !analysis.collations.is_empty() {
-            self.set_collation(INSTANT_COLLATION, compare_instants)?;
+        let mut insertions = analysis.insertions();
+        if analysis.has_partial_dates || !insertions.is_empty() {
+            let mut statement = self.prepare(&rewrite(query, &tokens, insertions.clone()));
+            // The query may refer to a column by the text of its expression.
+            if !analysis.spelled.is_empty()
+                && statement.as_ref().is_err_and(|problem| problem.is(ErrorCode::BadSql))
+            {
+                let message =
+                    "the query sees months and times of day as full dates: name its computed columns with AS";
+                analysis.warnings.push(Note::warning("date-as-text", message));
+                analysis.spelled.clear();
+                insertions = analysis.insertions();
+                statement = self.prepare(&rewrite(query, &tokens, insertions.clone()));
+            }
+            prepared.statement = statement?;
             prepared.sql = rewrite(query, &tokens, insertions.clone());
-            prepared.statement = self.prepare(&prepared.sql)?;
         }
         if !analysis.monitor.is_empty() {
             analysis.monitor.register(&self.connection).map_err(|error| self.problem(error))?;

@@ -6,14 +6,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use arrow_array::RecordBatch;
-use dml_compute::table::Note;
+use dml_compute::table::{Note, TimeSpellings};
 use dml_core::ColumnType;
 use dml_net_protocol::{format::count, problem::Problem};
 use rusqlite::types::ValueRef;
 use serde_json::Value as Json;
 
 use crate::{
-    check::MAX_FINDINGS, database::Database, limits::QueryLimits, over_limit, time::temporal_type,
+    check::MAX_FINDINGS,
+    database::Database,
+    limits::QueryLimits,
+    over_limit,
+    time::{self, UnknownArgument, temporal_type},
     values::RowBuffer,
 };
 
@@ -30,6 +34,7 @@ pub struct QueryResult {
     /// The table and the column of which each column is a copy, unless it is computed.
     pub(super) origins: Vec<Option<(String, String)>>,
     pub columns: Vec<(String, ColumnType)>,
+    pub time_spellings: TimeSpellings,
     pub rows: u64,
     pub warnings: Vec<Note>,
     /// The further warnings that apply if the rows are stored as a dataset.
@@ -45,8 +50,18 @@ impl Database {
         types: &BTreeMap<String, ColumnType>,
         on_progress: impl Fn(u64),
     ) -> Result<QueryResult, Problem> {
+        let unknown = UnknownArgument::default();
+        time::register_for_step(&self.connection, &unknown).map_err(|error| self.problem(error))?;
         let (mut prepared, mut analysis) = self.prepare_step(query, bindings)?;
+        let take_unknown = || unknown.lock().expect("lock poisoned").take();
+        // The checker has tried values that the query may never use.
+        take_unknown();
         prepared.check_overrides(types)?;
+        let is_text = |name: &String| types.get(name) == Some(&ColumnType::Text);
+        let spelled: Vec<_> = (0..)
+            .zip(&prepared.columns)
+            .map(|(at, column)| analysis.spelling(at).filter(|_| is_text(&column.name)))
+            .collect();
         let width = prepared.columns.len();
         // The query's own watchdog limits the time, and reading the rows afterwards must not count.
         let spool = Self::new(QueryLimits { time: Duration::MAX, ..self.limits }, || false)?;
@@ -70,6 +85,8 @@ impl Database {
             }
             for (index, evidence) in evidence.iter_mut().enumerate() {
                 let value = row.get_ref(index).map_err(|error| self.problem(error))?;
+                let text = spelled[index].and_then(|spelling| time::spell(value.as_str().ok()?, spelling));
+                let value = text.as_deref().map_or(value, ValueRef::from);
                 evidence.observe(value);
                 nulls[index] += u64::from(matches!(value, rusqlite::types::ValueRef::Null));
                 insert.raw_bind_parameter(index + 1, value).map_err(|error| spool.problem(error))?;
@@ -80,6 +97,8 @@ impl Database {
             }
         }
         drop(insert);
+        let unknown = take_unknown().filter(|_| analysis.mistakes.is_empty());
+        analysis.warnings.extend(unknown.map(|message| Note::warning("sql-mistake", message)));
         let remaining = MAX_FINDINGS.saturating_sub(analysis.warnings.len());
         analysis
             .null_orders
@@ -103,7 +122,21 @@ impl Database {
         }
         let origins =
             prepared.columns.iter().map(|column| column.table.clone().zip(column.origin.clone())).collect();
-        Ok(QueryResult { spool, origins, columns, rows, warnings: analysis.warnings, storage_warnings })
+        let times = columns
+            .iter()
+            .enumerate()
+            .filter(|(_, (_, r#type))| matches!(r#type, ColumnType::Date | ColumnType::DateTime));
+        let time_spellings =
+            times.filter_map(|(at, (name, _))| Some((name.clone(), analysis.spelling(at)?))).collect();
+        Ok(QueryResult {
+            spool,
+            origins,
+            columns,
+            time_spellings,
+            rows,
+            warnings: analysis.warnings,
+            storage_warnings,
+        })
     }
 }
 

@@ -1,8 +1,14 @@
 //! Dates and date-times in SQL: their text form, their order, and date functions that cannot read the clock.
 
-use std::{borrow::Cow, cell::OnceCell, cmp::Ordering, ops::Range};
+use std::{
+    borrow::Cow,
+    cell::OnceCell,
+    cmp::Ordering,
+    ops::Range,
+    sync::{Arc, Mutex},
+};
 
-use dml_compute::table::format_date;
+use dml_compute::table::{TimeSpelling, format_date};
 use dml_core::ColumnType;
 use jiff::{
     SignedDuration,
@@ -20,6 +26,12 @@ use crate::functions::{Dialect, PURE};
 
 /// The collation of date and date-time columns.
 pub(super) const COLLATION: &str = "chronological";
+
+/// The function that takes a time and the pattern of a [`TimeSpelling`]. It is null for other text.
+pub(super) const SPELL_FUNCTION: &str = "dml_spell";
+
+/// The first complaint about a format or a modifier that SQLite does not know.
+pub(super) type UnknownArgument = Arc<Mutex<Option<String>>>;
 
 /// The longest form of a date-time. It supplies the digits that a shorter form lacks.
 const TEMPLATE: &[u8] = b"0000-00-00 00:00:00.000";
@@ -49,7 +61,34 @@ pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::R
         Dialect::Original => connection.create_collation(COLLATION, compare_spelling)?,
         Dialect::Current => connection.create_collation(COLLATION, compare)?,
     }
+    register_date_functions(connection, dialect, None)
+}
+
+/// Adds what only a step has: [`SPELL_FUNCTION`], and date functions that record an unknown argument instead of failing.
+pub(super) fn register_for_step(connection: &Connection, unknown: &UnknownArgument) -> rusqlite::Result<()> {
+    connection.create_scalar_function(SPELL_FUNCTION, 2, PURE, |call| {
+        let [text, pattern] = [0, 1].map(|index| call.get_raw(index).as_str().ok());
+        Ok(text
+            .zip(pattern.and_then(TimeSpelling::from_pattern))
+            .and_then(|(text, spelling)| spell(text, spelling)))
+    })?;
+    register_date_functions(connection, Dialect::Current, Some(unknown))
+}
+
+/// Returns a time in this spelling, or as it is if that would lose a part of it.
+pub(super) fn spell(text: &str, spelling: TimeSpelling) -> Option<String> {
+    let instant = parse_instant(&completed(text))?;
+    let ms = instant.duration_since(jiff::civil::date(1970, 1, 1).at(0, 0, 0, 0)).as_millis();
+    Some(spelling.write(ms as i64).unwrap_or_else(|| text.into()))
+}
+
+fn register_date_functions(
+    connection: &Connection,
+    dialect: Dialect,
+    unknown: Option<&UnknownArgument>,
+) -> rusqlite::Result<()> {
     for (name, times) in FUNCTIONS {
+        let unknown = unknown.cloned();
         // The original function is reachable only through another connection.
         let original = OnceCell::new();
         connection.create_scalar_function(name, -1, PURE, move |call| {
@@ -66,8 +105,14 @@ pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::R
             let select = format!("select {name}({})", vec!["?"; call.len()].join(","));
             let arguments = params_from_iter((0..call.len()).map(|index| call.get_raw(index)));
             let result: Value = original.query_row(&select, arguments, |row| row.get(0))?;
-            if result == Value::Null && dialect == Dialect::Current {
-                check_arguments(original, name, call, &times)?;
+            if result == Value::Null
+                && dialect == Dialect::Current
+                && let Some(message) = check_arguments(original, name, call, &times)?
+            {
+                let Some(unknown) = &unknown else {
+                    return Err(rusqlite::Error::UserFunctionError(message.into()));
+                };
+                unknown.lock().expect("lock poisoned").get_or_insert(message);
             }
             Ok(result)
         })?;
@@ -75,13 +120,13 @@ pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::R
     Ok(())
 }
 
-/// Fails for a format or a modifier that SQLite does not know, and would answer with null.
+/// Describes a format or a modifier that SQLite does not know, and answers with null.
 fn check_arguments(
     original: &Connection,
     name: &str,
     call: &Context<'_>,
     times: &Range<usize>,
-) -> rusqlite::Result<()> {
+) -> rusqlite::Result<Option<String>> {
     for index in (0..call.len()).filter(|index| !times.contains(index)) {
         let (probe, expected) = if index < times.start {
             ("select substr(?1, 1, 40), strftime(?1 || ' ', 2451545) is null", "a format such as '%Y-%m-%d'")
@@ -94,11 +139,10 @@ fn check_arguments(
         let (argument, is_unknown): (Option<String>, bool) =
             original.query_row(probe, (call.get_raw(index),), |row| Ok((row.get(0)?, row.get(1)?)))?;
         if let Some(argument) = argument.filter(|_| is_unknown) {
-            let message = format!("{name}() does not understand '{argument}': write {expected}");
-            return Err(rusqlite::Error::UserFunctionError(message.into()));
+            return Ok(Some(format!("{name}() does not understand '{argument}': write {expected}")));
         }
     }
-    Ok(())
+    Ok(None)
 }
 
 fn uses_clock(call: &Context<'_>, times: &Range<usize>) -> bool {
@@ -151,13 +195,9 @@ pub(super) fn compare_partial(left: &str, right: &str) -> Ordering {
     compare(&completed(left), &completed(right))
 }
 
-fn completed(text: &str) -> Cow<'_, str> {
-    match text.as_bytes() {
-        [_, _, _, _, b'-', _, _] => format!("{text}-01").into(),
-        [_, _, b':', ..] => format!("1970-01-01 {text}").into(),
-        [_, b':', ..] => format!("1970-01-01 0{text}").into(),
-        _ => text.into(),
-    }
+pub(super) fn completed(text: &str) -> Cow<'_, str> {
+    let partial = if has_stored_form(text.as_bytes()) { None } else { TimeSpelling::parse(text) };
+    partial.map_or(text.into(), |ms| format_date_time(ms).into())
 }
 
 fn normalized(text: &str) -> impl Iterator<Item = u8> {

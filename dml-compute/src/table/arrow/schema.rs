@@ -9,7 +9,7 @@ use flatbuffers::{ForwardsUOffset, Vector};
 use super::{corrupt, message::parse_message};
 use crate::table::{
     Limits,
-    columnar::{SourceColumn, SourceSchema, SourceType, child_name},
+    columnar::{SourceColumn, SourceSchema, SourceType, Zone, child_name},
     error::TableError,
 };
 
@@ -116,6 +116,11 @@ impl Flattener<'_> {
             source_type: storage.as_ref().map(|(source_type, ..)| *source_type).map_err(|name| *name),
             is_category: field.dictionary().is_some(),
             is_nested: parent.is_some(),
+            zone: field.type_as_timestamp().map(|timestamp| match timestamp.timezone() {
+                None | Some("") => Zone::Absent,
+                Some("UTC" | "Etc/UTC" | "GMT" | "Z" | "+00:00") => Zone::Utc,
+                Some(_) => Zone::Local,
+            }),
         });
         let column =
             |(_, values, encoding)| ColumnLayout { node, parents: parents.to_vec(), values, encoding };

@@ -5,13 +5,13 @@ use arrow_array::cast::AsArray;
 use super::{
     convert::{Converter, fits_in_i64},
     pandas::PandasColumns,
-    source::{BatchSource, SourceSchema, SourceType, check_expansion},
+    source::{BatchSource, SourceSchema, SourceType, Zone, check_expansion},
 };
 use crate::table::{
     Limits,
     error::{Location, NameList, TableError},
     expansion::ExpansionLimit,
-    names::{ColumnSelection, index_note, is_index_level, unique_names},
+    names::{ColumnSelection, date_index_note, index_note, is_index_level, unique_names},
     notes::Note,
 };
 
@@ -37,6 +37,7 @@ pub(super) struct PlannedColumn {
     /// The position in [`SourceSchema::columns`].
     pub(super) position: usize,
     pub(super) converter: Converter,
+    pub(super) zone: Option<Zone>,
 }
 
 /// A column of the file, before it is known whether it will be read.
@@ -112,7 +113,12 @@ impl Plan {
                     let mut converter =
                         Converter::new(source_type, candidate.is_category, candidate.overflows);
                     converter.saturates = selection.saturates(&name);
-                    columns.push(PlannedColumn { name, position, converter });
+                    columns.push(PlannedColumn {
+                        name,
+                        position,
+                        converter,
+                        zone: schema.columns[position].zone,
+                    });
                 }
             }
         }
@@ -148,6 +154,14 @@ fn candidates(
     for (column, name) in schema.columns.iter().zip(names) {
         let is_level = is_index_level(&column.name);
         let mut is_index = (is_level || pandas.index.contains(&column.name)) && !selection.contains(&name);
+        let has_dates = matches!(
+            column.source_type,
+            Ok(SourceType::Date | SourceType::DateMillis | SourceType::Timestamp(_))
+        );
+        if is_index && is_level && has_dates && !schema.resembles_export {
+            notes.push(date_index_note(&name));
+            is_index = false;
+        }
         // An exported table must be imported with all of its columns.
         if is_index && schema.resembles_export {
             let message = "kept, although it is named like a pandas row index; leave it out of training if it \

@@ -68,6 +68,16 @@ pub(in crate::table) struct SourceColumn {
     pub(in crate::table) is_category: bool,
     /// True for a field of a struct.
     pub(in crate::table) is_nested: bool,
+    /// `None` unless the column has timestamps and an Arrow type.
+    pub(in crate::table) zone: Option<Zone>,
+}
+
+/// The time zone of a column of timestamps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::table) enum Zone {
+    Absent,
+    Utc,
+    Local,
 }
 
 /// The meaning of a column's values. Dates and times arrive as integer arrays, and all strings as binary

@@ -163,6 +163,9 @@ impl<'a> CellDecoder<'a> {
         quoted: bool,
     ) -> Result<(), CellError> {
         let text = value::trim(field);
+        if self.column.r#type == ColumnType::DateTime {
+            self.observe_zone(text);
+        }
         if !quoted && matches!(self.dialect, Dialect::Spreadsheet | Dialect::Json) {
             if text == NESTED_FIELD {
                 return Err(CellError::Nested);

@@ -4,10 +4,11 @@ use dml_core::ColumnType;
 
 use super::{CellDecoder, CellError};
 use crate::table::{
+    Note,
     column::{Cell, ColumnBuilder, ConversionError},
     value::{
         self,
-        date::{DateFormat, DateOrder, FormattedDate, parse_month},
+        date::{DateFormat, DateOrder, FormattedDate, parse_month, zone},
     },
 };
 
@@ -38,6 +39,18 @@ impl CellDecoder<'_> {
         self.stated_formats()
             .filter(|format| matches!(format, DateFormat::Pattern(pattern) if pattern.starts_with("%Y")))
             .find_map(|format| format.parse(&digits.to_string()))
+    }
+
+    /// Records a time without a zone, if the training file had offsets.
+    pub(super) fn observe_zone(&mut self, text: &str) {
+        if self.column.required
+            && self.column.format.has_utc_offsets()
+            && text.contains(|c: char| c.is_ascii_digit())
+            && zone(text).is_none()
+            && !self.is_marker(Cell::Text(text))
+        {
+            self.findings.local_times.add(text);
+        }
     }
 
     pub(super) fn push_date(&mut self, builder: &mut ColumnBuilder, text: &str) -> Result<(), CellError> {
@@ -81,6 +94,14 @@ impl CellDecoder<'_> {
         let ms = assumed.or(only).or_else(usual).ok_or(CellError::AmbiguousDate)?;
         self.push_value(builder, Cell::DateTime(ms))
     }
+}
+
+pub(in crate::table) fn missing_offset_note(times: &str) -> Note {
+    let message = format!(
+        "{times} without a zone read as UTC, but the model was trained on times with UTC offsets; add the offset, as in \
+         2025-01-31T18:00-05:00"
+    );
+    Note::warning("missing-offset", message)
 }
 
 /// Returns the orders that are not excluded. A two-digit year comes first only with hyphens, or if it must.

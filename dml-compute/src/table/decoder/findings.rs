@@ -1,6 +1,9 @@
 //! Evidence of the formats of a prediction input, and the notes derived from it.
 
-use super::{CellDecoder, Dialect, dates::likely_orders};
+use super::{
+    CellDecoder, Dialect,
+    dates::{likely_orders, missing_offset_note},
+};
 use crate::table::{
     Note, counted,
     infer::Occurrences,
@@ -28,6 +31,8 @@ pub(super) struct Findings {
     pub(super) excluded_orders: [bool; 3],
     pub(super) date_separator: Option<char>,
     pub(super) ambiguous_dates: Occurrences,
+    /// The times without a zone, in a column that had UTC offsets in training.
+    pub(super) local_times: Occurrences,
     pub(super) has_quoted_marker: bool,
     pub(super) has_unquoted_category_marker: bool,
     pub(super) placeholders: Occurrences,
@@ -153,6 +158,9 @@ impl CellDecoder<'_> {
                 order.name(),
             );
             notes.push(Note::warning("ambiguous-date", message));
+        }
+        if findings.local_times.any() {
+            notes.push(missing_offset_note(&such(&findings.local_times)));
         }
         if self.assumed.quoted_markers {
             let message = "a marker such as NA was read as a category in quotes, and as missing without them";

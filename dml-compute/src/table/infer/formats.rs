@@ -2,8 +2,9 @@
 
 use dml_core::ColumnType;
 
-use super::{ColumnEvidence, InferenceRules, PlannedColumn, TextSource};
+use super::{ColumnEvidence, InferenceRules, PlannedColumn, TextSource, TypeRule};
 use crate::table::{
+    TimeSpellings,
     formats::ValueFormat,
     value::{date::DateFormat, number::DecimalMark},
 };
@@ -36,6 +37,9 @@ pub(super) fn found_formats(
             ColumnType::Date | ColumnType::DateTime => {
                 let is_decided = dates.order_matters || !matches!(format.dates, DateFormat::Order(_));
                 found.date_format = is_decided.then(|| format.dates.clone()).or(rules.date_format.clone());
+                if found.date_format.is_none() && dates.has_offset {
+                    found = ValueFormat::with_utc_offsets();
+                }
             }
             ColumnType::Text => {
                 let has_both = strings.quoted_marker && strings.category_markers != [0; 2];
@@ -48,4 +52,21 @@ pub(super) fn found_formats(
         }
     }
     formats
+}
+
+/// Returns the spelling of each column that inference has read as months or as times of day.
+pub(super) fn found_spellings(
+    plan: &[PlannedColumn],
+    evidence: &[ColumnEvidence],
+    rules: &InferenceRules,
+) -> TimeSpellings {
+    let spellings = plan.iter().filter_map(|PlannedColumn { source, name, format }| {
+        let ColumnEvidence { partial_dates, dates, .. } = &evidence[*source];
+        let is_converted = matches!(format.r#type, ColumnType::Date | ColumnType::DateTime)
+            && rules.columns[*source].r#type == TypeRule::Inferred
+            && !dates.any()
+            && !matches!(format.dates, DateFormat::Pattern(_));
+        Some((name.clone(), partial_dates.spelling().filter(|_| is_converted)?))
+    });
+    spellings.collect()
 }

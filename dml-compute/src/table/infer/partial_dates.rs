@@ -4,7 +4,13 @@
 
 use chrono::Datelike;
 
-use crate::table::value::date::{parse_month, parse_time_of_day};
+use crate::table::{
+    TimeSpelling,
+    value::{
+        date::{parse_month, parse_time_of_day},
+        midnight,
+    },
+};
 
 /// Evidence about the values of a column that have no other type.
 #[derive(Debug, Default, Clone, Copy)]
@@ -17,12 +23,19 @@ pub(super) struct PartialDateEvidence {
     pub(super) time: bool,
     non_month: bool,
     non_time: bool,
+    /// A bit for each [`TimeSpelling`] that some value does not have.
+    excluded_spellings: u64,
 }
 
 impl PartialDateEvidence {
     pub(super) fn observe(&mut self, text: &str) {
         let month = parse_month(text);
-        let is_time = parse_time_of_day(text).is_some();
+        let time = parse_time_of_day(text);
+        let is_time = time.is_some();
+        if let Some(ms) = time.or(month.map(|date| midnight(date.to_epoch_days()))) {
+            let is_other = |(spelling, _): &(TimeSpelling, u64)| spelling.format(ms).as_deref() != Some(text);
+            self.excluded_spellings |= self.spellings().filter(is_other).map(|(_, bit)| bit).sum::<u64>();
+        }
         self.month |= month.is_some_and(|date| (date.year() + 1) % 100 != date.month() as i32);
         self.clock_time |= is_time && text.len() > "1:20".len();
         self.time |= is_time;
@@ -36,6 +49,17 @@ impl PartialDateEvidence {
         self.time |= later.time;
         self.non_month |= later.non_month;
         self.non_time |= later.non_time;
+        self.excluded_spellings |= later.excluded_spellings;
+    }
+
+    /// Returns the spellings that fit all values, each with its bit.
+    fn spellings(self) -> impl Iterator<Item = (TimeSpelling, u64)> {
+        let all = TimeSpelling::all().enumerate().map(|(at, spelling)| (spelling, 1 << at));
+        all.filter(move |(_, bit)| self.excluded_spellings & bit == 0)
+    }
+
+    pub(super) fn spelling(self) -> Option<TimeSpelling> {
+        self.spellings().next().map(|(spelling, _)| spelling)
     }
 
     pub(super) fn is_excluded(self) -> bool {

@@ -278,8 +278,13 @@ impl ColumnResolver<'_> {
         } else {
             return None;
         };
-        let message = format!("read as {meaning}; to keep the column as written, use --type COLUMN=text");
-        self.notes.push(Note::info("date-format", message));
+        let remedy = "to keep the column as written, use --type COLUMN=text";
+        self.notes.push(match partial_dates.spelling() {
+            Some(_) => Note::info("date-format", format!("read as {meaning}; {remedy}")),
+            None => {
+                Note::warning("date-format", format!("read as {meaning}, and its spelling is lost; {remedy}"))
+            }
+        });
         Some(format)
     }
 

@@ -84,6 +84,7 @@ impl Flattener<'_> {
             source_type: storage.as_ref().map(|(source_type, _)| *source_type).map_err(|name| *name),
             is_category: false,
             is_nested: parent.is_some(),
+            zone: None,
         });
         self.leaves.push(storage.ok().map(|(_, stored)| Leaf { position, stored }));
         Ok(())
@@ -209,6 +210,7 @@ fn apply_arrow_types(columns: &mut [SourceColumn], leaves: &[Option<Leaf>], arro
         let original = by_name.get_mut(column.name.as_str()).and_then(VecDeque::pop_front);
         let Some((original, leaf)) = original.zip(leaf.as_ref()) else { continue };
         column.is_category = original.is_category;
+        column.zone = original.zone;
         column.source_type = match (column.source_type, original.source_type) {
             (
                 Ok(SourceType::Integer),

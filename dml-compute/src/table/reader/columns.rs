@@ -83,8 +83,9 @@ impl ReadContext<'_> {
     /// Returns the inference rule for each of `names`.
     pub(super) fn column_rules(&self, names: &[String]) -> Result<Vec<ColumnRule>, TableError> {
         let mut rules = vec![ColumnRule::default(); names.len()];
-        for (rule, name) in rules.iter_mut().zip(names) {
-            rule.is_target = self.options.target.as_ref() == Some(name);
+        for at in match_names(&as_strs(self.options.target.as_slice()), &as_strs(names)).into_iter().flatten()
+        {
+            rules[at].is_target = true;
         }
         if self.reader.is_for_prediction() {
             let kept = match_names(&as_strs(&self.options.keep), &as_strs(names));

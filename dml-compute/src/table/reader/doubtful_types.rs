@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, io::BufRead};
 
+use dml_core::{Column, Summary};
+
 use super::sample::ValueClass;
 use crate::table::{
     error::{TableError, Truncated},
@@ -78,4 +80,20 @@ pub(super) fn mostly_numbers(name: &str, counts: &BTreeMap<String, u64>) -> Opti
     let rows: u64 = strings.iter().map(|(rows, _)| rows).sum();
     let note = stray_note(&Truncated(example).to_string(), "a number", rows);
     (rows * 2 < counts.values().sum()).then(|| note.in_column(name))
+}
+
+/// Returns a warning if a numeric column is named like a date, and has the numbers of the years 1954 to 2063 in Excel.
+pub(super) fn serial_dates(column: &Column) -> Option<Note> {
+    const WORDS: [&str; 9] = ["at", "day", "dob", "dt", "fecha", "month", "on", "time", "timestamp"];
+    let Summary::Numeric { min, max, .. } = column.summary else { return None };
+    let name = column.name.to_lowercase();
+    let last_word = name.rsplit(|c: char| !c.is_alphabetic()).next().unwrap_or_default();
+    let is_date = name.starts_with("date")
+        || name.ends_with("date")
+        || name.ends_with("datum")
+        || WORDS.contains(&last_word);
+    let message = "read as numbers, but may hold Excel's serial dates; format the cells as dates, or convert them in SQL \
+                   with date('1899-12-30', x || ' days')";
+    (column.r#type.is_numeric() && is_date && 20_000.0 <= min && max < 60_000.0)
+        .then(|| Note::warning("serial-dates", message).in_column(&column.name))
 }

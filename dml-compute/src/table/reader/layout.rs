@@ -15,10 +15,10 @@ use crate::table::{
     Limits,
     error::{TableError, Truncated},
     infer::TextSource,
-    names::{is_generated_index_name, unique_names},
+    names::{date_index_note, is_generated_index_name, unique_names},
     notes::{Note, counted},
     records::{RecordReader, TextPosition},
-    value,
+    value::{self, date::parse_month},
 };
 
 /// Number of records after a plausible header that are searched for a better one.
@@ -81,7 +81,7 @@ impl Layout {
         };
         input.consume(header.rows_start.bytes as usize);
 
-        let (names, roles) = match &header.cells {
+        let (names, mut roles) = match &header.cells {
             Some(cells) => {
                 let names = unique_names(cells, context.limits, &mut context.notes.borrow_mut())?;
                 (names, roles(cells))
@@ -108,6 +108,12 @@ impl Layout {
             true => names.len(),
             false => short_rows::required_fields(&rows, names.len()),
         };
+        for (at, role) in roles.iter_mut().enumerate().filter(|_| !context.reader.is_for_prediction()) {
+            if *role == ColumnRole::Index && has_dates(&rows, at) {
+                *role = ColumnRole::Data;
+                context.note(date_index_note(&names[at]));
+            }
+        }
         let first_column = FirstColumn::of(&rows);
         let header_record = sample.records.iter().find(|record| record.end.bytes == header.rows_start.bytes);
         let special = [char::from(sample.delimiter), '"', '\n', '\r'];
@@ -151,6 +157,14 @@ fn roles(cells: &[String]) -> Vec<ColumnRole> {
         _ => ColumnRole::Data,
     };
     names().enumerate().map(role).collect()
+}
+
+/// Returns true if all values of a column are dates or months.
+fn has_dates(rows: &[&SampledRecord], column: usize) -> bool {
+    let fields = rows.iter().filter_map(|row| row.fields.get(column));
+    let mut values = fields.filter(|field| ValueClass::of(field) != ValueClass::Missing).peekable();
+    values.peek().is_some()
+        && values.all(|field| ValueClass::of(field) == ValueClass::Date || parse_month(field).is_some())
 }
 
 /// Returns true for a common unit of measurement, such as `kg`, `[m/s]` or `°C`.

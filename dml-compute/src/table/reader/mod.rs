@@ -52,7 +52,7 @@ pub use self::{
     input_column::InputColumn,
 };
 use super::{
-    BadRows, ERROR_COLUMN, InputFormats, Limits, RowDecoder, SignatureColumn,
+    BadRows, ERROR_COLUMN, InputFormats, Limits, RowDecoder, SignatureColumn, TimeSpellings,
     chunks::{batch, concat},
     column::data_type,
     error::TableError,
@@ -102,6 +102,8 @@ pub struct TableSummary {
     pub notes: Vec<Note>,
     /// The formats that were given or inferred, for a model that is trained on the table.
     pub formats: InputFormats,
+    /// The way in which the file wrote its months and times of day.
+    pub time_spellings: TimeSpellings,
 }
 
 /// Reads a table in any supported format, which it detects from the content.

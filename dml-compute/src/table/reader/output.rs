@@ -11,8 +11,16 @@ use super::{
     totals::{self, LastRow},
 };
 use crate::table::{
-    InputFormats, RowDecoder, column_type, columnar::TypedTable, error::TableError, losses::CastLosses,
-    notes::Note, schema_of, statistics::Statistics, temporary::StoredChunk,
+    ERROR_COLUMN, InputFormats, RowDecoder, TimeSpellings, ValueFormat, column_type,
+    columnar::{TypedTable, Zone},
+    counted,
+    decoder::missing_offset_note,
+    error::TableError,
+    losses::CastLosses,
+    notes::Note,
+    schema_of,
+    statistics::Statistics,
+    temporary::StoredChunk,
 };
 
 pub(super) fn read_typed(
@@ -31,7 +39,12 @@ pub(super) fn read_typed(
     context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
     output.warn_about(last_row, summary.rows, false);
-    let formats = InputFormats::new(context.options, output.retyper.iter().flat_map(Retyper::formats));
+    let zoned = table
+        .columns_in(Zone::Local)
+        .into_iter()
+        .map(|name| (name.to_owned(), ValueFormat::with_utc_offsets()));
+    let formats =
+        InputFormats::new(context.options, zoned.chain(output.retyper.iter().flat_map(Retyper::formats)));
     Ok(TableSummary { formats, ..summary })
 }
 
@@ -74,6 +87,9 @@ pub(super) fn decode_typed(
     }
     notes.extend(table.notes());
     notes.extend(losses.notes());
+    let trained = decoder.signature.identify(&table.columns_in(Zone::Absent)).into_iter().flatten();
+    let zoned = trained.filter(|column| column.required && column.format.has_utc_offsets());
+    notes.extend(zoned.map(|column| missing_offset_note("times").in_column(&column.name)));
     context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(statistics.as_ref().unwrap_or(table.statistics()), notes);
     output.warn_about(last_row, summary.rows, false);
@@ -90,11 +106,13 @@ pub(super) struct Output<'a> {
     retyper: Option<Retyper>,
     last_chunk: Option<RecordBatch>,
     rows: u64,
+    /// The number of rows without any value, and the position of the first.
+    empty_rows: (u64, u64),
 }
 
 impl<'a> Output<'a> {
     pub(super) fn for_text(context: &'a ReadContext, sink: &'a mut dyn ChunkSink) -> Self {
-        Self { context, sink, is_typed: false, retyper: None, last_chunk: None, rows: 0 }
+        Self { context, sink, is_typed: false, retyper: None, last_chunk: None, rows: 0, empty_rows: (0, 0) }
     }
 
     pub(super) fn push(&mut self, mut chunk: RecordBatch) -> Result<(), TableError> {
@@ -104,9 +122,24 @@ impl<'a> Output<'a> {
         if let Some(retyper) = &mut self.retyper {
             chunk = retyper.apply(&chunk, self.rows)?;
         }
+        self.count_empty_rows(&chunk);
         self.rows += chunk.num_rows() as u64;
         self.last_chunk = (chunk.num_rows() > 0).then(|| chunk.clone());
         Ok(self.sink.push(chunk)?)
+    }
+
+    /// Counts the rows of a text table that may only separate others. One missing value alone is no sign of that.
+    fn count_empty_rows(&mut self, chunk: &RecordBatch) {
+        let columns = chunk.columns();
+        let inputs = columns.len() - usize::from(chunk.column_by_name(ERROR_COLUMN).is_some());
+        if self.is_typed || inputs < 2 || columns.iter().any(|values| values.null_count() == 0) {
+            return;
+        }
+        for row in (0..chunk.num_rows()).filter(|row| columns.iter().all(|values| values.is_null(*row))) {
+            let (count, first) = &mut self.empty_rows;
+            *first = if *count == 0 { self.rows + row as u64 + 1 } else { *first };
+            *count += 1;
+        }
     }
 
     /// Returns the latest chunk as the sink received it, with the sink's handle to it.
@@ -116,6 +149,7 @@ impl<'a> Output<'a> {
 
     pub(super) fn restart(&mut self) {
         self.rows = 0;
+        self.empty_rows = (0, 0);
         self.sink.restart();
     }
 
@@ -141,7 +175,19 @@ impl<'a> Output<'a> {
                     .in_column(name),
             );
         }
+        if let (count @ 1.., first) = self.empty_rows {
+            let rows = counted(count, "row");
+            let message = format!(
+                "kept {rows} without any value, starting with row {first}; remove those that are separators"
+            );
+            notes.push(Note::warning("empty-rows", message));
+        }
         let columns = statistics.columns();
+        if !self.is_typed && !self.context.reader.is_for_prediction() {
+            let inferred =
+                columns.iter().filter(|column| !self.context.options.types.contains_key(&column.name));
+            notes.extend(inferred.filter_map(doubtful_types::serial_dates));
+        }
         let last_row = self
             .last_chunk
             .as_ref()
@@ -149,7 +195,16 @@ impl<'a> Output<'a> {
         if last_row == LastRow::Ordinary {
             notes.extend(totals::labeled_rows(statistics, self.rows));
         }
-        (TableSummary { rows: self.rows, columns, notes, formats: InputFormats::default() }, last_row)
+        (
+            TableSummary {
+                rows: self.rows,
+                columns,
+                notes,
+                formats: InputFormats::default(),
+                time_spellings: TimeSpellings::default(),
+            },
+            last_row,
+        )
     }
 
     /// Adds a warning for a last row that was kept although it may hold totals. `can_skip` is set if the format

@@ -165,6 +165,7 @@ fn finish(
     }
     spool.rewind()?;
     let formats = InputFormats::new(output.context.options, inferred.formats.clone());
+    let time_spellings = inferred.time_spellings.clone();
     let mut table = CsvTable::new(spool, inferred);
     if table.reusable_chunks() == 0 {
         output.restart();
@@ -172,5 +173,5 @@ fn finish(
     table.by_ref().try_for_each(|chunk| output.push(chunk?))?;
     let (mut summary, last_row) = output.summarize(table.statistics(), table.notes());
     summary.notes.extend(summary.columns.iter().filter_map(|column| formats.unmatched_marker(column)));
-    Ok((TableSummary { formats, ..summary }, last_row))
+    Ok((TableSummary { formats, time_spellings, ..summary }, last_row))
 }

@@ -183,6 +183,17 @@ pub(in crate::table) fn parse_time_of_day(text: &str) -> Option<i64> {
     patterns.find_map(|pattern| NaiveTime::parse_from_str(text, pattern).ok()).map(milliseconds)
 }
 
+/// Returns the zone or the UTC offset that follows a valid time.
+pub(in crate::table) fn zone(text: &str) -> Option<&str> {
+    let (_, time) = text.split_once(':')?;
+    time.find(['+', '-', 'Z', 'U', 'G']).map(|start| &time[start..])
+}
+
+/// Returns true if a valid time has a UTC offset other than zero.
+pub(in crate::table) fn has_offset(text: &str) -> bool {
+    zone(text).is_some_and(|zone| zone.bytes().any(|byte| matches!(byte, b'1'..=b'9')))
+}
+
 fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }

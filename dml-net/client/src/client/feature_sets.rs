@@ -54,13 +54,14 @@ impl Client {
         example: &str,
         types: BTreeMap<String, ColumnType>,
     ) -> Result<(FeatureSetVersion, FeatureSet), ClientError> {
-        let example = self.dataset(example).await?;
+        let example = self.get_dataset(example).await?;
         let client = self.clone();
         let query = query.to_owned();
         let define = move || {
             let mut set = None;
             client.read_batches(&Handle::current(), &example, |rows| {
-                set = Some(FeatureSet::define(&query, &rows, &types)?);
+                let text_columns = FeatureSet::uses_as_text(&query, &rows, &example.time_spellings)?;
+                set = Some(FeatureSet::define(&query, &text_columns.apply(&rows), &types)?);
                 Ok(false)
             })?;
             set.ok_or_else(|| Problem::internal("the example has no rows"))
@@ -134,7 +135,7 @@ impl Client {
         dataset: &str,
     ) -> Result<Vec<Note>, ClientError> {
         let (_, set) = self.feature_set(reference).await?;
-        let raw = self.dataset(dataset).await?;
+        let raw = self.get_dataset(dataset).await?;
         if FeatureSetVersion::find(raw.columns.iter().map(|column| column.name.as_str())).is_some() {
             return Ok(Vec::new());
         }
@@ -142,7 +143,7 @@ impl Client {
         let warnings = blocking(move || {
             let mut warnings = Vec::new();
             client.read_batches(&Handle::current(), &raw, |rows| {
-                warnings = set.warnings(&rows)?;
+                warnings = set.warnings(&set.takes_as_text(&raw.time_spellings).apply(&rows))?;
                 Ok(false)
             })?;
             Ok(warnings)
@@ -162,7 +163,8 @@ impl Client {
         on_progress: impl Fn(u64) + Send + 'static,
     ) -> Result<(FeatureSetVersion, DatasetView), ClientError> {
         let (version, set) = self.feature_set(reference).await?;
-        let DatasetDetails { view: raw, formats, .. } = self.get_dataset(dataset).await?;
+        let DatasetDetails { view: raw, formats, time_spellings, .. } = self.get_dataset(dataset).await?;
+        let text_columns = set.takes_as_text(&time_spellings);
         let pinned = version.clone();
         let transform =
             blocking(move || FeatureTransform::new(set, pinned, None, &InputFormats::default())).await?;
@@ -173,7 +175,12 @@ impl Client {
         let produce = move |sink: BatchSink<'_>| {
             let mut rows_before = 0;
             client.read_batches(&Handle::current(), &raw, |rows| {
-                transform.apply_in_slices(&rows, &mut rows_before, BadRows::Fail, sink)?;
+                transform.apply_in_slices(
+                    &text_columns.apply(&rows),
+                    &mut rows_before,
+                    BadRows::Fail,
+                    sink,
+                )?;
                 on_progress(rows_before);
                 Ok(true)
             })
@@ -183,6 +190,15 @@ impl Client {
         // A model of the derived dataset predicts raw rows, so it needs their formats.
         if !formats.is_empty() {
             self.set_dataset_formats(&derived.id.to_string(), &formats).await?;
+        }
+        let is_time = |name: &str| {
+            derived.columns.iter().any(|column| {
+                column.name == name && matches!(column.r#type, ColumnType::Date | ColumnType::DateTime)
+            })
+        };
+        let inherited = time_spellings.restricted_to(is_time);
+        if !inherited.is_empty() {
+            self.set_dataset_time_spellings(&derived.id.to_string(), &inherited).await?;
         }
         Ok((version, derived))
     }

@@ -4,7 +4,10 @@ use axum::body::{Body, Bytes};
 use dml_net_protocol::{
     compile_once, literal,
     routes::{escape, query},
-    view::{DatasetDetails, DownloadOptions, InputFormats, MaxFailed, Note, NoteList, UploadOptions},
+    view::{
+        DatasetDetails, DownloadOptions, InputFormats, MaxFailed, Note, NoteList, TimeSpellings,
+        UploadOptions,
+    },
 };
 use futures_util::Stream;
 use hyper::Method;
@@ -55,6 +58,15 @@ impl Client {
     /// Replaces the formats of a dataset, which later trainings on it pass to their models.
     pub async fn set_dataset_formats(&self, id: &str, formats: &InputFormats) -> Result<(), ClientError> {
         self.put_metadata(id, "formats", formats).await
+    }
+
+    /// Replaces the spellings of a dataset's months and times of day.
+    pub async fn set_dataset_time_spellings(
+        &self,
+        id: &str,
+        spellings: &TimeSpellings,
+    ) -> Result<(), ClientError> {
+        self.put_metadata(id, "time-spellings", spellings).await
     }
 
     async fn put_metadata(&self, id: &str, key: &str, value: &impl Serialize) -> Result<(), ClientError> {

@@ -136,7 +136,7 @@ pub use study::{StudyDetails, StudyView, TrialsView};
 #[cfg(feature = "compute")]
 pub use table::{
     DatasetDetails, DownloadOptions, InputFormats, InputSignature, Note, NoteList, ReadOptions,
-    UploadOptions, failed_rows,
+    TimeSpellings, UploadOptions, failed_rows,
 };
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 #[cfg(feature = "compute")]

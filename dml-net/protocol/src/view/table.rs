@@ -5,7 +5,7 @@ use std::ops::Deref;
 use crate::Literal;
 
 use dml_compute::table::ERROR_COLUMN;
-pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions};
+pub use dml_compute::table::{InputFormats, InputSignature, Note, ReadOptions, TimeSpellings};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,9 @@ pub struct DatasetDetails<T = super::DatasetView> {
     /// The number formats, date formats and missing markers of its file. Absent if it has none.
     #[serde(default, skip_serializing_if = "InputFormats::is_empty")]
     pub formats: InputFormats,
+    /// The way in which its file wrote months and times of day. Absent if it has none.
+    #[serde(default, skip_serializing_if = "TimeSpellings::is_empty")]
+    pub time_spellings: TimeSpellings,
 }
 
 impl<T> DatasetDetails<T> {
@@ -50,7 +53,7 @@ impl<T> DatasetDetails<T> {
 
     /// Adds notes to a dataset.
     pub fn new(view: T, notes: Vec<Note>) -> Self {
-        Self { view, notes, formats: InputFormats::default() }
+        Self { view, notes, formats: InputFormats::default(), time_spellings: TimeSpellings::default() }
     }
 }
 

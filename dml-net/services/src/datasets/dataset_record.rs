@@ -1,6 +1,6 @@
 //! A dataset's record: its view, its notes and its formats.
 
-use dml_compute::table::{InputFormats, Note};
+use dml_compute::table::{InputFormats, Note, TimeSpellings};
 use dml_core::{
     Dataset, Digest,
     node::{RecordEntry, Response},
@@ -25,8 +25,10 @@ pub(crate) async fn fetch(cx: &Context, id: Digest) -> Result<DatasetDetails, Pr
     let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
     let notes = entry.record.names.metadata().notes();
     let formats = entry.record.names.metadata().formats();
+    let time_spellings = entry.record.names.metadata().time_spellings();
     let mut details = DatasetDetails::new(view(entry, cx.own()).ok_or_else(unexpected_response)?, notes);
     details.formats = formats;
+    details.time_spellings = time_spellings;
     Ok(details)
 }
 
@@ -51,6 +53,14 @@ pub(crate) async fn record_notes(cx: &Context, id: Digest, notes: &[Note]) -> Re
 pub(crate) async fn record_formats(cx: &Context, id: Digest, formats: &InputFormats) -> Result<(), Problem> {
     let annotation = Metadata::formats_name(formats);
     annotate(cx, id, annotation).await
+}
+
+pub(super) async fn record_time_spellings(
+    cx: &Context,
+    id: Digest,
+    spellings: &TimeSpellings,
+) -> Result<(), Problem> {
+    annotate(cx, id, Metadata::time_spellings_name(spellings)).await
 }
 
 /// Invalidates the cached responses after a write, and converts a refusal into a [`Problem`].

@@ -8,7 +8,9 @@ use std::{
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
-use dml_compute::table::{self, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader};
+use dml_compute::table::{
+    self, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader, TimeSpellings, ValueFormat,
+};
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
     ledger::{Namespace, Stamp},
@@ -28,7 +30,9 @@ use futures_util::future::{BoxFuture, FutureExt, Shared, join_all};
 use tokio::runtime::Handle;
 
 use super::{
-    dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_formats, record_notes},
+    dataset_record::{
+        MAX_NOTES_BYTES, after_write, fetch, notes_json, record_formats, record_notes, record_time_spellings,
+    },
     model_reader::ModelReader,
     retype::RetypeSource,
     upload::{self, TableUpload},
@@ -142,8 +146,10 @@ impl TableImport {
                 .read_table(source_bytes, || uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
         let import = tokio::task::spawn_blocking(import);
-        let (dataset, mut notes, mut formats) = import.await.map_err(internal_error)??;
+        let (dataset, mut notes, mut formats, mut time_spellings) =
+            import.await.map_err(internal_error)??;
         if let Some(source) = self.source {
+            time_spellings = source.time_spellings(false);
             (notes, formats) = source.inherit(&dataset, notes, &formats);
         }
         if self.require_rows && dataset.rows == 0 {
@@ -174,9 +180,16 @@ impl TableImport {
         }
         let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
         let stored = fetch(cx, id).await?;
-        if self.model.is_some() {
+        if let Some(model) = &self.model {
             // Markers in the options replace the model's, also when the stored rows are predicted.
             formats.clone_from(&stored.formats);
+            time_spellings.clone_from(&stored.time_spellings);
+            // The notes say which times lacked an offset, so a prediction of the stored rows need not doubt them.
+            for column in
+                model.signature.columns.iter().filter(|column| new && column.format.has_utc_offsets())
+            {
+                formats.set_column(&column.name, column.r#type, ValueFormat::with_utc_offsets());
+            }
             if formats.missing.is_empty() {
                 let markers = self.options.pairs().filter(|(name, _)| *name == "missing");
                 formats.missing = markers.map(|(_, marker)| marker.trim().into()).collect();
@@ -187,6 +200,16 @@ impl TableImport {
                 Err(problem) if problem.is(ErrorCode::TooManyNames) => {
                     let message = "the formats of this file were not stored, because the dataset has too much \
                                    metadata; train on the file instead of the dataset";
+                    notes.insert(0, Note::warning("formats-not-stored", message));
+                }
+                recorded => recorded?,
+            }
+        }
+        if time_spellings != stored.time_spellings {
+            match record_time_spellings(cx, id, &time_spellings).await {
+                Err(problem) if problem.is(ErrorCode::TooManyNames) => {
+                    let message = "the spelling of months and times of day was not stored, because the dataset has too \
+                                   much metadata; to keep it, read those columns as text";
                     notes.insert(0, Note::warning("formats-not-stored", message));
                 }
                 recorded => recorded?,
@@ -215,6 +238,7 @@ impl TableImport {
         }
         let mut details = DatasetDetails::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
         details.formats = formats;
+        details.time_spellings = time_spellings;
         Ok(details)
     }
 }
@@ -303,7 +327,7 @@ pub(crate) fn parse(
     reader: TableReader,
     body: impl Read,
 ) -> Result<(Dataset, Vec<Note>), Problem> {
-    let (dataset, notes, _) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
+    let (dataset, notes, ..) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
     Ok((dataset, notes))
 }
 
@@ -337,11 +361,11 @@ impl<'a> ChunkUploader<'a> {
         mut self,
         reader: TableReader,
         body: impl Read,
-    ) -> Result<(Dataset, Vec<Note>, InputFormats), Problem> {
+    ) -> Result<(Dataset, Vec<Note>, InputFormats, TimeSpellings), Problem> {
         let table =
             self.destination.spooling(reader.allowing_no_rows(), self.runtime).read(body, &mut self)?;
         let dataset = Dataset { rows: table.rows, columns: table.columns, chunks: self.finish()? };
-        Ok((dataset, table.notes, table.formats))
+        Ok((dataset, table.notes, table.formats, table.time_spellings))
     }
 
     pub(super) fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {

@@ -18,13 +18,15 @@ use dml_net_protocol::{
     problem::Problem,
     view::{
         Annotated, DatasetDetails, DatasetView, DownloadOptions, InputFormats, MaxFailed, NoteList, Paging,
-        RetypeRequest, RowsView,
+        RetypeRequest, RowsView, TimeSpellings,
     },
 };
 use futures_util::{StreamExt, TryStreamExt};
 
 use self::{
-    dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_formats, record_notes, view},
+    dataset_record::{
+        MAX_NOTES_BYTES, fetch, notes_json, record_formats, record_notes, record_time_spellings, view,
+    },
     import::TableImport,
     model_input::ModelInput,
     model_reader::ModelReader,
@@ -119,10 +121,14 @@ impl Datasets<'_> {
         let name = request.name.as_deref().map(check_name).transpose()?;
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
         let details = fetch(&cx, id).await?;
-        let table = StoredTable::of_dataset(&cx, id, OutputFormat::Arrow, DownloadOptions::default()).await?;
+        let mut table =
+            StoredTable::of_dataset(&cx, id, OutputFormat::Arrow, DownloadOptions::default()).await?;
         let working_bytes = table.working_bytes(&cx.worker).await;
         let source = RetypeSource::new(details, &request.column, working_bytes)?;
         let options = source.read_options(&request)?;
+        if request.r#type == "text" {
+            table.text_columns = source.time_spellings(true);
+        }
         let bytes = table
             .read(cx.worker.clone())
             .map_err(|error| error.downcast::<Problem>().unwrap_or_else(internal_error))
@@ -158,6 +164,25 @@ impl Datasets<'_> {
             record_formats(&cx, id, &formats).await?;
         }
         Ok(formats)
+    }
+
+    /// Replaces the spellings of a dataset's months and times of day, which a derived dataset gets from its sources.
+    pub async fn replace_time_spellings(
+        &self,
+        user: &Requester,
+        id: &str,
+        spellings: TimeSpellings,
+    ) -> Result<TimeSpellings, Problem> {
+        let cx = self.0.authorize(user, Scope::Write)?;
+        let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
+        check_writable(&cx, id).await?;
+        let stored = fetch(&cx, id).await?;
+        let spellings =
+            spellings.restricted_to(|name| stored.columns.iter().any(|column| column.name == name));
+        if stored.time_spellings != spellings {
+            record_time_spellings(&cx, id, &spellings).await?;
+        }
+        Ok(spellings)
     }
 
     /// Replaces a dataset's notes, which is how a restored dataset gets them back.
@@ -226,7 +251,7 @@ impl Datasets<'_> {
         let cx = self.0.authorize(user, Scope::Read)?;
         let options = literal!(DownloadOptions { keep: Vec::new(), ..options });
         let id = resolve_id(&cx, RecordKind::Dataset, id).await?;
-        let table = StoredTable::of_dataset(&cx, id, format, options).await?;
+        let table = StoredTable::of_dataset(&cx, id, format, options).await?.spelled(&cx).await?;
         TableDownload::new(cx, id.to_string(), table).await
     }
 }

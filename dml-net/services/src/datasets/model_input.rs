@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, RecordBatch};
 use dml_compute::table::{
     self, BadRows, ERROR_COLUMN, InputFormats, InputSignature, Note, ReadOptions, RowDecoder, RowErrors,
-    SignatureColumn, Statistics, TableError, condense, find_columns,
+    SignatureColumn, Statistics, TableError, TimeSpellings, condense, find_columns,
 };
 use dml_core::{Column, ColumnType, Dataset, Digest, Scope, Summary, node::Response};
 use dml_net_protocol::{problem::Problem, remedies::Interface, routes::FILE_PREFIX, view::DatasetDetails};
@@ -26,8 +26,15 @@ use crate::{
 };
 
 /// The codes of an upload's warnings that matter to a prediction: a value was guessed, or a row was left out.
-const INHERITED_WARNINGS: [&str; 6] =
-    ["ambiguous-number", "ambiguous-date", "mixed-formats", "skipped-lines", "skipped-footer", "empty-rows"];
+const INHERITED_WARNINGS: [&str; 7] = [
+    "missing-offset",
+    "ambiguous-number",
+    "ambiguous-date",
+    "mixed-formats",
+    "skipped-lines",
+    "skipped-footer",
+    "empty-rows",
+];
 
 /// The rows that a model predicts, after its feature set.
 pub(crate) struct ModelInput {
@@ -37,6 +44,8 @@ pub(crate) struct ModelInput {
     pub(crate) notes: Vec<Note>,
     /// Set if the stored rows have yet to be decoded.
     decoder: Option<RowDecoder>,
+    /// The months and times of day that a feature set takes as text.
+    text_columns: TimeSpellings,
 }
 
 impl ModelInput {
@@ -46,9 +55,13 @@ impl ModelInput {
         let details = resolve_dataset(cx, text, Some(reader)).await?;
         let id = details.id;
         let is_file = text.starts_with(FILE_PREFIX);
+        let text_columns = match reader.feature_set {
+            Some(_) => text_columns(&details, &reader.signature),
+            None => TimeSpellings::default(),
+        };
         let mut notes = if is_file { details.notes } else { upload_warnings(&details, &reader.signature) };
         notes.retain(|note| note.warning);
-        let mut input = Self { id, dataset: cx.dataset(id).await?, notes, decoder: None };
+        let mut input = Self { id, dataset: cx.dataset(id).await?, notes, decoder: None, text_columns };
         let names = input.dataset.columns.iter().map(|column| column.name.as_str());
         let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
         let columns = if is_file || is_derived {
@@ -92,7 +105,13 @@ impl ModelInput {
 
     /// Returns the input of an existing job.
     pub(crate) async fn of_job(cx: &Context, id: Digest) -> Result<Self, Problem> {
-        Ok(Self { id, dataset: cx.dataset(id).await?, notes: Vec::new(), decoder: None })
+        Ok(Self {
+            id,
+            dataset: cx.dataset(id).await?,
+            notes: Vec::new(),
+            decoder: None,
+            text_columns: TimeSpellings::default(),
+        })
     }
 
     pub(crate) fn is_decoded(&self) -> bool {
@@ -116,12 +135,13 @@ impl ModelInput {
 
     /// Decodes all rows to find their errors and warnings. Keeps the decoder only if it changes a value.
     async fn check_decoding(&mut self, cx: &Context, decoder: RowDecoder) -> Result<(), Problem> {
+        let text_columns = self.text_columns.clone();
         let check = move |chunks: Batches| {
             let mut rows = 0;
-            let mut is_needed = false;
+            let mut is_needed = !text_columns.is_empty();
             let mut notes = Vec::new();
             for chunk in chunks {
-                let chunk = chunk?;
+                let chunk = text_columns.apply(&chunk?);
                 let decoded = decoder.decode_batch(&chunk, rows)?;
                 rows += chunk.num_rows() as u64;
                 is_needed |= differs(&chunk, &decoded.rows);
@@ -143,8 +163,14 @@ impl ModelInput {
         let destination = cx.worker.link.begin_upload().await?;
         let writer = cx.clone();
         let chunks_to = destination.clone();
+        let text_columns = self.text_columns.clone();
         let write = move |chunks: Batches| {
-            Ok(write_decoded(&decoder, chunks, ChunkUploader::new(&writer, &Handle::current(), &chunks_to)))
+            Ok(write_decoded(
+                &decoder,
+                &text_columns,
+                chunks,
+                ChunkUploader::new(&writer, &Handle::current(), &chunks_to),
+            ))
         };
         let dataset = scan::run(cx, self.id, self.dataset.clone(), write).await??;
         reader.check_failures(&dataset)?;
@@ -163,12 +189,30 @@ pub(crate) fn upload_warnings(dataset: &DatasetDetails, signature: &InputSignatu
     let mut notes: Vec<Note> = inherited.cloned().collect();
     notes.extend(signature.stored_categories_warning(&dataset.notes));
     if FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str())).is_none() {
-        let columns = matched_columns(&dataset.columns, signature).into_iter();
-        notes.extend(
-            columns.filter_map(|(trained, stored)| misread_thousands(trained, stored, &dataset.formats)),
-        );
+        for (trained, stored) in matched_columns(&dataset.columns, signature) {
+            notes.extend(misread_thousands(trained, stored, &dataset.formats));
+            notes.extend(missing_offsets(trained, stored, &dataset.formats));
+        }
     }
     notes
+}
+
+/// Returns the spellings of the months and times of day that a signature takes as text.
+pub(crate) fn text_columns(dataset: &DatasetDetails, signature: &InputSignature) -> TimeSpellings {
+    let columns = matched_columns(&dataset.columns, signature);
+    dataset.time_spellings.restricted_to(|name| {
+        columns.iter().any(|(trained, stored)| trained.r#type == ColumnType::Text && stored.name == name)
+    })
+}
+
+/// Warns if the training file had UTC offsets, and the dataset's file had none.
+fn missing_offsets(trained: &SignatureColumn, stored: &Column, formats: &InputFormats) -> Option<Note> {
+    let message = "the model was trained on times with UTC offsets, and the dataset's are read as UTC; if its file has \
+                   local times, add their offsets";
+    let is_doubtful =
+        stored.r#type == ColumnType::DateTime && !formats.column(&stored.name).has_utc_offsets();
+    (is_doubtful && trained.format.has_utc_offsets())
+        .then(|| Note::warning("missing-offset", message).in_column(&stored.name))
 }
 
 fn is_inherited(note: &Note, signature: &InputSignature) -> bool {
@@ -220,13 +264,14 @@ fn differs(stored: &RecordBatch, decoded: &RecordBatch) -> bool {
 /// Stores the decoded chunks. Blocks.
 fn write_decoded(
     decoder: &RowDecoder,
+    text_columns: &TimeSpellings,
     chunks: Batches,
     mut uploader: ChunkUploader<'_>,
 ) -> Result<Dataset, Problem> {
     let mut rows = 0;
     let mut statistics = None;
     for chunk in chunks {
-        let decoded = decoder.decode_batch(&chunk?, rows)?.rows;
+        let decoded = decoder.decode_batch(&text_columns.apply(&chunk?), rows)?.rows;
         rows += decoded.num_rows() as u64;
         let fields = decoded.schema_ref().fields().iter();
         let types =

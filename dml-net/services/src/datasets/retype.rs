@@ -1,6 +1,6 @@
 //! The reading options, formats and notes of a dataset's copy in which one column has another type.
 
-use dml_compute::table::{InputFormats, Note, ReadOptions, ValueFormat, find_columns};
+use dml_compute::table::{InputFormats, Note, ReadOptions, TimeSpellings, ValueFormat, find_columns};
 use dml_core::{ColumnType, Dataset, ErrorCode};
 use dml_net_protocol::{
     problem::Problem,
@@ -26,6 +26,12 @@ impl RetypeSource {
         }
         let position = find_columns(&[column.to_string()], &names)?[0];
         Ok(Self { dataset, position, working_bytes })
+    }
+
+    /// Returns the spelling of the column that changes, or else those of the others.
+    pub(super) fn time_spellings(&self, is_changed: bool) -> TimeSpellings {
+        let changed = &self.dataset.columns[self.position].name;
+        self.dataset.time_spellings.restricted_to(|name| (name == changed) == is_changed)
     }
 
     /// Returns the options with which the stored rows are read.
@@ -61,6 +67,7 @@ impl RetypeSource {
         mut notes: Vec<Note>,
         found: &InputFormats,
     ) -> (Vec<Note>, InputFormats) {
+        let is_spelled = !self.time_spellings(true).is_empty();
         let DatasetDetails { view, notes: mut inherited, mut formats, .. } = self.dataset;
         if copy.columns == view.columns {
             return (inherited, formats);
@@ -78,7 +85,7 @@ impl RetypeSource {
             || (is_temporal(before) && is_temporal(after));
         if !keeps_format {
             let format = formats.column(name);
-            if after == ColumnType::Text && !format.is_empty() {
+            if after == ColumnType::Text && !format.is_empty() && !is_spelled {
                 let message = format!(
                     "the text was made from stored values, and may be spelled differently in the file ({format}); to keep \
                      that spelling, upload the file again with this type"

@@ -14,7 +14,11 @@ use tokio::runtime::Handle;
 use crate::{
     Context,
     content::ContentReader,
-    datasets::{import, model_input::upload_warnings, upload},
+    datasets::{
+        import,
+        model_input::{text_columns, upload_warnings},
+        upload,
+    },
     lookup::{internal_error, mark_used},
     models::scan,
 };
@@ -55,7 +59,14 @@ impl<'a> TaskTables<'a> {
         mark_used(self.cx, details.id).await?;
         input.dataset = Some(details.id);
         input.missing.clone_from(&details.formats.missing);
-        let notes = match self.model.signature().table {
+        let signature = self.model.signature();
+        let has_text_times = |table| !text_columns(&details, table).is_empty();
+        if signature.feature_set.is_some() && signature.table.is_some_and(|table| has_text_times(table)) {
+            let detail = "the model's feature set takes months or times of day as text, but the dataset has them as dates: \
+                          submit its file, or upload that with the type text for those columns";
+            return Err(Problem::of(dml_core::ErrorCode::BadFeatureSet, detail));
+        }
+        let notes = match signature.table {
             Some(signature) => upload_warnings(&details, signature),
             None => details.notes.into_iter().filter(|note| note.warning).collect(),
         };

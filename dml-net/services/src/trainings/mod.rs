@@ -141,7 +141,7 @@ pub(super) async fn start(
 ) -> Result<StartedTraining, Problem> {
     let engine = &cx.worker.engine;
     let (dataset_id, dataset) =
-        training_table(cx, &request.dataset, &request.target, &mut request.options).await?;
+        training_table(cx, &request.dataset, &mut request.target, &mut request.options).await?;
     let requested = request.requested_recipe(engine, &dataset)?;
     let build = |recipe: Option<&Recipe>| {
         let spec = request.plan_recipe(engine, dataset_id, &dataset, recipe)?;
@@ -176,11 +176,12 @@ async fn is_submitted(cx: &Context, body: &Body) -> Result<bool, Problem> {
 async fn training_table(
     cx: &Context,
     id_or_name: &str,
-    target: &str,
+    target: &mut String,
     options: &mut FitOptions,
 ) -> Result<(Digest, Arc<Dataset>), Problem> {
     let details = resolve_dataset(cx, id_or_name, None).await?;
     let id = details.id;
+    options.match_columns(target, &details.columns);
     options.task = options.task.or(details.known_task(target));
     options.default_formats = details.formats;
     let dataset = cx.dataset(id).await?;

@@ -193,7 +193,9 @@ impl Predictions<'_> {
             chunks,
             format,
             options,
+            text_columns: Default::default(),
         };
+        let table = table.spelled(&cx).await?;
         let complete = table.chunks.len() as u32 == units;
         // Results are append-only, so the number of finished units identifies the content.
         let version = format!("{id}-{}", table.chunks.len());

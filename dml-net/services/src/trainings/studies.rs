@@ -47,7 +47,7 @@ impl Studies<'_> {
         let cx = self.0.authorize(user, Scope::Write)?;
         request.check_effort()?;
         let (dataset_id, dataset) =
-            training_table(&cx, &request.dataset, &request.target, &mut request.options).await?;
+            training_table(&cx, &request.dataset, &mut request.target, &mut request.options).await?;
         let requested = request.requested_recipe(&dataset)?;
         let build = |recipe: Option<&Recipe>| {
             let spec = request.plan_recipe(&cx.worker.engine, dataset_id, &dataset, recipe)?;

@@ -98,6 +98,16 @@ fn is_among(name: &str, names: &str) -> bool {
     names.split(' ').any(|known| known == name)
 }
 
+/// Returns `true` if a function converts dates among its arguments to text.
+fn takes_text(name: &str, arguments: &[Typed]) -> bool {
+    let mut signatures = SCALARS.iter().chain(AGGREGATES);
+    signatures.any(|(takes, _, names)| matches!(takes, Takes::Strings) && is_among(name, names))
+        || is_among(name, "like printf format quote hex")
+        || name.starts_with("json")
+        || is_among(name, "coalesce ifnull iif if")
+            && arguments.iter().any(|argument| argument.r#type.is_text())
+}
+
 impl<'a> Checker<'a> {
     /// Checks the arguments other than `*`.
     pub(super) fn arguments(&mut self, arguments: &'a [FunctionArg]) -> (Vec<&'a Expr>, Vec<Typed>) {
@@ -114,7 +124,10 @@ impl<'a> Checker<'a> {
         let uses = self.scope.uses.len();
         self.has_conditions |= call.filter.is_some() || is_among(&name, "iif if");
         let filter = call.filter.as_deref().map(|condition| self.condition(condition));
-        let (operands, arguments) = self.arguments(&list.args);
+        let (operands, mut arguments) = self.arguments(&list.args);
+        if takes_text(&name, &arguments) {
+            self.spell_all(&operands, &mut arguments);
+        }
         if name == "mod" && arguments.len() == 2 {
             self.check_divisor(operands[1], &arguments[1]);
         }
@@ -248,6 +261,7 @@ impl<'a> Checker<'a> {
                 return Typed {
                     is_nullable: true,
                     is_never_zero,
+                    spelling: value.spelling,
                     ..Typed::call(value.r#type, name, arguments)
                 };
             }

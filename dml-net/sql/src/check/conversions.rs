@@ -6,6 +6,7 @@ use super::{
     Checker,
     precision::common_decimal,
     probes::IS_NO_NUMBER,
+    spellings::common_spelling,
     types::{Type, Typed},
 };
 
@@ -20,7 +21,7 @@ impl Checker<'_> {
     /// Returns the type of the number that a value is converted to.
     pub(super) fn use_as_number(&mut self, place: &dyn Display, value: &Typed) -> Type {
         if value.r#type.is_temporal() {
-            self.refuse(place, DATE_AS_NUMBER);
+            self.report_mistake(place, DATE_AS_NUMBER);
         } else if matches!(value.r#type, Type::Text | Type::Unknown) {
             match self.probe(value, IS_NO_NUMBER) {
                 Some(false) => {}
@@ -28,7 +29,7 @@ impl Checker<'_> {
                 Some(true)
                     if !self.has_conditions || !self.may_have(value, &format!("not {IS_NO_NUMBER}")) =>
                 {
-                    self.refuse(place, TEXT_AS_NUMBER)
+                    self.report_mistake(place, TEXT_AS_NUMBER)
                 }
                 None if value.r#type == Type::Unknown && value.rows().is_none() => {}
                 Some(true) | None => self.warn("sql-conversion", place, TEXT_AS_NUMBER),
@@ -75,6 +76,9 @@ impl Checker<'_> {
                            give all values one type";
             self.warn("sql-conversion", place, message);
         }
+        for value in values.iter().filter(|value| common == Type::Text && value.spelling.is_some()) {
+            self.check_partial_dates(value);
+        }
         common
     }
 
@@ -93,6 +97,7 @@ impl Checker<'_> {
             sample: value.sample.clone().filter(|_| !is_padded),
             is_nullable: results.iter().any(|value| value.is_nullable),
             origin: results.first().and_then(|value| value.origin.clone()),
+            spelling: common_spelling(results),
             example: None,
             decimal: common_decimal(results),
             ..value
@@ -127,7 +132,7 @@ impl Checker<'_> {
         } else {
             let message = "names a type that SQLite lacks, and would yield a number: cast to TEXT, INTEGER or REAL, or \
                            write date(x), datetime(x), time(x) or json(x)";
-            self.refuse(place, message);
+            self.report_mistake(place, message);
             (Type::Unknown, "numeric")
         };
         Typed {
@@ -139,7 +144,7 @@ impl Checker<'_> {
 
     fn check_numeric_cast(&mut self, place: &dyn Display, value: &Typed) {
         if value.r#type.is_temporal() {
-            self.refuse(place, DATE_AS_NUMBER);
+            self.report_mistake(place, DATE_AS_NUMBER);
         } else if matches!(value.r#type, Type::Text | Type::Unknown)
             && self.probe(value, IS_NO_NUMBER).unwrap_or(value.r#type == Type::Text || value.rows().is_some())
         {
@@ -171,7 +176,7 @@ impl Checker<'_> {
             if value.r#type.is_text() && self.probe(value, is_no_boolean).is_some()
                 || value.r#type.is_temporal()
             {
-                self.refuse(place, message);
+                self.report_mistake(place, message);
             } else {
                 self.warn("sql-conversion", place, message);
             }

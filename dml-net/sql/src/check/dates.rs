@@ -62,7 +62,7 @@ impl Checker<'_> {
         let message = "needs a format first and a time second, as in strftime('%Y-%m', x), and knows only %d %e %f %F %G \
                        %g %H %I %j %J %k %l %m %M %p %P %R %s %S %T %u %U %V %w %W %Y and %%";
         if format.r#type.is_temporal() {
-            return self.refuse(place, message);
+            return self.report_mistake(place, message);
         }
         self.check_argument(place, format, "instr(v, '%') = 0 or strftime(v, '2001-01-11') is null", message);
         if format.literal.as_ref().is_some_and(|text| text.replace("%M:%f", "").contains("%f")) {
@@ -74,11 +74,11 @@ impl Checker<'_> {
         }
     }
 
-    /// Refuses an invalid constant. The current functions report other invalid arguments when they meet them.
+    /// Reports an invalid constant. The current functions report other invalid arguments when they meet them.
     fn check_argument(&mut self, place: &dyn Display, argument: &Typed, is_invalid: &str, message: &str) {
         if argument.is_constant() {
             if self.may_have(argument, is_invalid) {
-                self.refuse(place, message);
+                self.report_mistake(place, message);
             }
         } else {
             self.require_current_dialect("sql-dates", place, "is null for an unknown format or modifier");
@@ -91,7 +91,10 @@ impl Checker<'_> {
                 return;
             }
             if time.r#type.is_temporal() {
-                self.refuse(place, "has a modifier for numbers, but is given a date: remove the modifier");
+                self.report_mistake(
+                    place,
+                    "has a modifier for numbers, but is given a date: remove the modifier",
+                );
             } else {
                 self.use_as_number(place, time);
             }
@@ -108,7 +111,7 @@ impl Checker<'_> {
                            other forms with strptime(x, '%d/%m/%Y')";
             match self.probe(time, IS_NO_TIME) {
                 Some(false) => {}
-                Some(true) if time.is_constant() => self.refuse(place, message),
+                Some(true) if time.is_constant() => self.report_mistake(place, message),
                 Some(true) | None => self.warn("sql-dates", place, message),
             }
         }
@@ -121,7 +124,7 @@ impl Checker<'_> {
             return;
         }
         if position > 0 && is_any(Some(modifier), &NUMBER_MODIFIERS) {
-            self.refuse(place, "must have 'unixepoch', 'julianday' or 'auto' as its first modifier");
+            self.report_mistake(place, "must have 'unixepoch', 'julianday' or 'auto' as its first modifier");
         }
         let message = "has a modifier that SQLite does not know: shift by seconds, minutes, hours, days, months or years, \
                        as in '-7 days', and write date_trunc('week', x) for the start of a week or a quarter";
@@ -166,7 +169,7 @@ impl Checker<'_> {
         allows_prefix: bool,
     ) -> bool {
         let is_invalid = format!("v not glob '????-??-??*' or {IS_NO_TIME}");
-        if !self.may_have(string, &is_invalid) {
+        if !self.may_have(string, &is_invalid) || self.compares_as_time(time, string) {
             return true;
         }
         let is_no_prefix =

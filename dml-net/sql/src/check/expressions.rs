@@ -72,11 +72,13 @@ impl<'a> Checker<'a> {
             }
             Expr::Like { expr: operand, pattern, escape_char, negated, .. } => {
                 let mut arguments = vec![self.expr(pattern), self.expr(operand)];
+                self.spell_all(&[pattern, operand], &mut arguments);
                 arguments.extend(escape_char.as_deref().map(|escape| self.expr(escape)));
                 negate(self.like(expr, &arguments), *negated)
             }
             Expr::Cast { expr: operand, data_type, .. } => {
                 let value = self.expr(operand);
+                let value = self.spelled(operand, value);
                 self.cast(expr, value, &data_type.to_string().to_ascii_lowercase())
             }
             Expr::Case { operand, conditions, else_result, .. } => {
@@ -159,7 +161,11 @@ impl<'a> Checker<'a> {
     }
 
     fn operation(&mut self, place: &'a Expr, op: &BinaryOperator, left: &'a Expr, right: &'a Expr) -> Typed {
-        let values = [self.expr(left), self.expr(right)];
+        use BinaryOperator::{Eq, Gt, GtEq, Is, IsNot, Lt, LtEq, NotEq};
+        let mut values = [self.expr(left), self.expr(right)];
+        if !matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | Is | IsNot) {
+            self.spell_all(&[left, right], &mut values);
+        }
         let mut result = self.binary(place, op, [left, right], &values);
         self.check_hazards(place, &values, &mut result);
         result
@@ -259,6 +265,14 @@ impl<'a> Checker<'a> {
         let last = otherwise.map_or_else(|| parameter(&Json::Null), |expr| self.expr(expr));
         parts.push(last.clone());
         results.push(last);
+        if results.iter().any(|result| result.r#type.is_text()) {
+            let operands: Vec<&Expr> =
+                branches.iter().map(|branch| &branch.result).chain(otherwise).collect();
+            self.spell_all(&operands, &mut results);
+            for (at, result) in results.iter().enumerate() {
+                parts[(2 * at + 1).min(2 * branches.len())] = result.clone();
+            }
+        }
         // `iif` takes any number of branches.
         self.choice(place, "iif", &parts, &results)
     }

@@ -164,6 +164,7 @@ impl<'a> Checker<'a> {
                 is_nullable: values.iter().any(|value| value.is_nullable),
                 collation: is_chronological.then_some(Collation::Chronological),
                 origin: column.value.origin.take(),
+                spelling: super::spellings::common_spelling(&values),
                 ..self.opaque(r#type)
             };
         }

@@ -93,6 +93,7 @@ impl<'a> Checker<'a> {
                 has_affinity: true,
                 collation: r#type.is_temporal().then_some(Collation::Chronological),
                 origin: Some(name.clone()),
+                spelling: table.spellings.column(name),
                 sample: Some(Sample { sql: quote_name(name).into(), rows: Some(rows.clone()) }),
                 ..Typed::default()
             };

@@ -1,9 +1,9 @@
-//! Refusals, warnings and result types.
+//! Warnings and result types.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
-use dml_compute::table::{InputFormats, cast, to_json_rows};
+use dml_compute::table::{InputFormats, Note, cast, to_json_rows};
 use dml_core::ColumnType::{self, Boolean, Date, DateTime, Float, Integer, Text};
 use dml_net_protocol::problem::Problem;
 use serde_json::{Value, json};
@@ -66,7 +66,7 @@ fn run(query: &str) -> (Value, String) {
 }
 
 #[test]
-fn wrong_queries_are_refused_with_the_spelling_that_works() {
+fn wrong_queries_run_with_a_warning_that_has_the_spelling_that_works() {
     for (query, spelling) in [
         ("select at - day from t", "julianday(a) - julianday(b)"),
         ("select date('2026-03-11') - max(day) from t", "julianday(a)"),
@@ -93,10 +93,14 @@ fn wrong_queries_are_refused_with_the_spelling_that_works() {
         ("select strftime(day, '%Y-%m') from t", "strftime('%Y-%m', x)"),
         ("select strftime('YYYY', day) from t", "strftime('%Y-%m', x)"),
         ("select strftime('%b', day) from t", "knows only"),
+        ("select date(day, id || ' weeks') from t", "does not understand '1 weeks'"),
     ] {
-        let Err(problem) = run_on(3, query) else { panic!("{query} was accepted") };
-        assert!(problem.detail.contains(spelling), "{query}: {}", problem.detail);
+        let warnings = run_on(3, query).unwrap_or_else(|problem| panic!("{query}: {problem:?}")).warnings;
+        let is_expected = |note: &Note| note.code == "sql-mistake" && note.message.contains(spelling);
+        assert!(warnings.iter().any(is_expected), "{query}: {warnings:?}");
     }
+    assert_eq!(run("select cast(day as integer) x from t where id = 1").0, json!([2026]));
+    assert_eq!(run("select '2 rooms' + 0 x").0, json!([2.0]));
 }
 
 #[test]
@@ -267,14 +271,9 @@ fn placeholders_are_found_outside_of_strings_and_comments() {
 }
 
 #[test]
-fn a_stored_feature_set_keeps_computing_what_a_new_one_may_not() {
+fn a_wrong_feature_set_computes_what_sqlite_does_with_a_warning() {
     let rows = table();
-    let query = "select day - month as x from input";
-    assert!(FeatureSet::define(query, &rows, &BTreeMap::new()).unwrap_err().detail.contains("julianday"));
-
-    let mut stored = FeatureSet::define("select id + 0 as x from input", &rows, &BTreeMap::new()).unwrap();
-    assert!(stored.warnings(&rows).unwrap().is_empty());
-    stored.query = query.into();
+    let stored = FeatureSet::define("select day - month as x from input", &rows, &BTreeMap::new()).unwrap();
     assert_eq!(stored.warnings(&rows).unwrap()[0].code, "sql-wrong-feature");
     let version = FeatureSetVersion::find(["feature_set:ana:f@1#0123456789abcdef0123456789abcdef"]).unwrap();
     let transform = FeatureTransform::new(stored, version, None, &InputFormats::default()).unwrap();

@@ -5,6 +5,7 @@ use std::{
     rc::Rc,
 };
 
+use dml_compute::table::TimeSpelling;
 use dml_core::ColumnType;
 use sqlparser::ast::Expr;
 
@@ -166,6 +167,8 @@ pub(super) struct Typed {
     pub(super) case: Option<Case>,
     /// The table's column that the values are taken from.
     pub(super) origin: Option<String>,
+    /// The way in which a file wrote these months or times of day.
+    pub(super) spelling: Option<TimeSpelling>,
     /// The value of a string literal or parameter.
     pub(super) literal: Option<Rc<str>>,
     /// Constant SQL for a string of the same form, if the form does not depend on the rows.

@@ -38,7 +38,7 @@ impl<'a> Checker<'a> {
         {
             let message = "is not a number, so a RANGE frame over it would hold only equal values: write ORDER BY \
                            julianday(x) for a range in days, or ORDER BY unixepoch(x) for one in seconds";
-            self.refuse(&term.expr, message);
+            self.report_mistake(&term.expr, message);
         }
         matches!(frame.start_bound, WindowFrameBound::Following(_))
             || matches!(frame.end_bound, Some(WindowFrameBound::Preceding(_)))

@@ -11,7 +11,10 @@ use dml_net_protocol::{
     json::{CachedJson, Json, JsonBody},
     permission::Permission::{Read, Write},
     problem::Problem,
-    view::{Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RetypeRequest, RowsView},
+    view::{
+        Annotated, DatasetDetails, DatasetView, InputFormats, NoteList, Paging, RetypeRequest, RowsView,
+        TimeSpellings,
+    },
 };
 use dml_net_services::datasets::{NewDataset, rows::RowRange};
 use serde::Deserialize;
@@ -76,6 +79,11 @@ pub(super) fn declare(api: &mut Operations) {
         .description("Models that are trained on the dataset from now on read their input in these formats.")
         .json_request::<InputFormats>()
         .json::<InputFormats>("200", "The formats.");
+    let summary = "Replaces the spellings of a dataset's months and times of day";
+    api.put("/v1/datasets/{id}/time-spellings", Write, replace_time_spellings, summary)
+        .description("They apply wherever those columns are used as text.")
+        .json_request::<TimeSpellings>()
+        .json::<TimeSpellings>("200", "The spellings.");
 }
 
 pub(super) fn declare_model_inputs(api: &mut Operations) {
@@ -237,6 +245,14 @@ async fn replace_notes(
     JsonBody(notes): JsonBody<NoteList>,
 ) -> JsonResult<NoteList> {
     services.datasets().replace_notes(&user, &id, notes).await.map(Json)
+}
+
+async fn replace_time_spellings(
+    Call(services, user): Call,
+    Path(id): Path<String>,
+    JsonBody(spellings): JsonBody<TimeSpellings>,
+) -> JsonResult<TimeSpellings> {
+    services.datasets().replace_time_spellings(&user, &id, spellings).await.map(Json)
 }
 
 async fn replace_formats(

@@ -1,6 +1,6 @@
 //! A connection to a database: the drivers' options for a URL and its fields.
 
-use std::{net::IpAddr, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use dml_core::Note;
 use dml_net_transport::database_tls::DatabaseTls;
@@ -11,6 +11,7 @@ use super::{
     database_url::{Parameters, query_pair, unsupported},
     encryption::Encryption,
     fields::Fields,
+    password_file::PasswordFile,
 };
 
 const MAX_HOSTS: usize = 16;
@@ -62,6 +63,8 @@ pub(crate) struct Database {
     name: String,
     user: String,
     password: Option<String>,
+    /// The source of `password`, which is read again for each session.
+    pub(super) password_file: Option<Arc<PasswordFile>>,
     /// The parameters that the driver parses, as the query of a URL.
     driver_query: String,
     /// The time limit for each server, if the URL sets one.
@@ -81,6 +84,7 @@ impl Database {
     ) -> Result<Self, String> {
         let user = fields.text("user")?.or(url.take(&["user"]));
         let user = user.ok_or("the user is missing: set user, or put USER@ before the host")?;
+        let password_file = fields.path("password").map(|path| Arc::new(PasswordFile::new(path)));
         let password = fields.text("password")?.or(url.take(&["password"]));
         secrets.extend(password.clone());
         let name = url.take(&["dbname"]).ok_or("url names no database: append /DATABASE")?;
@@ -104,7 +108,22 @@ impl Database {
         });
         let driver_query = pairs.collect::<Result<String, String>>()?;
         let Encryption { tls, warning } = encryption;
-        Ok(Self { dialect, servers, name, user, password, driver_query, connect_timeout, tls, warning })
+        Ok(Self {
+            dialect,
+            servers,
+            name,
+            user,
+            password,
+            password_file,
+            driver_query,
+            connect_timeout,
+            tls,
+            warning,
+        })
+    }
+
+    fn password(&self) -> Option<String> {
+        self.password_file.as_ref().and_then(|file| file.read()).or_else(|| self.password.clone())
     }
 
     /// Returns the servers as `HOST:PORT`, separated by commas.
@@ -125,7 +144,7 @@ impl Database {
         for (host, port) in &self.servers {
             config.host(host).port(*port);
         }
-        if let Some(password) = &self.password {
+        if let Some(password) = self.password() {
             config.password(password);
         }
         Ok(config)
@@ -144,7 +163,7 @@ impl Database {
             .tcp_keepalive(Some(keepalive))
             .db_name(Some(&self.name))
             .user(Some(&self.user))
-            .pass(self.password.as_ref()))
+            .pass(self.password()))
     }
 }
 
@@ -233,6 +252,17 @@ mod tests {
         assert_eq!((config.get_dbname(), config.get_options()), (Some("d b"), Some("-c a=b+c")));
         assert_eq!(config.get_application_name(), Some("e@l"));
         assert_eq!(parse("mysql://a:1/d?host=b&port=2&user=u", "").unwrap().address(), "b:2");
+    }
+
+    #[test]
+    fn a_password_file_is_read_for_each_session() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let database =
+            parse("postgres://u@a/d", &format!("password.file = '{}'", file.path().display())).unwrap();
+        std::fs::write(file.path(), "rotated secret\n").unwrap();
+        let config = database.postgres_options(Duration::from_secs(30)).unwrap();
+        assert_eq!(config.get_password(), Some(&b"rotated secret"[..]));
+        assert_eq!(database.password_file.unwrap().redact("a rotated secret"), "a ***");
     }
 
     #[test]

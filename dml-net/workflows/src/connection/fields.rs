@@ -1,6 +1,6 @@
 //! Reads the fields of one table of the connections file. Errors name fields, but never quote their values.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use dml_net_transport::external::{RootCertificates, read_text_file};
 use toml::{Table, Value};
@@ -31,6 +31,11 @@ impl<'a> Fields<'a> {
         self.take(name).map(|value| self.resolve(name, &value)).transpose()
     }
 
+    /// Returns the path in a field `{ file = "PATH" }` that has not been read yet.
+    pub(super) fn path(&self, name: &str) -> Option<PathBuf> {
+        Some(self.directory.join(self.table.get(name)?.get("file")?.as_str()?))
+    }
+
     /// Returns a field that is `true` or `false`.
     pub(super) fn flag(&mut self, name: &'static str) -> Result<Option<bool>, String> {
         let Some(value) = self.take(name) else { return Ok(None) };
@@ -58,8 +63,7 @@ impl<'a> Fields<'a> {
                 format!("{name}: the environment variable {variable} is not set, or is not UTF-8")
             }),
             Some(("file", Some(path))) => {
-                let text = read_file(&self.directory.join(path)).map_err(|why| format!("{name}: {why}"))?;
-                Ok(text.trim_end_matches(['\r', '\n']).into())
+                read_secret(&self.directory.join(path)).map_err(|why| format!("{name}: {why}"))
             }
             _ => Err(format!("{name} must be a string, {{ env = \"NAME\" }} or {{ file = \"PATH\" }}")),
         }
@@ -90,4 +94,9 @@ impl<'a> Fields<'a> {
 /// Reads a text file of at most [`MAX_FILE_BYTES`].
 pub(super) fn read_file(path: &Path) -> Result<String, String> {
     read_text_file(path, MAX_FILE_BYTES)
+}
+
+/// Reads a file without its final line break.
+pub(super) fn read_secret(path: &Path) -> Result<String, String> {
+    Ok(read_file(path)?.trim_end_matches(['\r', '\n']).into())
 }

@@ -8,6 +8,7 @@ mod database_url;
 mod encryption;
 mod fields;
 mod parse;
+mod password_file;
 mod redact;
 mod relative_path;
 mod service;
@@ -90,7 +91,11 @@ impl Connections {
 
     /// Replaces every secret with `***`, including its percent-encoded, escaped, Base64 and hexadecimal forms.
     pub(crate) fn redact(&self, text: &str) -> String {
-        self.redactor.redact(text)
+        let files = self.by_name.values().filter_map(|connection| match &connection.target {
+            Target::Database(database) => database.password_file.as_ref(),
+            Target::Bucket(_) | Target::Service(_) => None,
+        });
+        files.fold(self.redactor.redact(text), |text, file| file.redact(&text))
     }
 
     /// Returns a connection for a workflow of `owner`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{Field, Schema};
-use dml_compute::table::{InputFormats, OutputFormat, data_type, to_json_rows};
+use dml_compute::table::{InputFormats, OutputFormat, TimeSpellings, data_type, to_json_rows};
 use dml_core::{ColumnType, Note};
 use dml_net_client::client::upload_batches;
 use dml_net_protocol::{
@@ -26,6 +26,7 @@ pub(super) struct ResultSummary {
     pub(super) rows: u64,
     /// The formats that a dataset inherits from the tables.
     pub(super) formats: InputFormats,
+    pub(super) time_spellings: TimeSpellings,
 }
 
 pub(super) enum ResultRows {
@@ -63,6 +64,7 @@ impl ResultRows {
     ) -> Result<String, StepError> {
         let client = context.client();
         let formats = summary.formats.clone();
+        let spellings = summary.time_spellings.clone();
         let name = (!name.is_empty()).then(|| name.to_owned());
         let options = literal!(UploadOptions { name, ..UploadOptions::default() });
         let dataset = match self {
@@ -83,6 +85,10 @@ impl ResultRows {
         let id = dataset.id.to_string();
         if !formats.is_empty() {
             client.set_dataset_formats(&id, formats).await?;
+        }
+        let spellings = unchanged.map_or(&spellings, |(_, table)| &table.time_spellings);
+        if !spellings.is_empty() {
+            client.set_dataset_time_spellings(&id, spellings).await?;
         }
         Ok(id)
     }

@@ -45,7 +45,12 @@ pub(super) async fn run(
             Default::default()
         };
         context.add_notes(&notes);
-        let summary = ResultSummary { columns: result.columns.clone(), rows: result.rows, formats };
+        let summary = ResultSummary {
+            columns: result.columns.clone(),
+            rows: result.rows,
+            formats,
+            time_spellings: result.time_spellings.clone(),
+        };
         Ok((summary, ResultRows::Sqlite(Box::new(result))))
     })
     .await
@@ -65,6 +70,7 @@ fn execute(
         let columns: Vec<_> =
             dataset.columns.iter().map(|column| (column.name.clone(), column.r#type)).collect();
         database.create_table(table, &columns)?;
+        database.set_spellings(table, &dataset.time_spellings);
         let mut loaded = 0;
         context.client().read_batches(runtime, dataset, |rows| {
             context.progress(format!("loading {table}: {} of {} rows", count(loaded), count(dataset.rows)));

@@ -92,6 +92,66 @@ fn arguments_of_another_mode_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn an_upsert_updates_rows_without_their_required_columns() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        server.sql(
+            "create table people (id int primary key, name text not null, score decimal(3, 2)); \
+             insert into people values (1, 'a', null), (2, 'b', 0.25), (3, 'c', 1)",
+        );
+        outputs(client, &exporting(client, "id,score\n1,0.5\n2,0.25\n", "people", UPSERT).await).await;
+        assert_refused(
+            client,
+            &exporting(client, "id,score\n3,0.5\n4,0.5\n", "people", UPSERT).await,
+            "name",
+        )
+        .await;
+        assert_eq!(server.sql("select name, score from people order by id"), "a\t0.50\nb\t0.25\nc\t1.00");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn text_columns_get_months_and_times_as_they_were_written() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        server.sql("create table slots (m varchar(7), slot text, d date); insert into slots values ('2025-01', 'old', null)");
+        let options = "mode = 'replace', partition = { m = '2025-01' }";
+        outputs(client, &exporting(client, "m,slot,d\n2025-01,08:30,2025-03\n", "slots", options).await)
+            .await;
+        assert_eq!(server.sql("select * from slots"), "2025-01\t08:30\t2025-03-01");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn a_cascading_key_allows_replacing_rows_that_nothing_refers_to() {
+    for server in SERVERS {
+        let cluster = server.cluster().await;
+        let client = &cluster.client();
+        server.sql(
+            "create table orders (id int primary key, week int); \
+             create table items (id int, foreign key (id) references orders (id) on delete cascade)",
+        );
+        for _ in 0..2 {
+            outputs(client, &exporting(client, "id,week\n1,1\n2,2\n", "orders", "mode = 'replace'").await)
+                .await;
+        }
+        server.sql("insert into items values (1)");
+        let week = |number| format!("mode = 'replace', partition = {{ week = {number} }}");
+        outputs(client, &exporting(client, "id,week\n3,2\n", "orders", &week(2)).await).await;
+        assert_refused(client, &exporting(client, "id,week\n4,1\n", "orders", &week(1)).await, "items").await;
+        assert_eq!(
+            server.sql("select id, (select count(*) from items) from orders order by id"),
+            "1\t1\n3\t1"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
 async fn replacing_cascades_only_on_request() {
     for server in SERVERS {
         let cluster = server.cluster().await;

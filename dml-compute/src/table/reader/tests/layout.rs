@@ -358,3 +358,18 @@ fn rows_that_resemble_remarks_or_years_are_kept() {
     assert_eq!(read(format!("city,low,high\nRiga,500,600\n\nOslo,2000,2010\n{rows}")).summary.rows, 6);
     assert_eq!(read(format!("city,rent,\nOslo,1900,2150\n{rows}")).summary.rows, 5);
 }
+
+#[test]
+fn an_unnamed_index_of_dates_is_kept() {
+    for (first, second) in [("2025-01-30", "2025-01-31"), ("2025-01", "2025-02")] {
+        let table = read(format!(",sales\n{first},1.5\n{second},2.5\n"));
+        assert!(table.csv().starts_with(&format!("column_1,sales\n{first}")), "{}", table.csv());
+    }
+    assert_eq!(read(",sales\n0,1.5\n1,2.5\n").csv(), "sales\n1.5\n2.5\n");
+}
+
+#[test]
+fn serial_dates_and_separators_get_a_warning() {
+    assert_eq!(read("Order Date,salary\n45292,45000\n45293,52000\n").codes(), ["serial-dates"]);
+    assert!(read("a,b\n1,2\n,\n3,4\n").note("empty-rows").contains("row 2"));
+}

@@ -48,8 +48,10 @@ pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result
     let (dataset, target) = match (&new.dataset, &new.target) {
         (Some(dataset), Some(target)) => {
             let details = resolve_dataset(cx, dataset, None).await?;
-            task = task.or(details.known_task(target));
-            (details.id, target.clone())
+            let mut target = target.clone();
+            dml_compute::plan::FitOptions::default().match_columns(&mut target, &details.columns);
+            task = task.or(details.known_task(&target));
+            (details.id, target)
         }
         (None, target) => {
             (ensure_houses_dataset(cx).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into()))

@@ -12,6 +12,7 @@ mod quote;
 mod result;
 mod tables;
 mod text;
+mod times;
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -115,11 +116,14 @@ async fn execute(
     let query = bind(process, &text, arguments, context).await?;
     let outline = Outline::parse(process, &query).await?;
     context.add_notes(&outline.warnings(&text));
+    let (query, warning) = times::convert_zones(&query, &outline, tables)?;
+    context.add_notes(warning.as_slice());
     for (table, dataset) in tables {
         tables::declare(process, table, dataset).await?;
     }
     let columns = columns::describe(process, &query, &arguments.types).await?;
 
+    context.add_notes(&times::spelling_warnings(process, &query, &text, tables).await?);
     let reads_text = tables.iter().any(|(_, dataset)| !offsets::text_columns(&text, dataset).is_empty());
     let casts_text = reads_text && offsets::casts_text(process, &query).await?;
     let names = (!outline.needs_all_columns()).then(|| text.words());
@@ -134,7 +138,7 @@ async fn execute(
         }
     }
     context.progress("running the query");
-    let query = order::stabilize(process, &query, columns.len()).await?;
+    let query = order::stabilize(process, &query, columns.len(), context).await?;
     let is_dataset = arguments.output == SqlOutput::Dataset;
     let is_final = is_dataset && columns.iter().all(|column| column.file_type == column.r#type);
     result::write(process, &query, &columns, is_final).await?;
@@ -153,8 +157,9 @@ async fn execute(
     } else {
         Default::default()
     };
+    let time_spellings = times::inherit_spellings(&outline, &columns, tables);
     let columns = columns.into_iter().map(|column| (column.name, column.r#type)).collect();
-    Ok((ResultSummary { columns, rows: counts.rows, formats }, is_final))
+    Ok((ResultSummary { columns, rows: counts.rows, formats, time_spellings }, is_final))
 }
 
 /// Stores the values of the placeholders in variables, and returns the query that reads those.

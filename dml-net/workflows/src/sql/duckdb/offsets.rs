@@ -22,15 +22,25 @@ pub(super) fn text_columns<'a>(text: &QueryText<'_>, dataset: &'a DatasetView) -
     names.filter(|name| words.contains(&name.to_ascii_lowercase())).collect()
 }
 
-/// Returns `true` if the query's plan is unknown, or casts a string other than a constant to a type without a zone.
-/// Unlike the text, the plan has the implicit casts. Its form depends on DuckDB's version.
+/// Returns `true` if the query may cast a string other than a constant to a type without a zone.
 pub(super) async fn casts_text(process: &mut Process<'_>, query: &str) -> Result<bool, StepError> {
+    has_cast(process, query, "VARCHAR", "DATE|TIME|TIMESTAMP(_[A-Z]*S|_SEC)?").await
+}
+
+/// Returns `true` if the query's plan is unknown, or has a cast between types that match these patterns. Unlike the
+/// text, the plan has the implicit casts. Its form depends on DuckDB's version.
+pub(super) async fn has_cast(
+    process: &mut Process<'_>,
+    query: &str,
+    from: &str,
+    to: &str,
+) -> Result<bool, StepError> {
     let select = format!(
         "select count(*) as n from json_tree(json_serialize_plan({}, skip_empty := true, skip_null := true))
          where case when type = 'OBJECT' then (value ->> 'error') = 'true'
              or (value ->> 'type') in ('CAST', 'OPERATOR_CAST')
-             and regexp_full_match(value ->> '$.return_type.id', 'DATE|TIME|TIMESTAMP(_[A-Z]*S|_SEC)?')
-             and coalesce(value ->> '$.child.return_type.id', value ->> '$.children[0].return_type.id') = 'VARCHAR' end",
+             and regexp_full_match(value ->> '$.return_type.id', '{to}')
+             and regexp_full_match(coalesce(value ->> '$.child.return_type.id', value ->> '$.children[0].return_type.id'), '{from}') end",
         string(query)
     );
     let row: Value = process.row(&select).await?;

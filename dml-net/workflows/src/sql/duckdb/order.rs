@@ -1,7 +1,9 @@
 //! Gives the rows of a result an order that does not depend on the timing of threads.
 
+use dml_core::Note;
+
 use super::{process::Process, quote::subquery, text::QueryText};
-use crate::StepError;
+use crate::{StepContext, StepError};
 
 /// The operators that emit rows in the order of their input.
 const ORDER_PRESERVING: [&str; 14] = [
@@ -26,6 +28,7 @@ pub(super) async fn stabilize(
     process: &mut Process<'_>,
     query: &str,
     columns: usize,
+    context: &StepContext,
 ) -> Result<String, StepError> {
     let text = QueryText::new(query).map_err(StepError::permanent)?;
     if let Some(sorted) = text.break_ties(columns) {
@@ -35,7 +38,15 @@ pub(super) async fn stabilize(
     if is_ordered(&process.execute(&explain).await?) {
         return Ok(query.into());
     }
-    Ok(text.sort_before_limit(columns).unwrap_or_else(|| format!("from ({query}) order by all")))
+    let Some(sorted) = text.sort_before_limit(columns) else {
+        return Ok(format!("from ({query}) order by all"));
+    };
+    if text.words().contains("order") {
+        let message = "the ORDER BY of a window or a subquery does not decide which rows LIMIT keeps, so those that sort \
+                       first by all columns were kept: add an ORDER BY before the LIMIT";
+        context.add_notes(&[Note::warning("sql-arbitrary-row", message)]);
+    }
+    Ok(sorted)
 }
 
 /// Returns `true` if a plan keeps the order of its tables or of a sorted subquery. It lists operators from the root.

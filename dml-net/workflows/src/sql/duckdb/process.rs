@@ -105,8 +105,11 @@ impl<'a> Process<'a> {
 
     pub(super) async fn rows<T: DeserializeOwned>(&mut self, select: &str) -> Result<Vec<T>, StepError> {
         let response = self.execute(select).await?;
+        // Some versions print warnings, in color, among the rows.
+        let lines =
+            response.lines().map(|line| line.trim_start_matches("\x1b[00m").trim_start_matches("\x1b[0m"));
         let rows: Result<Vec<T>, _> =
-            serde_json::Deserializer::from_str(&response).into_iter::<T>().collect();
+            lines.filter(|line| line.starts_with("{\"")).map(serde_json::from_str).collect();
         rows.map_err(|error| unusable(self.program, &error.to_string()))
     }
 

@@ -143,6 +143,35 @@ impl<'a> QueryText<'a> {
                 && (ahead(1, &["timestamptz", "varchar", "text"]) || ahead(2, &["with"]))
     }
 
+    /// Finds each `x AT TIME ZONE zone` and `timezone(zone, x)` that does not state whether `x` is an instant. Returns
+    /// the name and the end of `x` if it is a column.
+    pub(super) fn zone_conversions(&self) -> Vec<Option<(&str, usize)>> {
+        let is = |at: usize, word: &str| self.lexemes.get(at).is_some_and(|lexeme| lexeme.is_any(&[word]));
+        let mut found = Vec::new();
+        for at in 1..self.lexemes.len() {
+            let (operand, zone) = if is(at, "at") && is(at + 1, "time") && is(at + 2, "zone") {
+                (Some(at - 1), at + 3)
+            } else if is(at, "timezone") && is(at + 1, "(") {
+                let operand = at + if is(at + 5, ".") { 6 } else { 4 };
+                (Some(operand).filter(|operand| is(at + 3, ",") && is(operand + 1, ")")), at + 2)
+            } else {
+                continue;
+            };
+            // The type or the zone may be followed by a closing parenthesis.
+            let states_type =
+                |end: usize| ["timestamptz", "timestamp", "zone", "'utc'"].iter().any(|word| is(end, word));
+            let is_stated = match operand {
+                Some(end) => states_type(end) || is(end, ")") && states_type(end.saturating_sub(1)),
+                None => is(at + 4, "timezone") || is(at + 6, "timestamptz"),
+            };
+            if !is_stated && !is(zone, "'utc'") {
+                let operand = operand.and_then(|operand| self.lexemes.get(operand));
+                found.push(operand.and_then(|lexeme| Some((lexeme.name()?, lexeme.bytes.end))));
+            }
+        }
+        found
+    }
+
     /// Returns all identifiers and keywords in lowercase.
     pub(super) fn words(&self) -> BTreeSet<String> {
         self.lexemes.iter().filter_map(Lexeme::name).map(str::to_ascii_lowercase).collect()

@@ -177,6 +177,11 @@ impl TableColumn {
         Self { name, declared, storage, replaces_null }
     }
 
+    pub(super) fn holds_text(&self) -> bool {
+        matches!(self.storage, Storage::Text { .. } | Storage::Labels { .. })
+            || matches!(self.declared.as_str(), "text" | "citext")
+    }
+
     /// Returns the warning for this number of rounded values.
     pub(super) fn rounding_note(&self, count: u64) -> Note {
         let message = format!(

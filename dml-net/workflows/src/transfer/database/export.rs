@@ -5,8 +5,9 @@
 
 use std::{collections::BTreeMap, fmt::Display};
 
+use dml_compute::table::TimeSpelling;
 use dml_core::{ColumnType, Note};
-use dml_net_protocol::{format::count, view::DatasetView};
+use dml_net_protocol::{format::count, view::DatasetDetails};
 use serde_json::Value;
 
 use super::{Source, column::TableColumn, mysql_export, postgres_export, split_table, value::SqlValue};
@@ -44,6 +45,10 @@ pub(super) struct ExportColumn<'a> {
     pub(super) has_boolean_labels: bool,
     /// The value of all rows, if the column belongs to the partition.
     pub(super) partition: Option<SqlValue<'a>>,
+    /// The way in which months or times of day are written to a text column.
+    pub(super) spelling: Option<TimeSpelling>,
+    /// The value of `partition` in that spelling.
+    pub(super) spelled_partition: Option<String>,
 }
 
 /// An export to a table.
@@ -65,7 +70,7 @@ pub(super) struct TableExport<'a> {
 pub(in crate::transfer) async fn write_table(
     source: Source<'_>,
     table: &str,
-    dataset: &DatasetView,
+    dataset: &DatasetDetails,
     options: TableOptions<'_>,
     context: &StepContext,
 ) -> Result<bool, StepError> {
@@ -101,7 +106,7 @@ pub(in crate::transfer) async fn write_table(
 
 fn export_columns<'a>(
     source: Source<'_>,
-    dataset: &'a DatasetView,
+    dataset: &'a DatasetDetails,
     options: &TableOptions<'a>,
 ) -> Result<Vec<ExportColumn<'a>>, StepError> {
     for name in options.key.iter().chain(options.partition.keys()) {
@@ -118,6 +123,7 @@ fn export_columns<'a>(
     let mut columns = Vec::new();
     for column in &dataset.columns {
         let name = column.name.as_str();
+        let spelling = dataset.time_spellings.column(name);
         let mut partition = None;
         if let Some(value) = options.partition.get(name) {
             partition = SqlValue::from_json(value, column.r#type);
@@ -139,6 +145,8 @@ fn export_columns<'a>(
                 && column.r#type == ColumnType::Text
                 && classes == ["false", "true"],
             partition,
+            spelling,
+            spelled_partition: spelling.and_then(|spelling| spelling.write(partition?.milliseconds()?)),
         });
     }
     Ok(columns)

@@ -6,7 +6,8 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::Truncated;
+use dml_compute::table::TimeSpellings;
+use dml_core::{ColumnType, Truncated};
 
 use super::{
     column::{Rounding, Storage, TableColumn},
@@ -25,6 +26,10 @@ pub(super) struct CheckedRows<'a> {
     export: &'a TableExport<'a>,
     /// The table's column for each of the dataset's.
     targets: Vec<TableColumn>,
+    /// The months and times of day that go to text columns.
+    text_columns: TimeSpellings,
+    /// The type and the partition's value of each column, once those are converted.
+    sent: Vec<(ColumnType, Option<SqlValue<'a>>)>,
     rows: DatasetRows,
     unchecked: Option<RecordBatch>,
     checked: u64,
@@ -42,6 +47,8 @@ impl<'a> CheckedRows<'a> {
         rows: DatasetRows,
     ) -> Result<Self, StepError> {
         let mut targets = Vec::new();
+        let mut text_columns = Vec::new();
+        let mut sent = Vec::new();
         for column in &export.columns {
             let Some(target) = export.find(column.name, existing) else {
                 return Err(StepError::permanent(format!(
@@ -50,11 +57,22 @@ impl<'a> CheckedRows<'a> {
                 )));
             };
             targets.push(target.clone());
+            if let Some(spelling) = column.spelling.filter(|_| target.holds_text()) {
+                text_columns.push((column.name.to_owned(), spelling));
+                sent.push((
+                    ColumnType::Text,
+                    column.spelled_partition.as_deref().map(SqlValue::Text).or(column.partition),
+                ));
+            } else {
+                sent.push((column.r#type, column.partition));
+            }
         }
         let keys = Vec::with_capacity(if export.is_upsert() { export.rows as usize } else { 0 });
         Ok(Self {
             export,
             targets,
+            text_columns: text_columns.into_iter().collect(),
+            sent,
             rows,
             unchecked: None,
             checked: 0,
@@ -67,8 +85,8 @@ impl<'a> CheckedRows<'a> {
     /// Returns the quoted name, the storage and the value of each column of the partition.
     pub(super) fn partition(&self) -> Result<Vec<(&str, &Storage, SqlValue<'a>)>, StepError> {
         let mut partition = Vec::new();
-        for (column, target) in self.export.columns.iter().zip(&self.targets) {
-            let Some(value) = column.partition else { continue };
+        for ((column, target), (_, value)) in self.export.columns.iter().zip(&self.targets).zip(&self.sent) {
+            let Some(value) = *value else { continue };
             let value = self.adapt(value, column, target);
             // A rounded value would select another partition.
             let invalid =
@@ -89,7 +107,7 @@ impl<'a> CheckedRows<'a> {
                 self.warn_of_rounding();
                 return Ok(None);
             };
-            self.unchecked = Some(batch);
+            self.unchecked = Some(self.text_columns.apply(&batch));
         };
         let mut rows = 0;
         let mut bytes = 0;
@@ -121,13 +139,9 @@ impl<'a> CheckedRows<'a> {
     pub(super) fn values<'b>(&self, batch: &'b RecordBatch) -> Vec<(SqlValue<'b>, &Storage)> {
         let mut values = Vec::with_capacity(batch.num_rows() * self.targets.len());
         for row in 0..batch.num_rows() {
-            for ((array, column), target) in
-                batch.columns().iter().zip(&self.export.columns).zip(&self.targets)
-            {
-                values.push((
-                    self.adapt(SqlValue::of(array, column.r#type, row), column, target),
-                    &target.storage,
-                ));
+            for (position, (column, target)) in self.export.columns.iter().zip(&self.targets).enumerate() {
+                let value = SqlValue::of(batch.column(position), self.sent[position].0, row);
+                values.push((self.adapt(value, column, target), &target.storage));
             }
         }
         values
@@ -164,8 +178,9 @@ impl<'a> CheckedRows<'a> {
             let target = &self.targets[position];
             let invalid =
                 |why: &str| StepError::permanent(format!("row {number}, column '{}': {why}", column.name));
-            let value = SqlValue::of(array, column.r#type, row);
-            if let Some(expected) = column.partition.filter(|expected| *expected != value) {
+            let (r#type, partition) = self.sent[position];
+            let value = SqlValue::of(array, r#type, row);
+            if let Some(expected) = partition.filter(|expected| *expected != value) {
                 return Err(invalid(&format!(
                     "'{}' is outside the partition '{}': filter the rows in a sql step",
                     Truncated(&value.text()),

@@ -8,6 +8,7 @@ mod decimal;
 mod export;
 mod export_rows;
 mod mysql;
+mod mysql_cascades;
 mod mysql_export;
 mod placeholders;
 mod postgres;

@@ -89,6 +89,13 @@ pub(super) async fn warnings(connection: &mut Conn) -> Result<Vec<(String, u16, 
 }
 
 pub(super) fn failed(source: Source<'_>, error: &Error) -> StepError {
+    if let Error::Driver(mysql_async::DriverError::UnknownAuthPlugin { name }) = error {
+        return StepError::permanent(format!(
+            "the account of the connection '{}' authenticates with {name}, which is not supported: change it to \
+             caching_sha2_password, mysql_native_password or ed25519",
+            source.name
+        ));
+    }
     let Error::Server(report) = error else { return source.transport_error(root_cause(error)) };
     let state = match report.code {
         code if USER_LIMIT_ERRORS.contains(&code) => "08004",

@@ -10,16 +10,17 @@ use super::{
     export::{ExportColumn, IDLE_TRANSACTION_SECONDS, MARKER_TABLE, TableExport},
     export_rows::CheckedRows,
     mysql::{self, Session, warnings},
+    mysql_cascades,
     value::SqlValue,
 };
 use crate::{step::StepError, transfer::download::DatasetRows};
 
 const DUPLICATE_COLUMN: u16 = 1060;
 const DUPLICATE_KEY: u16 = 1062;
+const ROW_TOO_LARGE: u16 = 1118;
 const TABLE_ACCESS_DENIED: u16 = 1142;
 const INCOMPLETE_ROLLBACK: u16 = 1196;
 const SUBQUERY_ROWS: u16 = 1242;
-const NOT_FOUND: [u16; 2] = [1049, 1146];
 const PRIMARY_KEY_REQUIRED: [u16; 2] = [1173, 3750];
 const READ_ONLY: [u16; 3] = [1290, 1792, 1836];
 
@@ -49,17 +50,11 @@ const UNIQUE_INDEXES: &str = "
     SELECT index_name, COALESCE(column_name, '') FROM information_schema.statistics
     WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND non_unique = 0";
 
-const ANY_INDEX: &str = "
-    SELECT index_name FROM information_schema.statistics
-    WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? LIMIT 1";
-
-/// The tables whose foreign keys act on a deletion from a table, and whether each is that table itself.
-const CASCADES: &str = "
-    SELECT DISTINCT CONCAT(constraint_schema, '.', table_name),
-           (constraint_schema = unique_constraint_schema AND table_name = referenced_table_name) IS TRUE
-    FROM information_schema.referential_constraints
-    WHERE unique_constraint_schema = COALESCE(?, DATABASE()) AND referenced_table_name = ?
-      AND delete_rule IN ('CASCADE', 'SET NULL', 'SET DEFAULT') ORDER BY 1";
+/// The columns that a new row cannot omit.
+const REQUIRED: &str = "
+    SELECT column_name FROM information_schema.columns
+    WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND is_nullable = 'NO' AND column_default IS NULL
+      AND extra NOT LIKE '%auto_increment%' AND extra NOT LIKE '%generated%'";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Relation {
@@ -83,6 +78,15 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
     let relation = prepare_tables(connection, export).await?;
     let existing = describe(connection, export).await.map_err(failed)?;
     let mut rows = CheckedRows::new(export, &existing, rows)?;
+    let cascades = match export.options.replace && !export.options.cascade {
+        true => mysql_cascades::find(connection, export).await?,
+        false => Vec::new(),
+    };
+    let required: Vec<String> =
+        connection.exec(REQUIRED, (export.schema, export.name)).await.map_err(failed)?;
+    let is_omitted =
+        |name: &String| export.columns.iter().all(|column| column.name.to_lowercase() != name.to_lowercase());
+    let updates_first = export.is_upsert() && required.iter().any(is_omitted);
 
     connection.query_drop("START TRANSACTION").await.map_err(failed)?;
     let insert = format!(
@@ -95,12 +99,20 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
     };
     if is_new {
         if export.options.replace {
+            let (condition, values) = equal_to(rows.partition()?);
+            let old_rows = format!("FROM {} WHERE {condition}", export.table);
+            mysql_cascades::check(connection, export, &cascades, &old_rows, &values).await?;
             // TRUNCATE is DDL.
-            let (delete, values) = delete_statement(&export.table, &rows)?;
-            connection.exec_drop(delete, values).await.map_err(failed)?;
+            connection.exec_drop(format!("DELETE {old_rows}"), values).await.map_err(failed)?;
             refuse_changed_values(connection, export, false).await?;
         }
         while let Some(batch) = rows.next().await? {
+            if updates_first {
+                for row in rows.values(&batch).chunks(export.columns.len()) {
+                    update_or_insert(connection, export, row, rows.has_rounded()).await?;
+                }
+                continue;
+            }
             let values: Vec<_> =
                 rows.values(&batch).into_iter().map(|(value, storage)| encode(value, storage)).collect();
             connection.exec_drop(insert_statement(export, batch.num_rows()), values).await.map_err(failed)?;
@@ -116,13 +128,19 @@ pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result
     Ok(is_new)
 }
 
-fn failed(export: &TableExport<'_>, error: &Error) -> StepError {
+pub(super) fn failed(export: &TableExport<'_>, error: &Error) -> StepError {
     let Error::Server(report) = error else { return mysql::failed(export.source, error) };
     match report.code {
         code if READ_ONLY.contains(&code) => export.read_only(&report.message),
         SUBQUERY_ROWS if export.is_upsert() => StepError::permanent(format!(
             "a row would overwrite a row of '{}' with another key: look for duplicates in the table's other unique \
              indexes, and for keys that differ only in case, accents or trailing spaces",
+            export.name
+        )),
+        ROW_TOO_LARGE => StepError::permanent(format!(
+            "the rows are too wide for the server ({}): export fewer text columns, of which InnoDB holds about 190, or \
+             create '{}' yourself with short VARCHAR columns",
+            report.message.split('.').next().unwrap_or_default(),
             export.name
         )),
         _ => mysql::failed(export.source, error),
@@ -174,9 +192,6 @@ async fn prepare_tables(connection: &mut Conn, export: &TableExport<'_>) -> Resu
              replace with cascade = true (--cascade)",
             export.name
         )));
-    }
-    if must_not_cascade {
-        check_cascades(connection, export).await?;
     }
     if export.is_upsert() && !has_unique_key(connection, export).await.map_err(failed)? {
         return Err(export.no_unique_key());
@@ -244,31 +259,34 @@ async fn has_unique_key(connection: &mut Conn, export: &TableExport<'_>) -> Resu
     Ok(indexes.values().any(|columns| *columns == key))
 }
 
-async fn check_cascades(connection: &mut Conn, export: &TableExport<'_>) -> Result<(), StepError> {
-    let rows = connection.exec(CASCADES, (export.schema, export.name)).await;
-    let mut rows: Vec<(String, bool)> = rows.map_err(|error| failed(export, &error))?;
-    rows.retain(|(_, is_itself)| !(*is_itself && export.options.partition.is_empty()));
-    let tables: Vec<_> = rows.into_iter().map(|(table, _)| table).collect();
-    export.refuse_cascade(&tables)?;
-
-    // A foreign key can refer only to a table with an index.
-    let index = connection.exec_first(ANY_INDEX, (export.schema, export.name)).await;
-    let index: Option<String> = index.map_err(|error| failed(export, &error))?;
-    if index.is_none() {
+/// Updates the row with this key, or else inserts it. The server checks `NOT NULL` before it looks for a conflict, so a
+/// plain upsert fails if the dataset lacks a required column.
+async fn update_or_insert(
+    connection: &mut Conn,
+    export: &TableExport<'_>,
+    row: &[(SqlValue<'_>, &Storage)],
+    expects_rounding: bool,
+) -> Result<(), StepError> {
+    let failed = |error| failed(export, &error);
+    let table = &export.table;
+    let cells = export.columns.iter().zip(row);
+    let key = cells
+        .filter(|(column, _)| column.is_key)
+        .map(|(column, (value, storage))| (column.quoted.as_str(), *storage, *value));
+    let (condition, key) = equal_to(key.collect());
+    let values: Vec<Value> = row.iter().map(|(value, storage)| encode(*value, storage)).collect();
+    let assignments: Vec<_> = export.columns.iter().map(|column| format!("{} = ?", column.quoted)).collect();
+    let update = format!("UPDATE {table} SET {} WHERE {condition}", assignments.join(", "));
+    connection.exec_drop(update, [values.as_slice(), &key].concat()).await.map_err(failed)?;
+    // This counts only the rows that have changed.
+    let is_changed = connection.affected_rows() > 0;
+    refuse_changed_values(connection, export, expects_rounding).await?;
+    let select = format!("SELECT 1 FROM {table} WHERE {condition} FOR UPDATE");
+    if is_changed || connection.exec_first::<u8, _, _>(select, key).await.map_err(failed)?.is_some() {
         return Ok(());
     }
-    // An account sees only the foreign keys of its own tables. Unless its privileges cover every schema, perhaps through
-    // a role, a missing table is reported as denied. The statement is only prepared.
-    let prepared = connection.prep("DELETE FROM `missing schema`.`missing table` WHERE FALSE").await;
-    if !matches!(prepared, Err(Error::Server(report)) if NOT_FOUND.contains(&report.code)) {
-        let message = format!(
-            "the account may not see all foreign keys that refer to '{}', and replacing its rows carries out their \
-             ON DELETE actions; check them, and then set cascade = true",
-            export.name
-        );
-        export.context.add_notes(&[Note::warning("hidden-foreign-keys", message)]);
-    }
-    Ok(())
+    connection.exec_drop(insert_statement(export, 1), values).await.map_err(failed)?;
+    refuse_changed_values(connection, export, expects_rounding).await
 }
 
 /// Fails if the server reports that the last statement changed a value, which even strict mode sometimes permits.
@@ -294,10 +312,11 @@ async fn can_roll_back(connection: &mut Conn) -> Result<bool, Error> {
     Ok(warnings(connection).await?.iter().all(|(_, code, _)| *code != INCOMPLETE_ROLLBACK))
 }
 
-fn delete_statement(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<Value>), StepError> {
-    let mut sql = format!("DELETE FROM {table} WHERE TRUE");
+/// Returns the condition that columns have exactly these values, and its parameters.
+fn equal_to(cells: Vec<(&str, &Storage, SqlValue<'_>)>) -> (String, Vec<Value>) {
+    let mut sql = "TRUE".to_owned();
     let mut values = Vec::new();
-    for (column, storage, value) in rows.partition()? {
+    for (column, storage, value) in cells {
         values.push(encode(value, storage));
         if let Storage::Fixed { scale } = storage {
             // A string would be compared as a double.
@@ -311,7 +330,7 @@ fn delete_statement(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<
             sql += &format!(" AND CAST(CONVERT({column} USING utf8mb4) AS BINARY) <=> CAST(? AS BINARY)");
         }
     }
-    Ok((sql, values))
+    (sql, values)
 }
 
 fn insert_statement(export: &TableExport<'_>, rows: usize) -> String {

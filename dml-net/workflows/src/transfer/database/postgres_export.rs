@@ -49,8 +49,13 @@ const COLUMNS: &str = "
                       ELSE format_type(type, modifier) END, is_array
     FROM layers JOIN pg_type t ON t.oid = type WHERE NOT (typtype = 'd' OR typcategory = 'A' AND typelem <> 0)";
 
-/// The tables whose foreign keys act on a deletion from a table, its partitions or the tables beneath a view, and
-/// whether each is one of those itself.
+/// The columns that a new row cannot omit.
+const REQUIRED: &str = "
+    SELECT attname::text FROM pg_attribute
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped AND attnotnull AND NOT atthasdef AND attidentity = ''";
+
+/// The foreign keys that act on a deletion from a table, its partitions or the tables beneath a view. Each has its table,
+/// whether that is one of those itself, and, if the account sees all rows, the start of a query for those that refer.
 const CASCADES: &str = "
     WITH RECURSIVE affected (id) AS (
         SELECT $1::regclass::oid
@@ -62,8 +67,20 @@ const CASCADES: &str = "
             WHERE ev_class = id AND refclassid = 'pg_class'::regclass
         ) AS children (child)
     )
-    SELECT DISTINCT conrelid::regclass::text, conrelid IN (TABLE affected) FROM pg_constraint
-    WHERE contype = 'f' AND confdeltype IN ('c', 'n', 'd') AND confrelid IN (TABLE affected) ORDER BY 1";
+    SELECT conrelid::regclass::text, conrelid IN (TABLE affected), (
+        SELECT format('SELECT 1 FROM %s WHERE (%s) IN (SELECT %s', k.conrelid::regclass,
+                      string_agg(quote_ident(c.attname), ',' ORDER BY n), string_agg(quote_ident(p.attname), ',' ORDER BY n))
+        FROM unnest(k.conkey, k.confkey) WITH ORDINALITY AS pair (child, parent, n)
+        JOIN pg_attribute c ON c.attrelid = k.conrelid AND c.attnum = child
+        JOIN pg_attribute p ON p.attrelid = k.confrelid AND p.attnum = parent
+        HAVING k.confrelid = $1::regclass
+           AND has_table_privilege(k.conrelid, 'SELECT') AND NOT row_security_active(k.conrelid)
+           AND has_table_privilege(k.confrelid, 'SELECT') AND NOT row_security_active(k.confrelid)
+    )
+    FROM pg_constraint k
+    WHERE contype = 'f' AND confdeltype IN ('c', 'n', 'd') AND confrelid IN (TABLE affected)
+      AND NOT EXISTS (SELECT FROM pg_constraint up WHERE up.oid = k.conparentid AND up.confrelid IN (TABLE affected))
+    ORDER BY 1";
 
 pub(super) async fn write(export: &TableExport<'_>, rows: DatasetRows) -> Result<bool, StepError> {
     let failed = |error| failed(export, &error);
@@ -180,14 +197,17 @@ async fn write_rows(client: &Client, export: &TableExport<'_>, rows: DatasetRows
             .batch_execute(&format!("LOCK TABLE {table} IN SHARE ROW EXCLUSIVE MODE"))
             .await
             .map_err(failed)?;
-        if !export.options.cascade {
-            let deletes_all = is_plain && export.options.partition.is_empty();
-            let tables = cascades(client, table, deletes_all).await.map_err(failed)?;
+        let (old_rows, values) = old_rows(table, &rows)?;
+        let tables = match export.options.cascade {
+            true => Vec::new(),
+            false => cascades(client, export, is_plain, &old_rows, &values).await.map_err(failed)?,
+        };
+        // Unlike TRUNCATE, this lets readers see the old rows until the commit.
+        let deleted = execute(client, &format!("DELETE {old_rows}"), &values).await.map_err(failed)?;
+        // A view's trigger need not report the rows that it deletes.
+        if deleted > 0 || is_view {
             export.refuse_cascade(&tables)?;
         }
-        // Unlike TRUNCATE, this lets readers see the old rows until the commit.
-        let (delete, values) = delete_statement(table, &rows)?;
-        execute(client, &delete, &values).await.map_err(failed)?;
         if has_policies {
             let message = format!(
                 "'{}' has row-level security, so old rows remain unless a policy lets the account delete them",
@@ -200,27 +220,51 @@ async fn write_rows(client: &Client, export: &TableExport<'_>, rows: DatasetRows
         deallocate_statements(client).await.map_err(failed)?;
         return copy_rows(client, export, &mut rows).await;
     }
+    let mut updates_first = false;
+    for row in look_up(client, REQUIRED, table).await.map_err(failed)? {
+        let name: &str = row.try_get(0).map_err(failed)?;
+        updates_first |= export.is_upsert() && export.columns.iter().all(|column| column.name != name);
+    }
     while let Some(batch) = rows.next().await? {
         let values: Vec<_> = rows.values(&batch).into_iter().map(|(value, _)| parameter(value)).collect();
-        execute(client, &insert_statement(export, batch.num_rows()), &values).await.map_err(failed)?;
+        execute(client, &insert_statement(export, batch.num_rows(), updates_first), &values)
+            .await
+            .map_err(failed)?;
     }
     Ok(())
 }
 
-/// Returns the tables in which a deletion could change further rows.
-async fn cascades(client: &Client, table: &str, deletes_all: bool) -> Result<Vec<String>, Error> {
+/// Returns the tables in which deleting the old rows could change further rows.
+async fn cascades(
+    client: &Client,
+    export: &TableExport<'_>,
+    is_plain: bool,
+    old_rows: &str,
+    values: &[TextParameter],
+) -> Result<Vec<String>, Error> {
+    let deletes_all = is_plain && export.options.partition.is_empty();
     let mut tables = Vec::new();
-    for row in look_up(client, CASCADES, table).await? {
-        let is_itself: bool = row.try_get(1)?;
-        if !(is_itself && deletes_all) {
-            tables.push(row.try_get(0)?);
+    for key in look_up(client, CASCADES, &export.table).await? {
+        let is_itself: bool = key.try_get(1)?;
+        if is_itself && deletes_all {
+            continue;
         }
+        if let Some(referring) = key.try_get::<_, Option<&str>>(2)? {
+            // This mode also keeps new rows from referring to the old ones.
+            client.batch_execute(&format!("LOCK TABLE {} IN EXCLUSIVE MODE", export.table)).await?;
+            if execute(client, &format!("{referring} {old_rows}) LIMIT 1"), values).await? == 0 {
+                continue;
+            }
+        }
+        tables.push(key.try_get(0)?);
     }
+    tables.dedup();
     Ok(tables)
 }
 
-fn delete_statement(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<TextParameter>), StepError> {
-    let mut sql = format!("DELETE FROM {table} WHERE true");
+/// Returns the `FROM` and `WHERE` clauses of the rows to replace.
+fn old_rows(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<TextParameter>), StepError> {
+    let mut sql = format!("FROM {table} WHERE true");
     let mut values = Vec::new();
     for (column, _, value) in rows.partition()? {
         if value == SqlValue::Null {
@@ -233,17 +277,18 @@ fn delete_statement(table: &str, rows: &CheckedRows<'_>) -> Result<(String, Vec<
     Ok((sql, values))
 }
 
-fn insert_statement(export: &TableExport<'_>, rows: usize) -> String {
+fn insert_statement(export: &TableExport<'_>, rows: usize, updates_first: bool) -> String {
     let width = export.columns.len();
     let parameters: Vec<_> = (1..=rows * width).map(|number| format!("${number}")).collect();
-    let tuples: Vec<_> = parameters.chunks(width).map(|row| format!("({})", row.join(","))).collect();
+    let tuples =
+        parameters.chunks(width).map(|row| format!("({})", row.join(","))).collect::<Vec<_>>().join(",");
     // Like COPY, write the dataset's values to identity columns.
-    let insert = format!(
-        "INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE VALUES {}",
-        export.table,
-        export.column_list(),
-        tuples.join(",")
-    );
+    let start = format!("INSERT INTO {} ({}) OVERRIDING SYSTEM VALUE", export.table, export.column_list());
+    let insert = if updates_first {
+        update_then_insert(export, &start, &tuples)
+    } else {
+        format!("{start} VALUES {tuples}")
+    };
     if !export.is_upsert() {
         return insert;
     }
@@ -252,6 +297,34 @@ fn insert_statement(export: &TableExport<'_>, rows: usize) -> String {
     let action =
         if updates.is_empty() { "NOTHING".into() } else { format!("UPDATE SET {}", updates.join(", ")) };
     format!("{insert} ON CONFLICT ({}) DO {action}", export.names(true).join(", "))
+}
+
+/// Updates the rows that exist, and inserts only the others. The server checks `NOT NULL` before it looks for a conflict,
+/// so a plain upsert fails if the dataset lacks a required column.
+fn update_then_insert(export: &TableExport<'_>, insert: &str, tuples: &str) -> String {
+    let table = &export.table;
+    // A first row of nulls gives the parameters the types of the table's columns.
+    let nulls: Vec<_> = export
+        .columns
+        .iter()
+        .map(|column| format!("(SELECT {} FROM {table} LIMIT 0)", column.quoted))
+        .collect();
+    let new =
+        format!("dml_new ({}) AS (VALUES ({}),{tuples} OFFSET 1)", export.column_list(), nulls.join(","));
+    let same: Vec<_> =
+        export.names(true).iter().map(|name| format!("dml_old.{name} = dml_new.{name}")).collect();
+    let same = same.join(" AND ");
+    let updates: Vec<_> = export.names(false).iter().map(|name| format!("{name} = dml_new.{name}")).collect();
+    let update = match updates.is_empty() {
+        true => String::new(),
+        false => format!(
+            ", dml_updated AS (UPDATE {table} AS dml_old SET {} FROM dml_new WHERE {same})",
+            updates.join(", ")
+        ),
+    };
+    format!(
+        "WITH {new}{update} {insert} SELECT * FROM dml_new WHERE NOT EXISTS (SELECT FROM {table} AS dml_old WHERE {same})"
+    )
 }
 
 async fn copy_rows(

@@ -8,6 +8,7 @@ use arrow_array::{
     types::{Date32Type, Float64Type, Int64Type, TimestampMillisecondType},
 };
 use chrono::{DateTime, NaiveDateTime};
+use dml_compute::table::TimeSpelling;
 use dml_core::ColumnType;
 use serde_json::Value;
 
@@ -62,6 +63,15 @@ impl<'a> SqlValue<'a> {
         }
     }
 
+    /// Returns the time since the Unix epoch of a date or a date-time.
+    pub(super) fn milliseconds(self) -> Option<i64> {
+        match self {
+            Self::Date(days) => Some(i64::from(days) * DAY_MS),
+            Self::DateTime(milliseconds) => Some(milliseconds),
+            Self::Null | Self::Integer(_) | Self::Float(_) | Self::Boolean(_) | Self::Text(_) => None,
+        }
+    }
+
     /// Like `to_string`, but does not copy a string.
     pub(super) fn text(self) -> Cow<'a, str> {
         if let Self::Text(text) = self { text.into() } else { self.to_string().into() }
@@ -78,8 +88,12 @@ fn civil_time(milliseconds: i64) -> NaiveDateTime {
     DateTime::from_timestamp_millis(milliseconds).unwrap_or_default().naive_utc()
 }
 
-/// Parses an ISO 8601 date or time as milliseconds since the Unix epoch. Returns `None` if it is more precise.
+/// Parses an ISO 8601 date or time, a month or a time of day, as milliseconds since the Unix epoch. Returns `None` if it
+/// is more precise.
 fn parse_time(text: &str) -> Option<i64> {
+    if let Some(milliseconds) = TimeSpelling::parse(text) {
+        return Some(milliseconds);
+    }
     let mut endings = ["", "Z", ":00Z", "T00:00:00Z"].into_iter();
     let time = endings.find_map(|ending| DateTime::parse_from_rfc3339(&format!("{text}{ending}")).ok())?;
     time.timestamp_subsec_nanos().is_multiple_of(1_000_000).then_some(time.timestamp_millis())

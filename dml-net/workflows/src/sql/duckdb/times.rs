@@ -1,0 +1,89 @@
+//! Keeping the meaning of a dataset's times, which DuckDB sees without their zones and spellings.
+
+use dml_compute::table::TimeSpellings;
+use dml_core::{ColumnType, Note};
+use dml_net_protocol::view::DatasetDetails;
+
+use super::{columns::ResultColumn, offsets::has_cast, outline::Outline, process::Process, text::QueryText};
+use crate::StepError;
+
+/// Returns the query with each conversion to a time zone applied to an instant, if its column had UTC offsets.
+///
+/// DuckDB takes any other column for local times in that zone, although it may hold UTC. That gets a warning.
+pub(super) fn convert_zones(
+    query: &str,
+    outline: &Outline,
+    tables: &[(String, DatasetDetails)],
+) -> Result<(String, Option<Note>), StepError> {
+    let text = QueryText::new(query).map_err(StepError::permanent)?;
+    let words = text.words();
+    let mut times = Vec::new();
+    for (_, dataset) in tables {
+        for column in dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime) {
+            times.push((
+                column.name.to_ascii_lowercase(),
+                dataset.formats.column(&column.name).has_utc_offsets(),
+            ));
+        }
+    }
+    times.retain(|(name, _)| words.contains(name));
+    let is_instant = |name: &str| {
+        let source = outline.source_of(name);
+        let mut sources = times.iter().filter(|(other, _)| source.as_ref() == Some(other)).peekable();
+        sources.peek().is_some() && sources.all(|(_, has_offsets)| *has_offsets)
+    };
+    let mut converted = query.to_owned();
+    let mut is_doubtful = false;
+    for operand in text.zone_conversions().into_iter().rev() {
+        match operand.filter(|(name, _)| is_instant(name)) {
+            Some((_, end)) => converted.insert_str(end, "::timestamptz"),
+            None => is_doubtful |= !times.is_empty(),
+        }
+    }
+    let message = "AT TIME ZONE takes a column's times for local times in that zone; if they are in UTC, write \
+                   x::timestamptz AT TIME ZONE, which gives the local time";
+    Ok((converted, is_doubtful.then(|| Note::warning("sql-time-zone", message))))
+}
+
+/// Returns a warning for each column of months or times of day that the query may convert to text.
+pub(super) async fn spelling_warnings(
+    process: &mut Process<'_>,
+    query: &str,
+    text: &QueryText<'_>,
+    tables: &[(String, DatasetDetails)],
+) -> Result<Vec<Note>, StepError> {
+    let words = text.words();
+    let mut warnings = Vec::new();
+    for (_, dataset) in tables {
+        for column in
+            dataset.columns.iter().filter(|column| words.contains(&column.name.to_ascii_lowercase()))
+        {
+            let Some(spelling) = dataset.time_spellings.column(&column.name) else { continue };
+            let message = format!(
+                "holds months or times of day, which DuckDB converts to text as full dates; write strftime(x, '{}')",
+                spelling.pattern()
+            );
+            warnings.push(Note::warning("date-as-text", message).in_column(&column.name));
+        }
+    }
+    let is_converted = !warnings.is_empty() && has_cast(process, query, "DATE|TIMESTAMP", "VARCHAR").await?;
+    Ok(if is_converted { warnings } else { Vec::new() })
+}
+
+/// Returns the spellings of the result's columns that are copies.
+pub(super) fn inherit_spellings(
+    outline: &Outline,
+    columns: &[ResultColumn],
+    tables: &[(String, DatasetDetails)],
+) -> TimeSpellings {
+    let inherit = |column: &ResultColumn| {
+        let source = outline.source_of(&column.name)?;
+        let mut spellings = tables.iter().filter_map(|(_, dataset)| {
+            let found = dataset.columns.iter().find(|found| found.name.to_lowercase() == source)?;
+            Some(dataset.time_spellings.column(&found.name).filter(|_| found.r#type == column.r#type))
+        });
+        let first = spellings.next()??;
+        spellings.all(|other| other == Some(first)).then(|| (column.name.clone(), first))
+    };
+    columns.iter().filter_map(inherit).collect()
+}
