@@ -59,7 +59,7 @@ fn a_stored_model_predicts_and_explains_as_lightgbm_does() {
 
 #[test]
 fn every_carrier_gives_the_stored_bytes() {
-    let labels = json!({"labels": ["no", "yes"]});
+    let labels = json!({"labels": ["no", "yes"], "default_output": "labels"});
     let whole = json!({"labels": ["no", "yes"], "target": "churn", "columns": ["age years", "plan"]});
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/import/fixtures/mlflow");
     let mlflow = [("m/MLmodel", MANIFEST), ("m/metadata/MLmodel", MANIFEST), ("m/model.lgb", BOOSTER)];
@@ -71,6 +71,7 @@ fn every_carrier_gives_the_stored_bytes() {
     ] {
         assert_eq!(imported.unwrap().to_bytes(), STORED);
     }
+    assert!(import(archive(&mlflow), json!({})).unwrap().into_model().unwrap().predicts_probabilities());
 }
 
 #[test]

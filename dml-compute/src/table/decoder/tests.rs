@@ -176,7 +176,7 @@ fn an_integer_is_a_date_in_the_pattern_of_the_training_file() {
 fn every_row_gets_a_value_or_an_error() {
     let decoder = trained_on(CLEAN, &[]);
     let file = format!("x,k\npending,pending\n{}1,2,3\n4\n,\n\nlate,late\n5,1.5", "7,1\n".repeat(6));
-    assert_eq!(read(&decoder, &file), "! 7 7 7 7 7 7 ! ! null ! 5");
+    assert_eq!(read(&decoder, &file), "! 7 7 7 7 7 7 ! ! null ! 5 empty-rows");
     assert_eq!(read(&decoder, "x,k\n1,2,3\n2,3,4\n3,4,5\n7,1\n"), "! ! ! 7");
     assert_eq!(read(&decoder, "x\tk\n1\t2\t3\n5\t3\t4\n3\t4\t5\n7\t1\n"), "! ! ! 7");
     assert_eq!(read(&decoder, "x,k\n\"a\",7,1\n"), "!");
@@ -203,7 +203,7 @@ fn declared_types_are_not_inferred() {
         RowDecoder::new(InputSignature::declared([("x".into(), r#type)]), options(&[]))
             .with_bad_rows(BadRows::Mark)
     };
-    assert_eq!(read(&decoder(ColumnType::Text), "x,k\n1.10,1\nNA,1\n,\n"), "1.10 NA null");
+    assert_eq!(read(&decoder(ColumnType::Text), "x,k\n1.10,1\nNA,1\n,\n"), "1.10 NA null empty-rows");
     assert_eq!(read(&decoder(ColumnType::Text), "\"x\",\"k\"\n\"NA\",1\nNA,1\n"), "NA null");
     assert_eq!(read(&decoder(ColumnType::Integer), "x,k\n3.0,1\n3.5,1\n"), "3 !");
 }

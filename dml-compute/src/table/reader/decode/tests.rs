@@ -64,7 +64,9 @@ fn blocks_are_decoded_like_single_rows() {
         }
         let read_after = |row: &str| {
             let start = format!("a,b,c,other\n{}{row}\n", "1,1,1,1\n".repeat(20)).replace(',', delimiter);
-            let (batch, notes) = reader.read_batch((start + &rows).as_bytes(), 1 << 20).unwrap();
+            let (batch, mut notes) = reader.read_batch((start + &rows).as_bytes(), 1 << 20).unwrap();
+            // This warning is about `row` itself.
+            notes.retain(|note| !(note.code == "empty-rows" && note.warning));
             (batch.slice(21, batch.num_rows() - 21), notes)
         };
         // A block with a ragged row is decoded row by row.
