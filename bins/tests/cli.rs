@@ -198,12 +198,12 @@ fn train_predict_and_export() {
     assert_eq!(document["results"][0]["prediction"], "Adelie");
     assert_eq!(dml(here, &["prediction", "results", "p", "-o", "-"]).done(), piped);
     assert_eq!(dml(here, &["prediction", "results", "p", "--json"]).json(), document["results"]);
-    // The output file is replaced only on success, even if it is also the input.
+    // The output file is replaced only on success, and never if it is also the input.
     dml(here, &["predict", "penguins-species", "penguin", "-o", "out.csv"]).failed(3);
     assert_eq!(std::fs::read_to_string(here.join("out.csv")).unwrap(), piped);
     std::fs::copy(PENGUINS, here.join("it's mine.csv")).unwrap();
-    dml(here, &["predict", "penguins-species", "it's mine.csv", "-o", "it's mine.csv"]).done();
-    assert_eq!(std::fs::read_to_string(here.join("it's mine.csv")).unwrap(), piped);
+    dml(here, &["predict", "penguins-species", "it's mine.csv", "-o", "it's mine.csv"]).failed(2);
+    assert_eq!(std::fs::read(here.join("it's mine.csv")).unwrap(), std::fs::read(PENGUINS).unwrap());
 
     let shown = dml(here, &["model", "show", "penguins-species"]).done();
     for fragment in

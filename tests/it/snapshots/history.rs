@@ -314,7 +314,7 @@ async fn a_model_in_several_parts_is_restored_with_its_feature_set() {
     api.train("m", "derived", 1).await;
     api.ok("POST", "/v1/registry/small/versions", json!({"model": "m"})).await;
     let mut model = dml::Model::from_bytes(&api.client.download("m", "native").await.unwrap()).unwrap();
-    model.params.0.insert("padding".into(), dml_core::Value::Text("y".repeat(5 << 20)));
+    model.learner.resize(5 << 20, 0);
     let file = futures_util::stream::iter([Ok(model.to_bytes().into())]);
     api.client.register_file("large", &Default::default(), file).await.unwrap();
     save(&snapshot, &api).await;
