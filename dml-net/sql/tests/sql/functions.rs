@@ -59,7 +59,6 @@ fn times_compare_as_instants() {
 #[test]
 fn bad_arguments_are_errors() {
     for (expression, expected) in [
-        ("date(day, n || ' weeks')", "weeks"),
         ("quantile_cont(n, n / 100)", "a constant from 0 to 1"),
         ("to_timestamp(n * 1e12)", "seconds since 1970"),
         (r"regexp_replace(mail, '@', '\1')", "the number of a group"),
@@ -68,6 +67,13 @@ fn bad_arguments_are_errors() {
         assert!(problem.detail.contains(expected), "{expression}: {}", problem.detail);
         assert!(problem.is(ErrorCode::BadSql), "{expression}");
     }
+}
+
+#[test]
+fn an_unknown_computed_modifier_gives_null_with_a_warning() {
+    let (rows, notes) = run(&tables(), "select date(day, n || ' weeks') as x from t").unwrap();
+    assert!(rows.iter().all(|row| row["x"].is_null()));
+    assert!(notes[0].warning && notes[0].message.contains("'25 weeks'"), "{notes:?}");
 }
 
 /// Returns a query over 110 rows, numbered by `i`.
