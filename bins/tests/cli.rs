@@ -204,6 +204,8 @@ fn train_predict_and_export() {
     std::fs::copy(PENGUINS, here.join("it's mine.csv")).unwrap();
     dml(here, &["predict", "penguins-species", "it's mine.csv", "-o", "it's mine.csv"]).failed(2);
     assert_eq!(std::fs::read(here.join("it's mine.csv")).unwrap(), std::fs::read(PENGUINS).unwrap());
+    dml(here, &["predict", "penguins-species", "it's mine.csv", "-o", "mine.csv"]).done();
+    assert_eq!(std::fs::read_to_string(here.join("mine.csv")).unwrap(), piped);
 
     let shown = dml(here, &["model", "show", "penguins-species"]).done();
     for fragment in

@@ -305,18 +305,21 @@ async fn a_model_in_several_parts_is_restored_with_its_feature_set() {
     let directory = tempfile::tempdir().unwrap();
     let snapshot = Snapshot::in_directory(directory.path());
     let api = Api::start(1, None).await;
-    api.upload("t", 30).await;
-    api.client
-        .put_feature_set("f", "select x * 2 as z, y from input", "t", Default::default())
-        .await
-        .unwrap();
+    // Nearest neighbors store their training rows, which makes the model larger than one part.
+    let cell = |n: u64| (dml_core::rng::mix(n) % 100_000).to_string();
+    let line =
+        |row: u64| (0..100).map(|column| cell(row * 100 + column)).collect::<Vec<_>>().join(",") + "\n";
+    let header = (1..100).map(|column| format!("x{column},")).collect::<String>() + "y\n";
+    let table = header + &(0..14_000).map(line).collect::<String>();
+    crate::common::upload_whole(&api.client, "t", table.into()).await;
+    api.client.put_feature_set("f", "select * from input", "t", Default::default()).await.unwrap();
     api.client.apply_feature_set("f", "t", "derived", |_| ()).await.unwrap();
-    api.train("m", "derived", 1).await;
-    api.ok("POST", "/v1/registry/small/versions", json!({"model": "m"})).await;
-    let mut model = dml::Model::from_bytes(&api.client.download("m", "native").await.unwrap()).unwrap();
-    model.learner.resize(5 << 20, 0);
-    let file = futures_util::stream::iter([Ok(model.to_bytes().into())]);
-    api.client.register_file("large", &Default::default(), file).await.unwrap();
+    for (name, kind) in [("small", "ridge"), ("large", "knn_regressor")] {
+        let training = json!({"name": name, "dataset": "derived", "target": "y", "models": [{"kind": kind}], "validation": {"holdout": 0.005}});
+        api.finish("/v1/trainings", training).await;
+        api.ok("POST", &format!("/v1/registry/{name}/versions"), json!({"model": name})).await;
+    }
+    assert!(api.client.download("large", "native").await.unwrap().len() > 4 << 20);
     save(&snapshot, &api).await;
     for item in ["model/small", "model/large"] {
         restored(&snapshot.clone().only(item)).await.client.feature_set("f").await.unwrap();
