@@ -38,7 +38,7 @@ struct TreeDeclaration {
     default_output: Option<DefaultOutput>,
 }
 
-/// What a classifier returns in the protocols of MLflow and KServe.
+/// The default output of a classifier in the MLflow and KServe protocols.
 #[derive(Deserialize, PartialEq)]
 #[serde(rename_all = "lowercase")]
 enum DefaultOutput {
