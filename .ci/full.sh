@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
 FULL=(simulation injected-bugs fuzz openapi fair-scaling drift disks chaos faults memory static release containers
-    kubernetes install wheel upgrade aarch64 type-check semver advisories)
+    kubernetes install wheel newest-python upgrade aarch64 type-check semver advisories)
 source tests/platforms/toolchain.sh
 
 full_simulation() {
@@ -100,6 +100,16 @@ full_install() {
 
 full_wheel() {
     bash tests/wheel/run.sh
+}
+
+# The Python tests with the newest Python, and the newest version of each package that it can install.
+full_newest-python() {
+    local environment=$target/newest-python
+    rm -rf "$environment"
+    micromamba create --yes --quiet --prefix "$environment" --override-channels --channel conda-forge python pip
+    "$environment/bin/python" -m pip install --quiet --no-compile --prefer-binary -r clients/python/tests/requirements.txt
+    "$environment/bin/python" -m pip list
+    DML_PYTHON_ENV=$environment gate_python
 }
 
 full_upgrade() {

@@ -7,7 +7,7 @@ trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 # With the features that all tests have together, so that nothing is compiled once more.
 [[ -n ${DML_BIN:-} ]] || cargo build --locked --manifest-path "$root/Cargo.toml" --workspace --bins --examples
 programs=${DML_BIN:-${CARGO_TARGET_DIR:-$root/target}/debug}
-venv=$("$root/.ci/python-env")
+venv=${DML_PYTHON_ENV:-$("$root/.ci/python-env")}
 python=$venv/bin/python
 # Keeps bytecode, outside the sources. Without it, every process would compile pandas and scikit-learn again.
 export PYTHONPYCACHEPREFIX=$venv/pycache

@@ -22,13 +22,13 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          # The oldest runners give the programs that need the oldest glibc.
-          - { platform: linux-x86_64, runner: ubuntu-22.04 }
-          - { platform: linux-aarch64, runner: ubuntu-22.04-arm }
+          - { platform: linux-x86_64, runner: ubuntu-24.04 }
+          - { platform: linux-aarch64, runner: ubuntu-24.04-arm }
           - { platform: macos-aarch64, runner: macos-15 }
           - { platform: windows-x86_64, runner: windows-2022 }
     env:
       RUSTUP_TOOLCHAIN: 1.95.0
+      TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -41,9 +41,16 @@ jobs:
       - name: Run the golden tests
         run: cargo test --locked --profile dist -p dml-core -p dml-compute --lib -- _golden
       - name: Build the artifacts
-        env:
-          TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
+        if: runner.os != 'Linux'
         run: python deploy/release.py --tag "$TAG"
+      # The container decides which glibc the programs need, whatever the runner has.
+      - name: Build the artifacts on Debian 12
+        if: runner.os == 'Linux'
+        run: |
+          docker run --rm --volume "$PWD:/source" --workdir /source --env TAG --env CARGO_TARGET_DIR=/tmp/target \
+            --volume /var/run/docker.sock:/var/run/docker.sock --volume /usr/bin/docker:/usr/bin/docker:ro \
+            --volume /usr/libexec/docker:/usr/libexec/docker:ro "rust:$RUSTUP_TOOLCHAIN-bookworm" \
+            sh -c "apt-get update && apt-get install --yes python3-venv && python3 deploy/release.py --tag \"\$TAG\""
       - name: Train and predict with the archives and the wheel
         run: python tests/release/check.py
       - name: Check the images

@@ -308,6 +308,34 @@ async fn months_are_text_where_the_query_expects_text() {
 }
 
 #[tokio::test]
+async fn a_task_gives_months_their_spelling() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    let table: String = (0..120).map(|n| format!("2019-{:02},{}\n", n % 12 + 1, n % 12 + 1)).collect();
+    upload_whole(client, "raw", format!("month,y\n{table}").into()).await;
+    put(client, "select cast(substr(month, -2) as integer) as x, y from input").await.unwrap();
+    client.apply_feature_set("f", "raw", "derived", |_| ()).await.unwrap();
+    train(client, &NewTraining { features: None, ..linear_training("m", "derived") }).await;
+    client.register("m", &NewModelVersion::new("m")).await.unwrap();
+    deploy(client, "d", "m@1").await;
+
+    let rows = "month,slot\n2020-03,08:30\n2020-07,17:45\n";
+    upload_whole(client, "new", rows.into()).await;
+    client.put_file("new.csv", rows, None).await.unwrap();
+    for source in ["dataset", "table"] {
+        let name = if source == "dataset" { "new" } else { "new.csv" };
+        let new = serde_json::from_value(json!({source: name, "keep": ["slot"]})).unwrap();
+        let task = client.task(&client.submit_task("d", &new).await.unwrap().id, WAIT).await.unwrap();
+        let output = client.get_file(&task.outputs[0], &FileQuery::default()).await.unwrap();
+        let output = output.body.collect().await.unwrap().to_bytes();
+        assert_eq!(csv_column(&output, "slot"), ["08:30", "17:45"], "{source}");
+        let months = csv_column(&output, "prediction");
+        let months: Vec<f64> = months.iter().map(|text| text.parse::<f64>().unwrap().round()).collect();
+        assert_eq!(months, [3.0, 7.0], "{source}");
+    }
+}
+
+#[tokio::test]
 async fn a_feature_set_is_checked_against_the_types_of_its_input() {
     let cluster = cluster(1, 1);
     let client = &cluster.client;

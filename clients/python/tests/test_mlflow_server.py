@@ -18,6 +18,7 @@ import requests
 import xgboost
 
 ROWS = pd.DataFrame(np.random.default_rng(0).random((200, 2)), columns=["a", "b"])
+CATBOOST = {"iterations": 3, "thread_count": 1, "allow_writing_files": False, "verbose": 0}
 
 
 def lightgbm_booster(y, **params):
@@ -34,9 +35,9 @@ MODELS = {
     "xgboost-binary": lambda y: xgboost_booster(y > 0, objective="binary:logistic"),
     "xgboost-softmax": lambda y: xgboost_booster(y, objective="multi:softmax", num_class=3),
     "xgboost-estimator": lambda y: xgboost.XGBClassifier(n_estimators=3, n_jobs=1).fit(ROWS, y),
-    "catboost-estimator": lambda y: catboost.CatBoostClassifier(
-        iterations=3, thread_count=1, allow_writing_files=False, verbose=0
-    ).fit(ROWS, y % 2),
+    "catboost-binary": lambda y: catboost.CatBoostClassifier(**CATBOOST).fit(ROWS, y % 2),
+    "catboost-multiclass": lambda y: catboost.CatBoostClassifier(**CATBOOST).fit(ROWS, y),
+    "catboost-regressor": lambda y: catboost.CatBoostRegressor(**CATBOOST).fit(ROWS, y),
 }
 
 

@@ -326,9 +326,9 @@ pub(crate) fn parse(
     destination: &Upload,
     reader: TableReader,
     body: impl Read,
-) -> Result<(Dataset, Vec<Note>), Problem> {
-    let (dataset, notes, ..) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
-    Ok((dataset, notes))
+) -> Result<(Dataset, Vec<Note>, TimeSpellings), Problem> {
+    let (dataset, notes, _, spellings) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
+    Ok((dataset, notes, spellings))
 }
 
 /// Stores a table's chunks while the next ones are parsed.

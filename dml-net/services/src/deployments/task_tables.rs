@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dml_compute::table::{
-    BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, condense, find_columns,
+    BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, TimeSpellings, condense, find_columns,
 };
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
@@ -60,12 +60,10 @@ impl<'a> TaskTables<'a> {
         input.dataset = Some(details.id);
         input.missing.clone_from(&details.formats.missing);
         let signature = self.model.signature();
-        let has_text_times = |table| !text_columns(&details, table).is_empty();
-        if signature.feature_set.is_some() && signature.table.is_some_and(|table| has_text_times(table)) {
-            let detail = "the model's feature set takes months or times of day as text, but the dataset has them as dates: \
-                          submit its file, or upload that with the type text for those columns";
-            return Err(Problem::of(dml_core::ErrorCode::BadFeatureSet, detail));
+        if let Some(table) = signature.table.filter(|_| signature.feature_set.is_some()) {
+            input.text_inputs = text_columns(&details, table);
         }
+        input.kept_spellings = details.time_spellings.restricted_to(|name| input.is_kept(name));
         let notes = match signature.table {
             Some(signature) => upload_warnings(&details, signature),
             None => details.notes.into_iter().filter(|note| note.warning).collect(),
@@ -94,7 +92,7 @@ impl<'a> TaskTables<'a> {
         let id_column = input.id_column().filter(|_| signature.table.is_some());
         let mut with_ids = options.clone();
         id_column.into_iter().try_for_each(|column| with_ids.set("keep", column))?;
-        let (table, mut notes) = match self.store(item, reader(with_ids)).await {
+        let (table, mut notes, _) = match self.store(item, reader(with_ids)).await {
             // A missing ID column must not fail the task.
             Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
                 self.store(item, reader(options)).await?
@@ -113,16 +111,15 @@ impl<'a> TaskTables<'a> {
         if input.keep.is_empty() {
             return Ok(());
         }
-        let is_kept = |name: &str| input.keep.chunks(1).any(|kept| find_columns(kept, &[name]).is_ok());
         // The other features identify the header again. A column with a known format is never left to inference.
         let mut signature = InputSignature::default();
         signature
             .columns
             .extend(self.model.signature().table.iter().flat_map(|table| &table.columns).cloned());
-        signature.columns.retain(|column| !is_kept(&column.name) || !column.format.is_empty());
+        signature.columns.retain(|column| !input.is_kept(&column.name) || !column.format.is_empty());
         let reader = RowDecoder::new(signature, self.options.clone()).reader();
-        let (kept, mut notes) = self.store(item, reader).await?;
-        notes.retain(|note| note.warning && note.columns.iter().any(|name| is_kept(name)));
+        let (kept, mut notes, spellings) = self.store(item, reader).await?;
+        notes.retain(|note| note.warning && note.columns.iter().any(|name| input.is_kept(name)));
         // Inference leaves out a row index. The columns of the first pass are then kept, which are always complete.
         let is_complete = scan::check_kept_columns(&kept, &input.keep).is_ok();
         if let Some(source) =
@@ -130,6 +127,7 @@ impl<'a> TaskTables<'a> {
         {
             source.notes.extend(notes);
             input.kept_chunks = kept.chunks;
+            input.kept_spellings = spellings.restricted_to(|name| input.is_kept(name));
         }
         Ok(())
     }
@@ -164,7 +162,7 @@ impl<'a> TaskTables<'a> {
     }
 
     /// Parses a file into stored chunks.
-    async fn store(&mut self, item: &Item, reader: TableReader) -> Result<(Dataset, Vec<Note>), Problem> {
+    async fn store(&mut self, item: &Item, reader: TableReader) -> Result<(Dataset, Vec<Note>, TimeSpellings), Problem> {
         let reader =
             reader.with_bad_rows(BadRows::Mark).assuming_json(upload::has_ndjson_extension(item.key.name()));
         let permit = self.cx.upload_permits.acquire().await?;
@@ -174,8 +172,8 @@ impl<'a> TaskTables<'a> {
         let destination = self.destination.clone();
         let parse =
             move || permit.read_table(0, || import::parse(&importer, &runtime, &destination, reader, body));
-        let (table, notes) = tokio::task::spawn_blocking(parse).await.map_err(internal_error)??;
+        let (table, notes, spellings) = tokio::task::spawn_blocking(parse).await.map_err(internal_error)??;
         self.chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
-        Ok((table, notes))
+        Ok((table, notes, spellings))
     }
 }

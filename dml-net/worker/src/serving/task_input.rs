@@ -5,11 +5,12 @@
 
 use std::ops::Range;
 
+use dml_compute::table::find_columns;
 use dml_core::{
     Chunk, Digest, IntervalCoverage,
     ledger::{Key, LogSettings},
 };
-use dml_net_protocol::view::MaxFailed;
+use dml_net_protocol::view::{MaxFailed, TimeSpellings};
 use serde::{Deserialize, Serialize};
 
 /// The latest version of the format. An input that earlier workers treat correctly has version 1.
@@ -43,6 +44,12 @@ pub struct TaskInput {
     /// Set if the deployment logged its predictions when the task was submitted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<TaskLog>,
+    /// The dataset's months and times of day that the model's feature set takes as text.
+    #[serde(default, skip_serializing_if = "TimeSpellings::is_empty")]
+    pub text_inputs: TimeSpellings,
+    /// The kept months and times of day, which keep their spelling in an output without types.
+    #[serde(default, skip_serializing_if = "TimeSpellings::is_empty")]
+    pub kept_spellings: TimeSpellings,
 }
 
 /// How a task's queries are logged.
@@ -104,7 +111,14 @@ impl TaskInput {
             has_row_errors: false,
             kept_chunks: Vec::new(),
             log: None,
+            text_inputs: TimeSpellings::default(),
+            kept_spellings: TimeSpellings::default(),
         }
+    }
+
+    /// Returns true if the column is copied to the output.
+    pub fn is_kept(&self, name: &str) -> bool {
+        self.keep.chunks(1).any(|kept| find_columns(kept, &[name]).is_ok())
     }
 
     /// Returns the [`Self::kept_chunks`] that hold these rows of the table, with the rows within each.

@@ -28,7 +28,8 @@ impl TaskRows {
         // Files were decoded at submission, and the signature of a feature set describes only its raw rows.
         let (rows, notes) = if input.dataset.is_some() && signature.table.is_some() && !is_derived {
             let options = ReadOptions::from_pairs(input.missing.iter().map(|marker| ("missing", marker)))?;
-            let decoded = signature.decoder(options).with_bad_rows(BadRows::Mark).decode_batch(stored, 0)?;
+            let decoder = signature.decoder(options).with_bad_rows(BadRows::Mark);
+            let decoded = decoder.decode_batch(&input.text_inputs.apply(stored), 0)?;
             (decoded.rows, Interface::without_options().notes(&decoded.notes))
         } else {
             (stored.clone(), Vec::new())

@@ -131,7 +131,7 @@ async fn ensure_houses_dataset(cx: &Context) -> Result<Digest, Problem> {
     let chunks_to = destination.clone();
     let import = propagate(move || import::parse(&importer, &runtime, &chunks_to, reader, HOUSES.as_bytes()));
     let import = tokio::task::spawn_blocking(import).await;
-    let (dataset, _) = import.map_err(|error| Problem::internal(error.to_string()))??;
+    let (dataset, ..) = import.map_err(|error| Problem::internal(error.to_string()))??;
     let id = dataset.id().owned_by(cx.new_owner().await?);
     match db_request(cx, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
         Ok(_) => return Ok(id),

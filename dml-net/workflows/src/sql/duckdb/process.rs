@@ -17,6 +17,9 @@ use crate::command::{process::ProcessGroup, watchdog::Watchdog};
 /// Ends each response. No line of JSON ends like this.
 const END: &str = "dml-end";
 
+/// Parts of the errors that only some of the supported versions raise.
+const VERSION_DEPENDENT: [&str; 3] = ["Division by zero", "cannot take logarithm", "cannot take square root"];
+
 const ERROR_FILE: &str = "stderr";
 const MAX_RESPONSE_BYTES: u64 = 32 << 20;
 const MAX_ERROR_BYTES: u64 = 16 << 10;
@@ -156,6 +159,11 @@ impl<'a> Process<'a> {
             StepError::new(format!("{message}: check the free space in the worker's TMPDIR"))
         } else if message.starts_with("Permission Error") {
             StepError::permanent(format!("a query can read only its own tables: {message}"))
+        } else if VERSION_DEPENDENT.iter().any(|error| message.contains(error)) {
+            let error = abbreviate(message.split(". Use TRY").next().unwrap_or_default(), 600);
+            StepError::permanent(format!(
+                "{error}: only some versions of DuckDB refuse this; in all of them, try(…) gives a missing value"
+            ))
         } else {
             StepError::permanent(abbreviate(&message, 600))
         })
