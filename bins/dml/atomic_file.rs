@@ -79,7 +79,10 @@ fn mentions(file: &Path) -> usize {
     let Ok(file) = fs::canonicalize(file) else { return 0 };
     let is_same = |path: &str| fs::canonicalize(path).is_ok_and(|other| other == file);
     let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into()).collect();
-    let values = words.windows(2).filter(|pair| pair[0] != "--name").map(|pair| pair[1].as_str());
+    let values = words
+        .windows(2)
+        .filter(|pair| !["--name", "--keep"].contains(&&*pair[0]))
+        .map(|pair| pair[1].as_str());
     let named = values.filter(|word| {
         // A path may follow a short option, a long one, or the name of a table.
         let assigned = word.match_indices('=').map(|(at, _)| &word[at + 1..]);
@@ -88,9 +91,9 @@ fn mentions(file: &Path) -> usize {
     named.count() + usize::from(is_same("/dev/stdin"))
 }
 
-/// Writes `bytes` to `path` atomically.
+/// Writes `bytes` to `path` atomically, for a command that reads no file.
 pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    let mut file = AtomicFile::create(path)?;
+    let mut file = AtomicFile::replace(path)?;
     file.write_all(bytes).map_err(|error| CliError::file(path, &error))?;
     file.finish()
 }

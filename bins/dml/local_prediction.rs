@@ -15,7 +15,7 @@ use dml_net::{
     Problem,
     serving::onnx,
     sql::FeatureSetVersion,
-    view::{DatasetDetails, DownloadOptions, MaxFailed, Note},
+    view::{DatasetDetails, DownloadOptions, MaxFailed, Note, TimeSpellings},
 };
 use program::onnx::OnnxArgs;
 
@@ -161,8 +161,10 @@ impl LocalPredictor {
         &self,
         console: &Console,
         rows: &mut ChunkSpool,
+        spellings: &TimeSpellings,
         mut out: RowWriter<impl Write>,
     ) -> Result<(), CliError> {
+        let spellings = spellings.in_format(out.format());
         let bar = progress::prediction(console, 0);
         bar.set_length(rows.rows());
         let has_failures = self.count_failures(rows)? > 0;
@@ -178,7 +180,7 @@ impl LocalPredictor {
                     let output = self.predictor.output(&valid, &scores, self.output)?;
                     let output = if has_failures { errors.merge(&output) } else { output };
                     let mut output =
-                        table::prepend_columns(std::slice::from_ref(&slice), &self.download.keep, &output)?;
+                        table::prepend_columns(&[spellings.apply(&slice)], &self.download.keep, &output)?;
                     if self.download.escape_formulas {
                         output = table::escape_formulas(&output);
                     }

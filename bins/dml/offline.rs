@@ -2,7 +2,7 @@
 
 use dml_compute::{
     import::Content,
-    table::{ChunkSink, ChunkSpool, TableError},
+    table::{ChunkSink, ChunkSpool, TableError, TimeSpellings},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
 use serde_json::json;
@@ -58,11 +58,11 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
         .skipping_unused_columns()
         .assuming_json(input::is_json(&options.table));
     let mut chunks = ChunkSpool::default();
-    let (rows, mut notes) = match reader.read(input, &mut chunks) {
-        Ok(table) => (table.rows, table.notes),
+    let (rows, mut notes, spellings) = match reader.read(input, &mut chunks) {
+        Ok(table) => (table.rows, table.notes, table.time_spellings),
         Err(TableError::HeaderOnly { .. }) => {
             chunks.push(reader.no_rows())?;
-            (0, Vec::new())
+            (0, Vec::new(), TimeSpellings::default())
         }
         Err(TableError::MissingColumns { found, .. })
             if let Some(version) = &feature_set
@@ -92,7 +92,10 @@ pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), 
     if !notes.is_empty() {
         metadata["notes"] = json!(notes);
     }
-    deliver(console, file, &metadata, async |out| predictor.write(console, &mut chunks, out).await).await?;
+    deliver(console, file, &metadata, async |out| {
+        predictor.write(console, &mut chunks, &spellings, out).await
+    })
+    .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let row_count = predicted_rows(rows, failed, options.max_failed);
     console.eprint(&format!(

@@ -81,7 +81,11 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         }
         failed = local.count_failures(&mut rows)?;
         let metadata = json!({ "model": model.digest, "dataset": predicted, "target": model.target, "rows": dataset.rows });
-        (ResultSource::Local { predictor: local, rows }, metadata, name.clone())
+        (
+            ResultSource::Local { predictor: local, rows, spellings: &dataset.time_spellings },
+            metadata,
+            name.clone(),
+        )
     } else if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
@@ -110,7 +114,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
             input_notes.extend(forgotten_options(session, &model.dataset, &dataset.notes).await);
         }
         let categories = match &mut results {
-            ResultSource::Local { predictor, rows } => Ok(predictor.check(rows)?),
+            ResultSource::Local { predictor, rows, .. } => Ok(predictor.check(rows)?),
             ResultSource::Stored(_) | ResultSource::Ensemble { .. } => {
                 session.client.check_categories(&model.reference(), &predicted.to_string()).await
             }
@@ -141,7 +145,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
             let report = session.client.evaluate(&model.reference(), &predicted.to_string()).await;
             Some(report.map_err(|error| error.to_string()))
         }
-        ResultSource::Local { predictor, rows } => {
+        ResultSource::Local { predictor, rows, .. } => {
             Some(predictor.evaluate(rows).map_err(|error| error.to_string()))
         }
     };
@@ -254,7 +258,7 @@ enum ResultSource<'a> {
     /// An ensemble's predictions, computed on demand.
     Ensemble { ensemble: &'a str, dataset: &'a DatasetView },
     /// Downloaded rows that this process predicts.
-    Local { predictor: &'a LocalPredictor, rows: ChunkSpool },
+    Local { predictor: &'a LocalPredictor, rows: ChunkSpool, spellings: &'a dml_net::view::TimeSpellings },
 }
 
 /// Runs `dml prediction ls`.
@@ -367,8 +371,8 @@ async fn write_results(
 ) -> Result<(), CliError> {
     let media_type = out.format().media_type();
     let mut body = match results {
-        ResultSource::Local { predictor, mut rows } => {
-            return predictor.write(session.console, &mut rows, out).await;
+        ResultSource::Local { predictor, mut rows, spellings } => {
+            return predictor.write(session.console, &mut rows, spellings, out).await;
         }
         ResultSource::Stored(id) => {
             session.client.download_results(&id.to_string(), media_type, options).await?

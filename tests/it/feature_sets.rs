@@ -301,6 +301,16 @@ async fn months_are_text_where_the_query_expects_text() {
     client.apply_feature_set("g", "new", "labeled", |_| ()).await.unwrap();
     assert_eq!(json!(client.rows("labeled", 0, 1).await.unwrap().rows[0])["label"], "02!");
 
+    // A query that also uses them as times gets times.
+    upload_whole(client, "named", "month,y\nJan 2025,1\nMay 2025,2\n".into()).await;
+    for (example, late) in [("named", "month >= '2025-03'"), ("new", "month > '2019' and year(month) > 2019")]
+    {
+        let query = format!("select {late} as is_late, length(month) as n from input");
+        client.put_feature_set("h", &query, example, Default::default()).await.unwrap();
+        client.apply_feature_set("h", example, "compared", |_| ()).await.unwrap();
+        assert_eq!(json!(client.rows("compared", 0, 1).await.unwrap().rows[0])["is_late"], false, "{late}");
+    }
+
     // These dates may have been months in any spelling.
     upload_whole(client, "days", "month,y\n2019-02-01,1\n2019-04-01,2\n".into()).await;
     let error = client.apply_feature_set("f", "days", "derived", |_| ()).await.unwrap_err();

@@ -81,6 +81,7 @@ def test_a_bearer_token_must_be_meant_for_the_cluster(site):
     sign = site.provider.token
     for token in [sign(azp="dml"), sign(azp="billing", aud="dml-api"), sign(aud=None, client_id="dml")]:
         assert site.call(token).ok
+    assert site.call(sign(azp="app", aud="dml-api", nonce="x", scp="read")).ok
     id_token = session_token(site, "operator").rsplit(".", 1)[0]
     for token, reason in [
         (sign("operator", azp="wiki", aud=["dml", "account"]), "application 'wiki'"),

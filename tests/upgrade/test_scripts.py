@@ -24,7 +24,9 @@ CONNECTIONS = '[warehouse]\nurl = { env = "WAREHOUSE_URL" }\npassword = { env = 
 
 def shell(script, directory, environment):
     command = ["bash", "-e", "-o", "pipefail", "-c", script]
-    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, timeout=300)
+    return subprocess.run(
+        command, cwd=directory, env=environment, capture_output=True, text=True, timeout=300
+    )
 
 
 def start_cluster(programs, directory, stack):

@@ -112,7 +112,7 @@ impl FitArgs {
         options.positive.clone_from(&self.positive);
         options.recipe = self.recipe;
         // Another upload of the same table may have replaced the dataset's formats by now.
-        options.formats = Some(dataset.formats.clone()).filter(|formats| !formats.is_empty());
+        options.formats = Some(dataset.formats.for_training()).filter(|formats| !formats.is_empty());
         Ok(options)
     }
 

@@ -194,6 +194,36 @@ fn names_match_in_any_case_and_no_output_replaces_an_input() {
 }
 
 #[test]
+fn kept_months_have_the_spelling_of_their_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let run = |line: &str| dml(here, &Vec::from_iter(line.split(' '))).done();
+    let rows = (0..60).map(|n| format!("2024-{:02},{n},{}.5\n", 1 + n % 12, n + n % 12));
+    fs::write(here.join("t.csv"), format!("month,x,y\n{}", String::from_iter(rows))).unwrap();
+    fs::write(here.join("new.csv"), "month,x\n2025-01,3\n2025-02,4\n").unwrap();
+    run("train t.csv --target y --model ridge --name m");
+    for _ in 0..2 {
+        run("model get m -o m");
+    }
+    run("model get m -o m.dml");
+    let expect = |model_and_rows: &str| {
+        let output = run(&format!("predict {model_and_rows} --keep month"));
+        assert!(output.lines().nth(1).unwrap().starts_with("2025-01,"), "{model_and_rows}: {output}");
+    };
+    ["m new.csv", "m new.csv --explain", "m.dml new.csv"].into_iter().for_each(expect);
+
+    run("dataset add new.csv --name months");
+    dml(here, &["dataset", "sql", "select * from months", "-o", "copy.parquet"]).done();
+    run("dataset add copy.parquet");
+    ["m months", "m months --explain"].into_iter().for_each(expect);
+    let step = "predict = { model = 'm', dataset = 'months', keep = ['month'], name = 'scored' }";
+    fs::write(here.join("w.toml"), format!("name = 'w'\n[steps.score]\n{step}")).unwrap();
+    run("workflow run w.toml");
+    run("dataset export scored --file scored.csv");
+    assert!(run("file get scored.csv -o -").contains("\n2025-01,"));
+}
+
+#[test]
 fn a_model_of_times_with_offsets_warns_of_a_time_without_one() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();

@@ -116,7 +116,10 @@ fn a_write_token_restores_its_own_snapshot() {
     std::fs::write(&table, format!("x,month,y\n{}", String::from_iter(rows))).unwrap();
     std::fs::write(&workflow, "name = 'w'\nsteps.a.set = {}").unwrap();
     on_old(&format!("train {table} --target y --model ridge --name m"));
+    on_old(&format!("file put {workflow} rows.csv"));
     on_old(&format!("file put {table} rows.csv"));
+    // As after an interrupted restore, the first version is already there.
+    on_new(&format!("file put {workflow} rows.csv"));
     on_old("deploy m --name live");
     on_old(&format!("workflow apply {workflow}"));
     on_old(&format!("snapshot {backup}"));

@@ -64,7 +64,9 @@ fn copy_by_snapshot(worker: SocketAddr) {
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         output.stdout
     };
-    dml(&format!("--cluster http://{worker} snapshot backup"));
+    for _ in 0..2 {
+        dml(&format!("--cluster http://{worker} snapshot backup"));
+    }
     dml("--data copy restore backup");
     assert_eq!(dml("--data copy predict m0 rows.csv -o -"), predict(worker, "m0", 0));
 }

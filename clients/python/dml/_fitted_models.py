@@ -138,6 +138,8 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
                 f"but DML needs {', '.join(supported)} or onnx"
             )
         model = importlib.import_module(f"mlflow.{flavor}").load_model(directory)
+    if is_instance(model, flavor, "Booster"):
+        spec = {"default_output": "probabilities", **spec}
     if names:
         example, names = _arrange(_example_rows(example), names, "x{}")
         spec = {"columns": names, **spec}
@@ -209,8 +211,6 @@ def _lightgbm(model: Fitted, rows: ArrayLike) -> _Export:
     stored = [list(map(_label, labels)) for labels in booster.pandas_categorical or ()]
     if len(stored) == len(categorical):
         spec["categories"] = dict(zip(categorical, stored, strict=True))
-    if model is booster:
-        spec["default_output"] = "probabilities"
     return _Export(booster.model_to_string().encode(), spec, rows, model.predict)
 
 
@@ -223,8 +223,6 @@ def _xgboost(model: Fitted, rows: ArrayLike) -> _Export:
     missing = getattr(model, "missing", None)
     if missing is not None and not np.isnan(missing):
         spec["missing"] = float(missing)
-    if model is booster:
-        spec["default_output"] = "probabilities"
     version = tuple(map(int, xgboost.__version__.split(".")[:2]))
     for at, feature_type in enumerate(booster.feature_types or ()):
         labels = _categories(rows, at)
@@ -420,8 +418,9 @@ def _require(module: str, purpose: str) -> ModuleType:
     try:
         return importlib.import_module(module)
     except ModuleNotFoundError as error:
+        packages = "skl2onnx 'scikit-learn<1.10'" if module == "skl2onnx" else module
         raise ModuleNotFoundError(
-            f"registering {purpose} needs {module}: run `pip install {module}`"
+            f"registering {purpose} needs {module}: run `pip install {packages}`"
         ) from error
     except ImportError as error:
         if module != "skl2onnx":

@@ -17,6 +17,7 @@ from ._local import LocalCluster
 from ._model_package import Spec, pack
 from ._notes import DMLWarning
 from ._tables import as_frame, from_columns, infer_type, library_of
+from ._thread_limit import default_threads
 from ._types import ArrayLike, DataFrame, Scalar
 
 # The pure client can be imported without NumPy.
@@ -77,7 +78,7 @@ class LoadedModel:
             raise ValueError(f"threads must be from 1 to {MAX_THREADS}, or None for all cores, not {threads}")
         self.model_file_ = model_file
         self.threads = threads
-        self._model = _call(_native.load, model_file, threads or 0) if HAS_MODULE else None
+        self._model = _call(_native.load, model_file, threads or default_threads()) if HAS_MODULE else None
         if self._model is not None:
             _model_file.warn_without_flags(self._description["notes"])
 
@@ -173,9 +174,9 @@ class LoadedModel:
     def _stages(self, rows: Frame, labels: Sequence[str]) -> Iterator[np.ndarray]:
         """Yields the predicted values, or the probabilities of `labels`, after each boosting iteration."""
         model = self._in_process("early stopping by eval_set")
-        stages = _call(model.stages, _native_rows.from_frame(rows), self.threads or 0)
+        stages = _call(model.stages, _native_rows.from_frame(rows), self.threads or default_threads())
         positions = [labels.index(label) for label in self._description["classes"]]
-        while (content := stages.advance(self.threads or 0)) is not None:
+        while (content := stages.advance(self.threads or default_threads())) is not None:
             scores = np.frombuffer(content)
             if labels:
                 matrix = np.zeros((len(rows), len(labels)))
@@ -216,7 +217,7 @@ class LoadedModel:
             return {name: _Column.encode(values) for name, values in _model_file.all_columns(content).items()}
         rows = _native_rows.directly(table, names, self._text_features)
         rows = rows or _native_rows.from_frame(to_frame(table, names))
-        columns, notes = _call(self._model.predict, rows, options, self.threads or 0)
+        columns, notes = _call(self._model.predict, rows, options, self.threads or default_threads())
         if notes:
             _model_file.warn_without_flags(json.loads(notes))
         return {

@@ -193,6 +193,21 @@ def test_threads_share_a_model(numeric):
     np.testing.assert_array_equal(np.concatenate(parts), numeric.predict(MATRIX[:4000]))
 
 
+@pytest.mark.parametrize(
+    "limit", ["os.environ['OMP_NUM_THREADS'] = '1'", "threadpoolctl.threadpool_limits(1)"]
+)
+def test_the_limits_of_other_libraries_apply(numeric, limit):
+    script = f"""
+import glob, os, sys, dml, numpy, threadpoolctl
+{limit}
+model = dml.load(sys.stdin.buffer.read())
+model.predict(numpy.zeros((100, len(model.features))))
+print(sum("dml-predict" in open(name).read() for name in glob.glob("/proc/self/task/*/comm")))
+"""
+    output = subprocess.check_output([sys.executable, "-c", script], input=numeric.model_file_)
+    assert int(output) == 1
+
+
 def test_the_gil_is_released(numeric):
     rows = dml._native_rows.directly(MATRIX, numeric.features, ())
     started = threading.Event()

@@ -12,6 +12,7 @@ import time
 import catboost
 import lightgbm
 import numpy as np
+import onnx
 import pandas as pd
 import pytest
 import requests
@@ -33,6 +34,7 @@ MODELS = {
     "lightgbm-binary": lambda y: lightgbm_booster(y > 0, objective="binary"),
     "lightgbm-multiclass": lambda y: lightgbm_booster(y, objective="multiclass", num_class=3),
     "xgboost-binary": lambda y: xgboost_booster(y > 0, objective="binary:logistic"),
+    "xgboost-two-outputs": lambda y: xgboost_booster(y > 0, objective="multi:softprob", num_class=2),
     "xgboost-softmax": lambda y: xgboost_booster(y, objective="multi:softmax", num_class=3),
     "xgboost-estimator": lambda y: xgboost.XGBClassifier(n_estimators=3, n_jobs=1).fit(ROWS, y),
     "catboost-binary": lambda y: catboost.CatBoostClassifier(**CATBOOST).fit(ROWS, y % 2),
@@ -84,4 +86,30 @@ def test_the_route_answers_as_mlflow_does(remote, tmp_path, monkeypatch, name):
     # KServe's clients may send the result of `DataFrame.to_dict()`.
     kserve = requests.post(f"{cluster}/v1/models/{name}:predict", json={"inputs": [ROWS[:20].to_dict()]})
     assert kserve.json()["predictions"] == found.tolist()
+    deployment.delete()
+
+
+def test_an_onnx_directory_gives_mlflows_outputs(remote, tmp_path, monkeypatch):
+    monkeypatch.setenv("MLFLOW_DISABLE_TELEMETRY", "true")
+    weights = onnx.numpy_helper.from_array(np.array([[1], [10]], np.float32), "w")
+    [x, y] = (
+        onnx.helper.make_tensor_value_info(name, onnx.TensorProto.FLOAT, [None, width])
+        for name, width in [("x", 2), ("y", 1)]
+    )
+    graph = onnx.helper.make_graph(
+        [onnx.helper.make_node("MatMul", ["x", "w"], ["y"])], "g", [x], [y], [weights]
+    )
+    model = onnx.helper.make_model(graph, ir_version=8, opset_imports=[onnx.helper.make_opsetid("", 13)])
+    saved = tmp_path / "model"
+    importlib.import_module("mlflow.onnx").save_model(model, str(saved), pip_requirements=[])
+    deployment = remote.deployments.deploy("graph", remote.registry.register("graph", saved)).wait()
+    bodies = [{"inputs": {"x": [[1.5, 2], [3, 4]]}}, {"dataframe_split": {"data": [[1.5, 2], [3, 4]]}}]
+    with mlflow_server(saved) as url:
+        tensors, rows = (
+            requests.post(f"{url}/invocations", json=body).json()["predictions"] for body in bodies
+        )
+    route = f"{os.environ['DML_TEST_URL']}/v1/deployments/graph/invocations"
+    found = [requests.post(route, json=body).json()["predictions"] for body in bodies]
+    # For a table, programs of earlier releases rely on the values without the output's name.
+    assert found == [tensors, [row["y"] for row in rows]]
     deployment.delete()

@@ -82,7 +82,8 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     let has_probabilities =
         trees.classes().is_some() && !["multi:softmax", "binary:hinge"].contains(&trees.objective());
     if has_probabilities && declared.default_output == Some(DefaultOutput::Probabilities) {
-        model.params.0.insert(DEFAULT_OUTPUT.into(), Value::Text("probabilities".into()));
+        let output = if trees.outputs() == 1 { "probability" } else { "probabilities" };
+        model.params.0.insert(DEFAULT_OUTPUT.into(), Value::Text(output.into()));
     }
     model.pipeline.sections.imported = Some(ImportSection { missing: declared.missing });
     model.pipeline.sections.float32_features = (!float32_features.is_empty()).then_some(float32_features);
@@ -95,6 +96,12 @@ impl Model {
     #[doc(hidden)]
     pub fn predicts_probabilities(&self) -> bool {
         self.pipeline.sections.imported.is_some() && self.params.0.contains_key(DEFAULT_OUTPUT)
+    }
+
+    /// Returns `true` if they expect one for each class. A binary objective gives only that of the second.
+    #[doc(hidden)]
+    pub fn predicts_each_class(&self) -> bool {
+        matches!(self.params.0.get(DEFAULT_OUTPUT), Some(Value::Text(output)) if output == "probabilities")
     }
 }
 

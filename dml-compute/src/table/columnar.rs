@@ -26,10 +26,11 @@ use self::plan::{Plan, PlannedColumn};
 pub(super) use self::{
     rechunk::Rechunker,
     source::{
-        BatchSource, SourceArray, SourceColumn, SourceSchema, SourceType, Zone, batch_rows, check_expansion,
+        BatchSource, SourceArray, SourceColumn, SourceSchema, SourceType, batch_rows, check_expansion,
         child_name, integers, with_views,
     },
 };
+use super::value::date::Zone;
 use super::{
     Limits,
     chunks::batch,

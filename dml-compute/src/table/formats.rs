@@ -7,7 +7,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{
     options::{MAX_MARKERS, ReadOptions},
-    value::{self, ValueType, date::DateFormat, number::DecimalMark},
+    value::{
+        self, ValueType,
+        date::{DateFormat, Zone},
+        number::DecimalMark,
+    },
 };
 
 /// The number formats, date formats and missing-value markers of a file. Empty if all its values are canonical.
@@ -75,6 +79,13 @@ impl InputFormats {
         formats
     }
 
+    /// Returns the formats that matter to a model, which reads times as UTC in any case.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_training(&self) -> Self {
+        self.restricted_to(|name| self.columns[name] != ValueFormat::in_utc())
+    }
+
     /// Returns the format of a column.
     pub fn column(&self, name: &str) -> ValueFormat {
         let own = self.columns.get(name).cloned().unwrap_or_default();
@@ -121,11 +132,33 @@ impl InputFormats {
     }
 }
 
+impl From<Zone> for ValueFormat {
+    fn from(zone: Zone) -> Self {
+        match zone {
+            Zone::Absent => Self::default(),
+            Zone::Utc => Self::in_utc(),
+            Zone::Local => Self::with_utc_offsets(),
+        }
+    }
+}
+
 impl ValueFormat {
     /// Returns the format of ISO 8601 times with UTC offsets.
     #[doc(hidden)]
     pub fn with_utc_offsets() -> Self {
         Self { date_format: Some(DateFormat::Pattern("%Y-%m-%dT%H:%M:%S%.f%:z".into())), ..Self::default() }
+    }
+
+    /// Returns the format of ISO 8601 times whose zone is stated as UTC.
+    #[doc(hidden)]
+    pub fn in_utc() -> Self {
+        Self { date_format: Some(DateFormat::Pattern("%Y-%m-%dT%H:%M:%S%.fZ".into())), ..Self::default() }
+    }
+
+    /// Returns true if times are instants, because their zone is stated.
+    #[doc(hidden)]
+    pub fn has_zone(&self) -> bool {
+        self.has_utc_offsets() || self.date_format == Self::in_utc().date_format
     }
 
     /// Returns true if times are written with UTC offsets.
@@ -147,7 +180,7 @@ impl ValueFormat {
         separators(self) == separators(other)
             && (other.unit.is_none() || self.unit == other.unit)
             && (other.date_format.is_none()
-                || *other == Self::with_utc_offsets()
+                || [Self::with_utc_offsets(), Self::in_utc()].contains(other)
                 || self.date_format == other.date_format)
     }
 

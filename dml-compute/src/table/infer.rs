@@ -19,6 +19,7 @@ use rayon::prelude::*;
 pub(super) use self::{
     by_record::RecordInference,
     evidence::Occurrences,
+    partial_dates::PartialDateEvidence,
     resolve::{PlannedColumn, format_of_strings, stray_note, types},
     rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
 };
@@ -38,7 +39,7 @@ use super::{
     number::NumberParser,
     padding::ZeroPadding,
     records::RecordReader,
-    value::date::has_offset,
+    value::date::Zone,
 };
 
 /// Number of bytes to parse in one parallel batch of blocks.
@@ -73,13 +74,15 @@ impl BlockColumn<'_> {
         let mut updated = evidence.clone();
         let mut spellings = StringEvidence::default();
         let mut padding = ZeroPadding::default();
-        let mut has_offsets = evidence.dates.has_offset;
+        let mut zone = evidence.dates.zone;
         let on_canonical = |text: &str, quoted| {
             spellings.observe_present(text, quoted);
             if format.r#type == ColumnType::Float {
                 padding.observe(text);
             }
-            has_offsets = has_offsets || format.r#type == ColumnType::DateTime && has_offset(text);
+            if format.r#type == ColumnType::DateTime && zone != Zone::Local {
+                zone = zone.max(Zone::of(text));
+            }
         };
         let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
         let Ok(array) = self.block.column(self.index, format, fast, parser, on_canonical, observe) else {
@@ -87,7 +90,7 @@ impl BlockColumn<'_> {
             return None;
         };
         updated.strings.merge(spellings);
-        updated.dates.has_offset |= has_offsets;
+        updated.dates.zone = updated.dates.zone.max(zone);
         updated.numbers.padding.merge(padding);
         *evidence = updated;
         self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());

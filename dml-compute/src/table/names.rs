@@ -188,7 +188,9 @@ pub(super) fn index_note(name: &str) -> Note {
 }
 
 pub(super) fn date_index_note(name: &str) -> Note {
-    Note::info("index-column", "kept, although it is a row index, because it holds dates").in_column(name)
+    let message = "kept, although it is a row index, because it holds dates; a model then needs it in every query, unless \
+                   you train without it";
+    Note::warning("index-column", message).in_column(name)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use chrono::DateTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::{
+    OutputFormat,
     column::{Cell, ColumnView},
     value::{
         date::{parse_month, parse_time_of_day},
@@ -146,6 +147,13 @@ impl TimeSpellings {
         spellings
     }
 
+    /// Returns the spellings that apply to a table in this format, which is none if the format has types.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_format(&self, format: OutputFormat) -> Self {
+        self.restricted_to(|_| matches!(format, OutputFormat::Csv | OutputFormat::Tsv))
+    }
+
     /// Returns the rows with these columns as text.
     pub fn apply(&self, rows: &RecordBatch) -> RecordBatch {
         if self.is_empty() {
@@ -156,6 +164,16 @@ impl TimeSpellings {
             (field.name(), spelled.unwrap_or_else(|| values.clone()), true)
         });
         RecordBatch::try_from_iter_with_nullable(columns).unwrap_or_else(|_| rows.clone())
+    }
+}
+
+#[doc(hidden)]
+impl IntoIterator for TimeSpellings {
+    type Item = (String, TimeSpelling);
+    type IntoIter = std::collections::btree_map::IntoIter<String, TimeSpelling>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
     }
 }
 

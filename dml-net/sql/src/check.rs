@@ -72,6 +72,8 @@ pub(super) struct Analysis {
     pub(super) spelled: BTreeMap<(usize, usize), TimeSpelling>,
     /// The columns with a spelling that a feature set uses as text.
     pub(super) text_columns: BTreeSet<String>,
+    /// Those that it uses as times, which they then must remain.
+    pub(super) time_columns: BTreeSet<String>,
     pub(super) monitor: Monitor,
     /// The positions of sorted result columns, each with the warning that applies if it has both nulls and values.
     pub(super) null_orders: Vec<(usize, Note)>,

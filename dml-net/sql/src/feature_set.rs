@@ -7,7 +7,7 @@ use std::{
 
 use arrow_array::{ArrayRef, RecordBatch, new_null_array};
 use arrow_schema::DataType;
-use dml_compute::table::{InputColumn, Note, TimeSpellings};
+use dml_compute::table::{InputColumn, Note, TimeSpellings, find_columns};
 use dml_core::{ColumnType, ErrorCode, Feature};
 use dml_net_protocol::{format::size, problem::Problem};
 use rusqlite::types::ValueRef;
@@ -137,7 +137,7 @@ impl FeatureSet {
         Ok(Self { format: FORMAT, query: query.into(), inputs, outputs: Vec::new() })
     }
 
-    /// Returns the months and times of day that a new query uses as text, so that it must take them as such. This blocks.
+    /// Returns the months and times of day that a new query uses only as text, so that it must take them as such. This blocks.
     #[doc(hidden)]
     pub fn uses_as_text(
         query: &str,
@@ -149,14 +149,16 @@ impl FeatureSet {
         }
         let set = Self::without_outputs(query, example)?;
         let (_, analysis) = on_query_thread(|| set.analyze(example, &BTreeMap::new(), spellings))?;
-        Ok(spellings.restricted_to(|name| analysis.text_columns.contains(name)))
+        let columns = &analysis.text_columns - &analysis.time_columns;
+        Ok(spellings.restricted_to(|name| columns.contains(name)))
     }
 
     /// Returns the months and times of day that are inputs of the type text.
     #[doc(hidden)]
     pub fn takes_as_text(&self, spellings: &TimeSpellings) -> TimeSpellings {
+        let names: Vec<&str> = self.inputs.iter().map(|input| input.name.as_str()).collect();
         spellings.restricted_to(|name| {
-            self.inputs.iter().any(|input| input.name == name && input.r#type == ColumnType::Text)
+            find_columns(&[name.into()], &names).is_ok_and(|at| self.inputs[at[0]].r#type == ColumnType::Text)
         })
     }
 

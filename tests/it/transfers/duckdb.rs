@@ -44,7 +44,7 @@ async fn rows(client: &Client, dataset: &str) -> Value {
 #[ignore = "needs duckdb"]
 async fn queries_are_right_refused_or_warned() {
     let cluster = with_orders().await;
-    let flights = "departure,month\n2013-11-10T18:00:00-05:00,2013-11\n";
+    let flights = "departure,month,timestamp\n2013-11-10T18:00:00-05:00,2013-11,2013-11-10T23:00:00Z\n";
     upload_whole(&cluster.client(), "flights", flights.into()).await;
     for line in include_str!("duckdb_queries.ndjson").lines() {
         let mut case: Value = serde_json::from_str(line).unwrap();

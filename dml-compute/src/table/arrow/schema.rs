@@ -9,8 +9,9 @@ use flatbuffers::{ForwardsUOffset, Vector};
 use super::{corrupt, message::parse_message};
 use crate::table::{
     Limits,
-    columnar::{SourceColumn, SourceSchema, SourceType, Zone, child_name},
+    columnar::{SourceColumn, SourceSchema, SourceType, child_name},
     error::TableError,
+    value::date::Zone,
 };
 
 /// The positions of a schema's columns in its record batches.
@@ -116,10 +117,12 @@ impl Flattener<'_> {
             source_type: storage.as_ref().map(|(source_type, ..)| *source_type).map_err(|name| *name),
             is_category: field.dictionary().is_some(),
             is_nested: parent.is_some(),
-            zone: field.type_as_timestamp().map(|timestamp| match timestamp.timezone() {
-                None | Some("") => Zone::Absent,
-                Some("UTC" | "Etc/UTC" | "GMT" | "Z" | "+00:00") => Zone::Utc,
-                Some(_) => Zone::Local,
+            zone: field.type_as_timestamp().and_then(|timestamp| match timestamp.timezone() {
+                None | Some("") => Some(Zone::Absent),
+                // Every export has this type, whether or not its source had a zone.
+                Some("UTC") if timestamp.unit() == arrow_ipc::TimeUnit::MILLISECOND => None,
+                Some("UTC" | "Etc/UTC" | "GMT" | "Z" | "+00:00") => Some(Zone::Utc),
+                Some(_) => Some(Zone::Local),
             }),
         });
         let column =

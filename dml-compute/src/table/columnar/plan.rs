@@ -5,7 +5,7 @@ use arrow_array::cast::AsArray;
 use super::{
     convert::{Converter, fits_in_i64},
     pandas::PandasColumns,
-    source::{BatchSource, SourceSchema, SourceType, Zone, check_expansion},
+    source::{BatchSource, SourceSchema, SourceType, check_expansion},
 };
 use crate::table::{
     Limits,
@@ -13,6 +13,7 @@ use crate::table::{
     expansion::ExpansionLimit,
     names::{ColumnSelection, date_index_note, index_note, is_index_level, unique_names},
     notes::Note,
+    value::date::Zone,
 };
 
 /// A decimal with at most this many digits always fits in an `i64`.

@@ -14,7 +14,12 @@ use arrow_array::{
 use arrow_buffer::{NullBuffer, ScalarBuffer};
 use arrow_schema::TimeUnit;
 
-use crate::table::{Limits, error::TableError, expansion::ExpansionLimit, value};
+use crate::table::{
+    Limits,
+    error::TableError,
+    expansion::ExpansionLimit,
+    value::{self, date::Zone},
+};
 
 /// Number of values to decode at once.
 const BATCH_CELLS: usize = 1 << 19;
@@ -68,16 +73,8 @@ pub(in crate::table) struct SourceColumn {
     pub(in crate::table) is_category: bool,
     /// True for a field of a struct.
     pub(in crate::table) is_nested: bool,
-    /// `None` unless the column has timestamps and an Arrow type.
+    /// `None` unless the column has timestamps whose zone is known.
     pub(in crate::table) zone: Option<Zone>,
-}
-
-/// The time zone of a column of timestamps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::table) enum Zone {
-    Absent,
-    Utc,
-    Local,
 }
 
 /// The meaning of a column's values. Dates and times arrive as integer arrays, and all strings as binary

@@ -8,7 +8,7 @@ use crate::table::{
     column::{Cell, ColumnBuilder, ConversionError},
     value::{
         self,
-        date::{DateFormat, DateOrder, FormattedDate, parse_month, zone},
+        date::{DateFormat, DateOrder, FormattedDate, Zone, parse_month},
     },
 };
 
@@ -46,7 +46,7 @@ impl CellDecoder<'_> {
         if self.column.required
             && self.column.format.has_utc_offsets()
             && text.contains(|c: char| c.is_ascii_digit())
-            && zone(text).is_none()
+            && Zone::of(text) == Zone::Absent
             && !self.is_marker(Cell::Text(text))
         {
             self.findings.local_times.add(text);

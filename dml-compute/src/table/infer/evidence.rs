@@ -15,7 +15,7 @@ use crate::table::{
     padding::ZeroPadding,
     value::{
         self, ValueType,
-        date::{DateFormat, DateOrder, FormattedDate, has_offset, parse_with_pattern},
+        date::{DateFormat, DateOrder, FormattedDate, Zone, parse_with_pattern},
         number::{DecimalMark, FormattedNumber, may_have_thousands_point, to_half_width},
     },
 };
@@ -104,8 +104,7 @@ pub(super) struct NumberEvidence {
 pub(super) struct DateEvidence {
     pub(super) iso: bool,
     pub(super) has_time: bool,
-    /// True if some time has a UTC offset other than zero.
-    pub(super) has_offset: bool,
+    pub(super) zone: Zone,
     /// Dates that are not in ISO 8601 format.
     pub(super) formatted: Occurrences,
     /// For each [`DateOrder`], true if some date is invalid in it.
@@ -247,7 +246,7 @@ impl ColumnEvidence {
             ValueType::DateTime => {
                 self.dates.iso = true;
                 self.dates.has_time = true;
-                self.dates.has_offset |= has_offset(text);
+                self.dates.zone = self.dates.zone.max(Zone::of(text));
             }
             ValueType::Code => {
                 if text.contains('.') {
@@ -373,7 +372,7 @@ impl DateEvidence {
         merge_flags(&mut self.excluded, readings.map(|reading| reading.is_none()));
         self.order_matters |= readings[0] != readings[1] || date.has_short_year && readings[0] != readings[2];
         self.has_time |= date.time.is_some();
-        self.has_offset |= has_offset(text);
+        self.zone = self.zone.max(Zone::of(text));
         self.has_short_year |= date.has_short_year;
         self.separator = self.separator.or(date.separator);
         self.formatted.add(text);
@@ -383,7 +382,7 @@ impl DateEvidence {
     fn merge(&mut self, later: Self) {
         self.iso |= later.iso;
         self.has_time |= later.has_time;
-        self.has_offset |= later.has_offset;
+        self.zone = self.zone.max(later.zone);
         self.formatted.merge(later.formatted);
         merge_flags(&mut self.excluded, later.excluded);
         self.order_matters |= later.order_matters;

@@ -37,8 +37,8 @@ pub(super) fn found_formats(
             ColumnType::Date | ColumnType::DateTime => {
                 let is_decided = dates.order_matters || !matches!(format.dates, DateFormat::Order(_));
                 found.date_format = is_decided.then(|| format.dates.clone()).or(rules.date_format.clone());
-                if found.date_format.is_none() && dates.has_offset {
-                    found = ValueFormat::with_utc_offsets();
+                if found.date_format.is_none() && format.r#type == ColumnType::DateTime {
+                    found = dates.zone.into();
                 }
             }
             ColumnType::Text => {

@@ -14,7 +14,7 @@ use crate::table::{
 
 /// Evidence about the values of a column that have no other type.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct PartialDateEvidence {
+pub(in crate::table) struct PartialDateEvidence {
     /// True if some month cannot be a season such as `2010-11`.
     month: bool,
     /// True if some time cannot be a ratio or a duration such as `1:20`.
@@ -28,7 +28,7 @@ pub(super) struct PartialDateEvidence {
 }
 
 impl PartialDateEvidence {
-    pub(super) fn observe(&mut self, text: &str) {
+    pub(in crate::table) fn observe(&mut self, text: &str) {
         let month = parse_month(text);
         let time = parse_time_of_day(text);
         let is_time = time.is_some();
@@ -58,11 +58,11 @@ impl PartialDateEvidence {
         all.filter(move |(_, bit)| self.excluded_spellings & bit == 0)
     }
 
-    pub(super) fn spelling(self) -> Option<TimeSpelling> {
+    pub(in crate::table) fn spelling(self) -> Option<TimeSpelling> {
         self.spellings().next().map(|(spelling, _)| spelling)
     }
 
-    pub(super) fn is_excluded(self) -> bool {
+    pub(in crate::table) fn is_excluded(self) -> bool {
         self.non_month && self.non_time
     }
 

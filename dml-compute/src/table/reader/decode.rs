@@ -16,17 +16,19 @@ use dml_core::{ColumnType, sort::SharedSort};
 use self::scan::{RowFields, ScannedRows, Visitor};
 use super::{ChunkSink, ReadContext, TableSummary, layout::Layout, output::Output};
 use crate::table::{
-    BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError,
+    BadRows, ERROR_COLUMN, Note, ReadOptions, RowDecoder, SignatureColumn, TableError, TimeSpellings,
     chunks::{Chunker, RowSegment},
     column::{Cell, ColumnBuilder},
     counted,
     decoder::{CellDecoder, CellError, Conventions, Dialect, TableFindings, evident_mark},
     format::ColumnFormat,
-    infer::{ColumnRule, InferenceRules, Presence, RecordInference, TextSource, TypeRule},
+    infer::{
+        ColumnRule, InferenceRules, PartialDateEvidence, Presence, RecordInference, TextSource, TypeRule,
+    },
     losses::TextLosses,
     records::{CsvRecord, RecordReader},
     temporary::TemporaryFile,
-    value::number::DecimalMark,
+    value::{self, number::DecimalMark},
 };
 
 /// Numbers of cells and of input bytes after which decoded rows are passed on.
@@ -98,7 +100,8 @@ impl<'a> SpooledRows<'a> {
                 _ => Note::info("empty-rows", message),
             });
         }
-        let (summary, last_row) = output.summarize(pass.chunks.statistics(), notes);
+        let (mut summary, last_row) = output.summarize(pass.chunks.statistics(), notes);
+        summary.time_spellings = self.time_spellings(&plan)?;
         output.warn_about(last_row, summary.rows, self.layout.source != TextSource::Json);
         Ok(summary)
     }
@@ -157,6 +160,33 @@ impl<'a> SpooledRows<'a> {
         }
         plan.shared_sort_by_key(|column| column.source);
         if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
+    }
+
+    /// Returns the spellings of months and times of day. Other dates end the search at once.
+    fn time_spellings(&mut self, plan: &[ColumnPlan]) -> Result<TimeSpellings, TableError> {
+        let temporal = plan
+            .iter()
+            .filter(|column| matches!(column.format.r#type, ColumnType::Date | ColumnType::DateTime));
+        let mut columns: Vec<_> =
+            temporal.map(|column| (column.source, None::<PartialDateEvidence>)).collect();
+        if !columns.is_empty() {
+            self.scan(&mut |_, rows| {
+                rows.for_each_row(|row| {
+                    columns.retain_mut(|(source, evidence)| {
+                        let text = value::trim(row.field(*source).0);
+                        if !text.is_empty() && !value::is_missing(text) {
+                            evidence.get_or_insert_default().observe(text);
+                        }
+                        !evidence.is_some_and(PartialDateEvidence::is_excluded)
+                    });
+                });
+                Ok(!columns.is_empty())
+            })?;
+        }
+        let names = &self.layout.names;
+        let spelled =
+            columns.iter().filter_map(|(at, found)| Some((names[*at].clone(), (*found)?.spelling()?)));
+        Ok(spelled.collect())
     }
 
     /// Visits the rows from the first, until `visit` returns false.

@@ -108,8 +108,8 @@ impl Layout {
             true => names.len(),
             false => short_rows::required_fields(&rows, names.len()),
         };
-        for (at, role) in roles.iter_mut().enumerate().filter(|_| !context.reader.is_for_prediction()) {
-            if *role == ColumnRole::Index && has_dates(&rows, at) {
+        for (at, role) in roles.iter_mut().enumerate() {
+            if *role == ColumnRole::Index && !context.reader.is_for_prediction() && has_dates(&rows, at) {
                 *role = ColumnRole::Data;
                 context.note(date_index_note(&names[at]));
             }

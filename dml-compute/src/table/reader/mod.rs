@@ -104,6 +104,9 @@ pub struct TableSummary {
     pub formats: InputFormats,
     /// The way in which the file wrote its months and times of day.
     pub time_spellings: TimeSpellings,
+    /// True if the file's format has types, so that it shows no spellings.
+    #[doc(hidden)]
+    pub is_typed: bool,
 }
 
 /// Reads a table in any supported format, which it detects from the content.

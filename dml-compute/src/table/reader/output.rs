@@ -11,16 +11,9 @@ use super::{
     totals::{self, LastRow},
 };
 use crate::table::{
-    ERROR_COLUMN, InputFormats, RowDecoder, TimeSpellings, ValueFormat, column_type,
-    columnar::{TypedTable, Zone},
-    counted,
-    decoder::missing_offset_note,
-    error::TableError,
-    losses::CastLosses,
-    notes::Note,
-    schema_of,
-    statistics::Statistics,
-    temporary::StoredChunk,
+    ERROR_COLUMN, InputFormats, RowDecoder, TimeSpellings, column_type, columnar::TypedTable, counted,
+    decoder::missing_offset_note, error::TableError, losses::CastLosses, notes::Note, schema_of,
+    statistics::Statistics, temporary::StoredChunk, value::date::Zone,
 };
 
 pub(super) fn read_typed(
@@ -39,13 +32,11 @@ pub(super) fn read_typed(
     context.note_losses(table.losses());
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
     output.warn_about(last_row, summary.rows, false);
-    let zoned = table
-        .columns_in(Zone::Local)
-        .into_iter()
-        .map(|name| (name.to_owned(), ValueFormat::with_utc_offsets()));
+    let in_zone = |zone| table.columns_in(zone).into_iter().map(move |name| (name.to_owned(), zone.into()));
+    let zoned = in_zone(Zone::Utc).chain(in_zone(Zone::Local));
     let formats =
         InputFormats::new(context.options, zoned.chain(output.retyper.iter().flat_map(Retyper::formats)));
-    Ok(TableSummary { formats, ..summary })
+    Ok(TableSummary { formats, is_typed: true, ..summary })
 }
 
 /// Returns a table's first chunk, which is empty if the table has no rows and the reader allows that.
@@ -202,6 +193,7 @@ impl<'a> Output<'a> {
                 notes,
                 formats: InputFormats::default(),
                 time_spellings: TimeSpellings::default(),
+                is_typed: false,
             },
             last_row,
         )

@@ -184,14 +184,29 @@ pub(in crate::table) fn parse_time_of_day(text: &str) -> Option<i64> {
 }
 
 /// Returns the zone or the UTC offset that follows a valid time.
-pub(in crate::table) fn zone(text: &str) -> Option<&str> {
+fn zone(text: &str) -> Option<&str> {
     let (_, time) = text.split_once(':')?;
     time.find(['+', '-', 'Z', 'U', 'G']).map(|start| &time[start..])
 }
 
-/// Returns true if a valid time has a UTC offset other than zero.
-pub(in crate::table) fn has_offset(text: &str) -> bool {
-    zone(text).is_some_and(|zone| zone.bytes().any(|byte| matches!(byte, b'1'..=b'9')))
+/// The time zone of a column of times. Among values with different ones, the greatest applies.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::table) enum Zone {
+    #[default]
+    Absent,
+    Utc,
+    Local,
+}
+
+impl Zone {
+    /// Returns the zone of a valid time.
+    pub(in crate::table) fn of(text: &str) -> Self {
+        match zone(text) {
+            None => Self::Absent,
+            Some(offset) if offset.bytes().any(|byte| matches!(byte, b'1'..=b'9')) => Self::Local,
+            Some(_) => Self::Utc,
+        }
+    }
 }
 
 fn split_digits(text: &str) -> (&str, &str) {

@@ -9,7 +9,7 @@ use std::{
 use arrow_array::RecordBatch;
 use bytes::Bytes;
 use dml_compute::table::{
-    self, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader, TimeSpellings, ValueFormat,
+    self, ChunkSink, Note, ReadOptions, StoredChunk, TableReader, TableSummary, TimeSpellings, ValueFormat,
 };
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
@@ -146,9 +146,10 @@ impl TableImport {
                 .read_table(source_bytes, || uploader.read(reader.assuming_json(upload.is_json), upload.body))
         });
         let import = tokio::task::spawn_blocking(import);
-        let (dataset, mut notes, mut formats, mut time_spellings) =
-            import.await.map_err(internal_error)??;
+        let (dataset, table) = import.await.map_err(internal_error)??;
+        let TableSummary { mut notes, mut formats, mut time_spellings, mut is_typed, .. } = table;
         if let Some(source) = self.source {
+            is_typed = false;
             time_spellings = source.time_spellings(false);
             (notes, formats) = source.inherit(&dataset, notes, &formats);
         }
@@ -180,10 +181,19 @@ impl TableImport {
         }
         let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
         let stored = fetch(cx, id).await?;
+        // A copy of a dataset's rows lacks the spellings and zones of its file, and must not erase them.
+        if (is_typed || self.model.is_some()) && time_spellings.is_empty() {
+            time_spellings.clone_from(&stored.time_spellings);
+        }
+        for column in dataset.columns.iter().filter(|_| is_typed) {
+            let format = stored.formats.column(&column.name);
+            if format.has_zone() && formats.column(&column.name).is_empty() {
+                formats.set_column(&column.name, column.r#type, format);
+            }
+        }
         if let Some(model) = &self.model {
             // Markers in the options replace the model's, also when the stored rows are predicted.
             formats.clone_from(&stored.formats);
-            time_spellings.clone_from(&stored.time_spellings);
             // The notes say which times lacked an offset, so a prediction of the stored rows need not doubt them.
             for column in
                 model.signature.columns.iter().filter(|column| new && column.format.has_utc_offsets())
@@ -327,8 +337,8 @@ pub(crate) fn parse(
     reader: TableReader,
     body: impl Read,
 ) -> Result<(Dataset, Vec<Note>, TimeSpellings), Problem> {
-    let (dataset, notes, _, spellings) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
-    Ok((dataset, notes, spellings))
+    let (dataset, table) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
+    Ok((dataset, table.notes, table.time_spellings))
 }
 
 /// Stores a table's chunks while the next ones are parsed.
@@ -357,15 +367,11 @@ impl<'a> ChunkUploader<'a> {
         }
     }
 
-    fn read(
-        mut self,
-        reader: TableReader,
-        body: impl Read,
-    ) -> Result<(Dataset, Vec<Note>, InputFormats, TimeSpellings), Problem> {
+    fn read(mut self, reader: TableReader, body: impl Read) -> Result<(Dataset, TableSummary), Problem> {
         let table =
             self.destination.spooling(reader.allowing_no_rows(), self.runtime).read(body, &mut self)?;
-        let dataset = Dataset { rows: table.rows, columns: table.columns, chunks: self.finish()? };
-        Ok((dataset, table.notes, table.formats, table.time_spellings))
+        let dataset = Dataset { rows: table.rows, columns: table.columns.clone(), chunks: self.finish()? };
+        Ok((dataset, table))
     }
 
     pub(super) fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {

@@ -15,6 +15,7 @@ use dml_net_worker::serving::add_decoding_notes;
 use tokio::runtime::Handle;
 
 use super::{
+    dataset_record::{fetch, record_time_spellings},
     feature_sets,
     import::{self, ChunkUploader, resolve_dataset},
     model_reader::ModelReader,
@@ -46,6 +47,8 @@ pub(crate) struct ModelInput {
     decoder: Option<RowDecoder>,
     /// The months and times of day that a feature set takes as text.
     text_columns: TimeSpellings,
+    /// The dataset that was asked for and its spellings, if it has any.
+    spelled_source: Option<(Digest, TimeSpellings)>,
 }
 
 impl ModelInput {
@@ -59,9 +62,12 @@ impl ModelInput {
             Some(_) => text_columns(&details, &reader.signature),
             None => TimeSpellings::default(),
         };
+        let spelled_source =
+            (!details.time_spellings.is_empty()).then(|| (id, details.time_spellings.clone()));
         let mut notes = if is_file { details.notes } else { upload_warnings(&details, &reader.signature) };
         notes.retain(|note| note.warning);
-        let mut input = Self { id, dataset: cx.dataset(id).await?, notes, decoder: None, text_columns };
+        let mut input =
+            Self { id, dataset: cx.dataset(id).await?, notes, decoder: None, text_columns, spelled_source };
         let names = input.dataset.columns.iter().map(|column| column.name.as_str());
         let is_derived = reader.feature_set.as_ref().map_or(Ok(false), |set| set.is_applied(names))?;
         let columns = if is_file || is_derived {
@@ -100,6 +106,19 @@ impl ModelInput {
     pub(crate) async fn stored(cx: &Context, text: &str, reader: &ModelReader) -> Result<Self, Problem> {
         let mut input = Self::resolve(cx, text, reader).await?;
         input.store(cx, reader).await?;
+        // The columns that are kept in the output come from the decoded or derived rows.
+        if let Some((source, spellings)) = &input.spelled_source
+            && *source != input.id
+            && fetch(cx, input.id).await?.time_spellings.is_empty()
+        {
+            let columns = &input.dataset.columns;
+            let spellings = spellings.restricted_to(|name| {
+                columns.iter().any(|column| column.name == name && column.r#type != ColumnType::Text)
+            });
+            if !spellings.is_empty() {
+                record_time_spellings(cx, input.id, &spellings).await?;
+            }
+        }
         Ok(input)
     }
 
@@ -111,6 +130,7 @@ impl ModelInput {
             notes: Vec::new(),
             decoder: None,
             text_columns: TimeSpellings::default(),
+            spelled_source: None,
         })
     }
 
@@ -209,8 +229,7 @@ pub(crate) fn text_columns(dataset: &DatasetDetails, signature: &InputSignature)
 fn missing_offsets(trained: &SignatureColumn, stored: &Column, formats: &InputFormats) -> Option<Note> {
     let message = "the model was trained on times with UTC offsets, and the dataset's are read as UTC; if its file has \
                    local times, add their offsets";
-    let is_doubtful =
-        stored.r#type == ColumnType::DateTime && !formats.column(&stored.name).has_utc_offsets();
+    let is_doubtful = stored.r#type == ColumnType::DateTime && !formats.column(&stored.name).has_zone();
     (is_doubtful && trained.format.has_utc_offsets())
         .then(|| Note::warning("missing-offset", message).in_column(&stored.name))
 }

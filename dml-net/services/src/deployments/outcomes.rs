@@ -91,8 +91,10 @@ async fn stored_table(ledger: &UserLedger, name: &str) -> Result<ByteStream, Pro
         let item = ledger.resolve(Namespace::File, file).await?;
         return Ok(ContentReader::open(cx, &item).await?.read(0..u64::MAX));
     }
-    let id = resolve_dataset(cx, name, None).await?.id;
-    let table = StoredTable::of_dataset(cx, id, OutputFormat::Arrow, DownloadOptions::default()).await?;
+    let dataset = resolve_dataset(cx, name, None).await?;
+    let mut table =
+        StoredTable::of_dataset(cx, dataset.id, OutputFormat::Arrow, DownloadOptions::default()).await?;
+    table.text_columns = dataset.time_spellings;
     Ok(table
         .read(cx.worker.clone())
         .map_err(|error| error.downcast::<Problem>().unwrap_or_else(internal_error))

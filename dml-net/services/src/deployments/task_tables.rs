@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use dml_compute::table::{
-    BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, TimeSpellings, condense, find_columns,
+    BadRows, ERROR_COLUMN, InputSignature, ReadOptions, RowDecoder, TableReader, TimeSpellings, condense,
+    find_columns,
 };
 use dml_core::{Chunk, Dataset, ErrorCode, Note, ledger::Item};
 use dml_net_client::link::Upload;
@@ -162,7 +163,11 @@ impl<'a> TaskTables<'a> {
     }
 
     /// Parses a file into stored chunks.
-    async fn store(&mut self, item: &Item, reader: TableReader) -> Result<(Dataset, Vec<Note>, TimeSpellings), Problem> {
+    async fn store(
+        &mut self,
+        item: &Item,
+        reader: TableReader,
+    ) -> Result<(Dataset, Vec<Note>, TimeSpellings), Problem> {
         let reader =
             reader.with_bad_rows(BadRows::Mark).assuming_json(upload::has_ndjson_extension(item.key.name()));
         let permit = self.cx.upload_permits.acquire().await?;
@@ -172,7 +177,8 @@ impl<'a> TaskTables<'a> {
         let destination = self.destination.clone();
         let parse =
             move || permit.read_table(0, || import::parse(&importer, &runtime, &destination, reader, body));
-        let (table, notes, spellings) = tokio::task::spawn_blocking(parse).await.map_err(internal_error)??;
+        let (table, notes, spellings) =
+            tokio::task::spawn_blocking(parse).await.map_err(internal_error)??;
         self.chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
         Ok((table, notes, spellings))
     }

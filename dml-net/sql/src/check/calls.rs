@@ -125,8 +125,13 @@ impl<'a> Checker<'a> {
         self.has_conditions |= call.filter.is_some() || is_among(&name, "iif if");
         let filter = call.filter.as_deref().map(|condition| self.condition(condition));
         let (operands, mut arguments) = self.arguments(&list.args);
+        if let Some(text) = arguments.first().filter(|_| is_among(&name, "substr substring")) {
+            self.check_substring(call, &operands, text);
+        }
         if takes_text(&name, &arguments) {
             self.spell_all(&operands, &mut arguments);
+        } else if !is_among(&name, "coalesce ifnull iif if nullif") {
+            arguments.iter().for_each(|argument| self.use_as_time(argument));
         }
         if name == "mod" && arguments.len() == 2 {
             self.check_divisor(operands[1], &arguments[1]);

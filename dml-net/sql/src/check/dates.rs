@@ -74,14 +74,18 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports an invalid constant. The current functions report other invalid arguments when they meet them.
+    /// Reports an invalid constant. A step reports other invalid arguments when it meets them.
     fn check_argument(&mut self, place: &dyn Display, argument: &Typed, is_invalid: &str, message: &str) {
         if argument.is_constant() {
             if self.may_have(argument, is_invalid) {
                 self.report_mistake(place, message);
             }
         } else {
-            self.require_current_dialect("sql-dates", place, "is null for an unknown format or modifier");
+            // Release 0.3.0 gave such a feature set format 2, and an unchanged one must add no version.
+            self.analysis.depends_on_dialect = true;
+            if self.is_feature_set() && self.probe(argument, is_invalid) == Some(true) {
+                self.warn("sql-dates", place, "is null for an unknown format or modifier");
+            }
         }
     }
 
@@ -169,7 +173,11 @@ impl Checker<'_> {
         allows_prefix: bool,
     ) -> bool {
         let is_invalid = format!("v not glob '????-??-??*' or {IS_NO_TIME}");
-        if !self.may_have(string, &is_invalid) || self.compares_as_time(time, string) {
+        if !self.may_have(string, &is_invalid) {
+            self.use_as_time(time);
+            return true;
+        }
+        if self.compares_as_time(time, string) {
             return true;
         }
         let is_no_prefix =

@@ -165,6 +165,8 @@ impl<'a> Checker<'a> {
         let mut values = [self.expr(left), self.expr(right)];
         if !matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | Is | IsNot) {
             self.spell_all(&[left, right], &mut values);
+        } else if values.iter().all(|value| value.r#type.is_temporal()) {
+            values.iter().for_each(|value| self.use_as_time(value));
         }
         let mut result = self.binary(place, op, [left, right], &values);
         self.check_hazards(place, &values, &mut result);

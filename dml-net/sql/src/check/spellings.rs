@@ -1,5 +1,7 @@
 //! Giving months and times of day the spelling of their file where a query uses them as text.
 
+use std::fmt::Display;
+
 use dml_compute::table::TimeSpelling;
 use sqlparser::ast::Expr;
 
@@ -30,7 +32,8 @@ impl Checker<'_> {
         }
         let Some(bytes) = extent(operand, &self.tokens) else { return value };
         self.analysis.spelled.insert((bytes.start, bytes.end), spelling);
-        Typed::derive(Type::Text, &[value], |sql| spell(&sql[0], spelling))
+        let example = spelling.write(0).map(|text| quote(&text));
+        Typed { example, ..Typed::derive(Type::Text, &[value], |sql| spell(&sql[0], spelling)) }
     }
 
     /// Like [`Self::spelled`], for several operands.
@@ -40,11 +43,35 @@ impl Checker<'_> {
         }
     }
 
+    pub(super) fn use_as_time(&mut self, value: &Typed) {
+        self.analysis.time_columns.extend(value.spelling.and(value.origin.clone()));
+    }
+
+    /// Warns of a call of `substr` that expects the time of day to follow a date.
+    pub(super) fn check_substring(&mut self, call: &dyn Display, operands: &[&Expr], text: &Typed) {
+        let start = operands.get(1).and_then(|start| start.to_string().parse::<u32>().ok());
+        if text.spelling.is_some() && start.is_some_and(|start| start > 11) {
+            let message = "sees a time of day as its file spells it, without a date: write strftime('%H', x) for the hour";
+            self.warn("date-as-text", call, message);
+        }
+    }
+
     /// Returns `true` if a step can compare months or times of day with a string, because that spells one too.
     pub(super) fn compares_as_time(&mut self, time: &Typed, string: &Typed) -> bool {
         let Some(spelling) = time.spelling else { return false };
         if self.is_feature_set() {
-            self.analysis.text_columns.extend(time.origin.clone());
+            // Only these spellings sort as their times do.
+            let shape = match spelling.pattern() {
+                "%Y-%m" => "????-??",
+                "%H:%M" => "??:??",
+                "%H:%M:%S" => "??:??:??",
+                _ => "",
+            };
+            if self.may_have(string, &format!("v not glob '{shape}'")) {
+                self.use_as_time(time);
+            } else {
+                self.analysis.text_columns.extend(time.origin.clone());
+            }
             return false;
         }
         let is_time = !self.may_have(string, &format!("{} is null", spell("v", spelling)));

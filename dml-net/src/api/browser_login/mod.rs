@@ -169,7 +169,9 @@ async fn callback(
         let error: String =
             query.error.chars().take_while(|c| c.is_ascii_lowercase() || *c == '_').take(40).collect();
         let reason: String = query.error_description.chars().filter(|c| !c.is_control()).take(500).collect();
-        tracing::warn!(error, reason, "the identity provider refused a sign-in");
+        if query.state == TERMINAL_STATE || login.cookies.login(&headers, &query.state).is_some() {
+            tracing::info!(error, reason, "the identity provider refused a sign-in");
+        }
         let detail = format!(
             "the identity provider refused the sign-in ({error}): try again, or ask an administrator to look up the \
              reason in the worker's log"

@@ -6,7 +6,7 @@ use dml_core::ledger::{Key, Namespace, Version};
 use dml_net_client::Client;
 use dml_net_protocol::{
     literal,
-    view::{Annotations, BackupItem, NameQuery, NewDeployment, NewModelVersion, NewWorkflow},
+    view::{Annotations, BackupItem, Collection, NameQuery, NewDeployment, NewModelVersion, NewWorkflow},
 };
 use dml_net_workflows as workflows;
 
@@ -35,8 +35,10 @@ pub(super) async fn restore_versions(
     for (done, items) in names.iter().enumerate() {
         store.progress("restoring files and registered models", done, names.len());
         let current = existing.remove(&items[0].key).unwrap_or_default();
-        let is_other_history =
-            has_diverged(&current, &Vec::from_iter(items.iter().map(|item| item.version.clone())));
+        let is_other_history = match contents.rewrites_versions {
+            true => items.iter().any(|item| current.iter().any(|own| has_other_content(own, &item.version))),
+            false => has_diverged(&current, &Vec::from_iter(items.iter().map(|item| item.version.clone()))),
+        };
         // Only the newest version has the history of the aliases.
         let newest = items.iter().find(|item| item.is_newest);
         for item in *items {
@@ -58,6 +60,12 @@ pub(super) async fn restore_versions(
         }
     }
     Ok(())
+}
+
+/// Compares two versions with the same number, of which one may have been written again at another time.
+fn has_other_content(own: &Version, saved: &Version) -> bool {
+    let digest = |version: &Version| version.content.map(|content| content.digest);
+    own.number == saved.number && digest(own) != digest(saved)
 }
 
 async fn existing_versions(client: &Client) -> Result<BTreeMap<Key, Vec<Version>>, SnapshotError> {
@@ -85,7 +93,7 @@ async fn restore_version(
     Ok(())
 }
 
-/// Writes a version as its owner would, with the aliases that point to it. Fails if it gets another number.
+/// Writes a version as its owner would, with the aliases that point to it. Fails unless it gets its number.
 async fn rewrite_version(
     client: &Client,
     contents: &Contents,
@@ -94,21 +102,19 @@ async fn rewrite_version(
     let BackupItem { key, version, header, .. } = item;
     let Some(content) = version.content else { return Ok(()) };
     let bytes = contents.content(content.digest).open().await?;
-    let number = if key.namespace() == Namespace::File {
-        client.upload_file(key.name(), bytes, None).await?.version
+    let number = version.number;
+    let expect = Some(number - 1);
+    let collection = if key.namespace() == Namespace::File {
+        client.upload_file(key.name(), bytes, expect).await?;
+        Collection::Files
     } else {
         let Annotations { description, tags, .. } = version.annotations.clone();
-        client
-            .register_file(
-                key.name(),
-                &literal!(NewModelVersion { description, tags, ..NewModelVersion::default() }),
-                bytes,
-            )
-            .await?
-            .version
+        let new = literal!(NewModelVersion { description, tags, expect, ..NewModelVersion::default() });
+        client.register_file(key.name(), &new, bytes).await?;
+        Collection::Registry
     };
-    if number != version.number {
-        return Err(SnapshotError::Conflict(format!("it is now version {number}")));
+    if item.is_newest && !header.annotations.is_empty() {
+        client.annotate(collection, key.name(), &header.annotations.clone().into()).await?;
     }
     for (alias, _) in header.aliases.iter().filter(|(_, alias)| alias.version == Some(number)) {
         client.set_alias(key.name(), alias, number, None).await?;

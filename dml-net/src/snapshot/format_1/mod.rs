@@ -57,7 +57,8 @@ pub(super) async fn restore_for(
 ) -> Result<Report, SnapshotError> {
     let limits = "without an administrator, a restore trains again, and keeps only the latest name of each resource. Files and \
                   registered models get new authors, times and lineage, and are not shared. It leaves \
-                  out runs, tasks, logs, and a deployment's history, log settings, shadow, sticky column and strict inputs";
+                  out runs, tasks, logs, drift baselines, and a deployment's history, log settings, shadow, sticky column and \
+                  strict inputs. In a new cluster, take the next snapshot with --take-over";
     report.notes.push(limits.into());
     let contents = from_index::contents(store, index, owner, &mut report).await?;
     replay(store, client, &contents, paused, report).await

@@ -143,7 +143,7 @@ impl Replay<'_> {
         let registered = format!("restored:training-{}", saved.id.short());
         let mut models = finished_models(saved);
         // Only a directory of format 1 has every model as one file.
-        if models.is_empty() || !self.contents.directory.is_dir() {
+        if models.is_empty() || self.contents.rewrites_versions {
             return Err(SnapshotError::Conflict("its dataset is missing".into()));
         }
         models.sort_by_key(|model| Some(model.id) == saved.best);

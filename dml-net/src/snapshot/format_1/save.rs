@@ -1,6 +1,6 @@
 //! Saves a cluster of release 0.1.0 or 0.2.0, which cannot export its stored state.
 
-use std::{collections::BTreeSet, fs, path::Path, time::Duration};
+use std::{collections::BTreeSet, fs, mem::take, path::Path, time::Duration};
 
 use axum::body::Body;
 use dml_core::{Digest, ErrorCode, id::Digester, ledger::Namespace};
@@ -18,10 +18,13 @@ use super::{
     contents::{Contents, SavedCanary, SavedDeployment, SavedVersion, SavedWorkflow, finished_models},
     set_aside,
 };
-use crate::snapshot::{
-    index::INDEX,
-    report::{Report, SnapshotError, found},
-    store::{Store, with_file},
+use crate::{
+    api::DB_NODE_EXPIRY,
+    snapshot::{
+        index::INDEX,
+        report::{Report, SnapshotError, found},
+        store::{Store, with_file},
+    },
 };
 
 /// Collects the items of all pages. `$fetch` requests the page at `$cursor`.
@@ -75,13 +78,17 @@ pub(in crate::snapshot) async fn run(store: &Store, client: &Client) -> Result<R
     });
     let staging = staging.await?;
     let mut report = Report::default();
-    let contents = list(client, staging.path(), &mut report).await?;
-    download(store, client, &contents).await?;
+    let mut contents = list(client, staging.path(), &mut report).await?;
+    if let Ok(earlier) = Contents::read(store).await {
+        check_continues(&earlier, &contents)?;
+    }
+    download(store, client, &mut contents, &mut report).await?;
     write_lists(client, &contents).await?;
     report.counts = contents.counts();
     report.notes.push("the cluster runs release 0.2.0 or earlier, so the snapshot has format 1, and restoring it trains again".into());
     let nodes = client.nodes().await?.into_iter();
-    let silent = nodes.filter(|node| node.role == Role::Db && !node.active && node.state != "left");
+    let members = nodes.filter(|node| node.role == Role::Db && node.state != "left");
+    let silent = members.filter(|node| !node.active && u128::from(node.age_ms) < DB_NODE_EXPIRY.as_millis());
     report.silent_db_nodes = silent.map(|node| node.id).collect();
     if !report.silent_db_nodes.is_empty() {
         report.notes.push(format!(
@@ -104,6 +111,25 @@ pub(in crate::snapshot) async fn run(store: &Store, client: &Client) -> Result<R
     })
     .await?;
     Ok(report)
+}
+
+/// Fails if a snapshot lacks half of the previous one, as that of another or an emptied cluster does.
+fn check_continues(earlier: &Contents, contents: &Contents) -> Result<(), SnapshotError> {
+    let items = |contents: &Contents| -> BTreeSet<Digest> {
+        let datasets = contents.datasets.iter().map(|dataset| dataset.id);
+        let trainings = contents.trainings.iter().map(|training| training.id);
+        let versions = contents.versions.iter().filter_map(|item| Some(item.version.content?.digest));
+        datasets.chain(trainings).chain(versions).collect()
+    };
+    let expected = items(earlier);
+    let missing = expected.difference(&items(contents)).count();
+    if missing > 0 && 2 * missing >= expected.len() {
+        return Err(SnapshotError::Conflict(format!(
+            "the cluster lacks {missing} of the {} items in the previous snapshot, which was kept: use a new directory",
+            expected.len()
+        )));
+    }
+    Ok(())
 }
 
 /// Lists each type before those that it depends on, so that whatever an item refers to is listed too.
@@ -180,33 +206,57 @@ fn saved_deployment(contents: &Contents, view: &DeploymentView) -> Option<SavedD
     })
 }
 
-async fn download(store: &Store, client: &Client, contents: &Contents) -> Result<(), SnapshotError> {
-    let staged = Store::directory(contents.directory.clone());
-    for (done, dataset) in contents.datasets.iter().enumerate() {
-        store.progress("saving datasets", done, contents.datasets.len());
+/// Downloads the data, and leaves out the items that have been deleted meanwhile or cannot be read.
+async fn download(
+    store: &Store,
+    client: &Client,
+    contents: &mut Contents,
+    report: &mut Report,
+) -> Result<(), SnapshotError> {
+    let directory = contents.directory.clone();
+    let staged = Store::directory(directory.clone());
+    let mut is_saved = |kind: &str, name: String, result: Result<(), SnapshotError>| {
+        Ok::<_, SnapshotError>(report.tolerate(kind, name, found(result))?.flatten().is_some())
+    };
+    let count = contents.datasets.len();
+    for (done, dataset) in take(&mut contents.datasets).into_iter().enumerate() {
+        store.progress("saving datasets", done, count);
         let id = dataset.id.to_string();
-        let digest =
-            write_body(&contents.directory.join(format!("datasets/{id}.arrows")), client.content(&id).await?)
-                .await?;
-        staged.write(&format!("datasets/{id}.digest"), digest.to_string().into()).await?;
-    }
-    for (done, training) in contents.trainings.iter().enumerate() {
-        store.progress("saving trainings", done, contents.trainings.len());
-        for model in finished_models(training) {
-            let Some(digest) = model.digest else { continue };
-            staged
-                .write(
-                    &format!("models/{digest}.dml"),
-                    client.download(&model.id.to_string(), "native").await?,
-                )
-                .await?;
+        let save = async {
+            let path = directory.join(format!("datasets/{id}.arrows"));
+            let digest = write_body(&path, client.content(&id).await?).await?;
+            staged.write(&format!("datasets/{id}.digest"), digest.to_string().into()).await
+        };
+        if is_saved("dataset", dataset.id.short(), save.await)? {
+            contents.datasets.push(dataset);
         }
     }
-    for (done, item) in contents.versions.iter().enumerate() {
-        store.progress("saving files and registered models", done, contents.versions.len());
-        let Some(content) = item.version.content else { continue };
-        let path = contents.directory.join(format!("ledger/content/{}", content.digest));
-        write_body(&path, client.backup_content(item, false).await?).await?;
+    let count = contents.trainings.len();
+    for (done, training) in take(&mut contents.trainings).into_iter().enumerate() {
+        store.progress("saving trainings", done, count);
+        let save = async {
+            for model in finished_models(&training) {
+                let Some(digest) = model.digest else { continue };
+                let file = client.download(&model.id.to_string(), "native").await?;
+                staged.write(&format!("models/{digest}.dml"), file).await?;
+            }
+            Ok(())
+        };
+        if is_saved("training", training.id.short(), save.await)? {
+            contents.trainings.push(training);
+        }
+    }
+    let count = contents.versions.len();
+    for (done, item) in take(&mut contents.versions).into_iter().enumerate() {
+        store.progress("saving files and registered models", done, count);
+        let save = async {
+            let Some(content) = item.version.content else { return Ok(()) };
+            let path = directory.join(format!("ledger/content/{}", content.digest));
+            write_body(&path, client.backup_content(&item, false).await?).await.map(drop)
+        };
+        if is_saved("version", format!("{}@{}", item.key, item.version.number), save.await)? {
+            contents.versions.push(item);
+        }
     }
     for file in contents.data_files() {
         file.check().await?;

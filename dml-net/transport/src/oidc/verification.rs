@@ -71,14 +71,16 @@ impl IdentityProvider {
     /// because Keycloak lists there every client in which the user has a role.
     fn check_bearer(&self, claims: &Value) -> Result<(), Problem> {
         let Settings { client_id, audiences, clients, .. } = &*self.settings;
-        let is_id_token = claims["typ"] == "ID"
-            || claims["token_use"] == "id"
-            || !claims["nonce"].is_null() && claims["typ"] != "Bearer";
+        // Some providers copy the nonce into their access tokens, which then have a type or scopes.
+        let is_access = claims["typ"] == "Bearer" || !claims["scp"].is_null() || !claims["scope"].is_null();
+        let is_id_token =
+            claims["typ"] == "ID" || claims["token_use"] == "id" || !claims["nonce"].is_null() && !is_access;
         if is_id_token {
             return Err(invalid("it is the ID token of a sign-in, and not an access token"));
         }
         let client = CLIENT_CLAIMS.iter().find_map(|name| claims[*name].as_str());
-        let is_listed = |audience: &Value| audiences.iter().any(|listed| audience == listed);
+        let is_listed =
+            |audience: &Value| audiences.iter().any(|listed| audience == listed && listed != client_id);
         match client {
             Some(client) if client == client_id || clients.iter().any(|listed| listed == client) => Ok(()),
             Some(_) if clients.is_empty() && as_list(&claims["aud"]).iter().any(is_listed) => Ok(()),

@@ -9,7 +9,7 @@ use dml_core::{
     ledger::{PartResult, TaskChange},
 };
 use dml_net_client::link::{CONTENT_CHUNK_BYTES, Link, Upload};
-use dml_net_protocol::view::{MaxFailed, TimeSpellings};
+use dml_net_protocol::view::MaxFailed;
 
 use super::{
     part_notes::PartNotes,
@@ -23,15 +23,12 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     let _memory = step.reserve_memory(0).await?;
     let link = &step.serving.link;
     let results = &step.grant.results;
-    let TaskInput { extension, keep, max_failed, mut kept_spellings, .. } = step.input().await?;
+    let TaskInput { extension, keep, max_failed, kept_spellings, .. } = step.input().await?;
     let failures = check_failures(link, results, max_failed.unwrap_or(MaxFailed::ANY)).await?;
     let kept = keep.len();
     let format = OutputFormat::from_extension(&extension);
-    if !matches!(format, Some(OutputFormat::Csv | OutputFormat::Tsv)) {
-        kept_spellings = TimeSpellings::default();
-    }
-    let mut writer =
-        TableWriter::new(format.ok_or_else(|| StepError::fatal("the output's format is unknown"))?);
+    let format = format.ok_or_else(|| StepError::fatal("the output's format is unknown"))?;
+    let mut writer = TableWriter::new(format);
     // A part in which every query failed lacks the columns of the predictions.
     let complete = results.iter().find(|result| result.failed < result.queries).or(results.first());
     let schema =
@@ -46,7 +43,7 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
             notes.merge(fetch_notes(link, result).await?);
         }
         let schema = schema.clone();
-        let spellings = kept_spellings.clone();
+        let spellings = kept_spellings.in_format(format);
         let bytes;
         (writer, bytes) = blocking(move || {
             let rows = spellings.apply(&with_schema(&rows, schema, kept)?);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fs::Permissions, io, os::unix::fs::PermissionsExt, path::Path};
 
 use axum::body::Bytes;
-use dml_compute::table::{Limits, Note, OutputFormat, condense};
+use dml_compute::table::{Limits, Note, OutputFormat, TimeSpellings, condense};
 use dml_core::{ColumnType, ErrorCode};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
@@ -49,6 +49,8 @@ pub(super) struct Scratch {
     format: OutputFormat,
     /// The types of the inputs' columns, by name.
     input_types: BTreeMap<String, ColumnType>,
+    /// The spellings of their months and times of day.
+    input_spellings: TimeSpellings,
 }
 
 impl Scratch {
@@ -59,7 +61,12 @@ impl Scratch {
         let directory = directory.map_err(|error| {
             StepError::new(format!("cannot create a working directory: {error}; check the worker's TMPDIR"))
         })?;
-        Ok(Self { directory, format, input_types: BTreeMap::new() })
+        Ok(Self {
+            directory,
+            format,
+            input_types: BTreeMap::new(),
+            input_spellings: TimeSpellings::default(),
+        })
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -83,9 +90,11 @@ impl Scratch {
     ) -> Result<(), StepError> {
         let client = context.client();
         let dataset = match dataset.strip_prefix(FILE_PREFIX) {
-            Some(file) => client.import_file(file, &UploadOptions::default()).await?.view,
-            None => client.dataset(dataset).await?,
+            Some(file) => client.import_file(file, &UploadOptions::default()).await?,
+            None => client.get_dataset(dataset).await?,
         };
+        let spellings = std::mem::take(&mut self.input_spellings);
+        self.input_spellings = spellings.into_iter().chain(dataset.time_spellings.clone()).collect();
         for column in &dataset.columns {
             self.input_types.insert(column.name.clone(), column.r#type);
         }
@@ -132,6 +141,15 @@ impl Scratch {
             StepError::new(context.interface().error(&format!("the output '{name}': {error}")))
         })?;
         context.add_notes(&dataset.notes);
+        // A text file shows its own spellings.
+        let is_typed = ![OutputFormat::Csv, OutputFormat::Tsv].contains(&self.format);
+        let spellings = self.input_spellings.restricted_to(|name| {
+            let mut columns = dataset.columns.iter().filter(|column| column.name == name);
+            is_typed && columns.any(|column| self.input_types.get(name) == Some(&column.r#type))
+        });
+        if !spellings.is_empty() {
+            context.client().set_dataset_time_spellings(&dataset.id.to_string(), &spellings).await?;
+        }
         self.warn_of_empty_strings(context, name, &dataset.view).await?;
         context.log(format!("output {name}: {} in the dataset {}", counted(dataset.rows, "row"), dataset.id));
         Ok(Some(dataset.id.to_string()))

@@ -174,7 +174,10 @@ impl CompareArguments {
             )));
         }
         let target = self.target.as_ref().or(declared.first().copied());
-        let target = dataset.columns.iter().find(|column| Some(&column.name) == target);
+        let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+        let found =
+            target.and_then(|name| dml_compute::table::find_columns(std::slice::from_ref(name), &names).ok());
+        let target = found.map(|at| &dataset.columns[at[0]]);
         let labeled = dataset.rows.saturating_sub(target.map_or(0, |column| column.nulls));
         let min_rows = self.min_rows.unwrap_or(1).max(1);
         if labeled < min_rows {

@@ -193,7 +193,21 @@ impl Batch<'_> {
         let stored = client
             .create_dataset(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
             .await?;
+        self.keep_spellings(&stored.id.to_string()).await?;
         Ok(self.outputs(&stored, model, failed))
+    }
+
+    /// Gives the kept months and times of day the spelling that they have in the input dataset.
+    async fn keep_spellings(&self, output: &str) -> Result<(), StepError> {
+        if self.keep.is_empty() || self.dataset.starts_with(FILE_PREFIX) {
+            return Ok(());
+        }
+        let client = self.context.client();
+        let spellings = client.get_dataset(&self.dataset).await?.time_spellings;
+        if !spellings.is_empty() {
+            client.set_dataset_time_spellings(output, &spellings).await?;
+        }
+        Ok(())
     }
 
     /// Fails if rows have failed without `max_failed`. Requests accept those that an earlier step has marked.
@@ -267,6 +281,7 @@ impl Batch<'_> {
         let file = task.outputs.first().ok_or_else(|| StepError::new("the task has no output"))?;
         self.context.progress("storing the predictions");
         let stored = self.context.client().import_file(file, &self.upload).await?;
+        self.keep_spellings(&stored.id.to_string()).await?;
         Ok(self.outputs(&stored, task.model, task.queries_failed))
     }
 

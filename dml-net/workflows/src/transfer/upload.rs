@@ -8,8 +8,8 @@ use std::{
 
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
-use dml_compute::table::{OutputFormat, TableWriter};
-use dml_core::ErrorCode;
+use dml_compute::table::{OutputFormat, TableWriter, ValueFormat};
+use dml_core::{ColumnType, ErrorCode};
 use dml_net_client::ClientError;
 use dml_net_protocol::{
     format::{counted, size},
@@ -68,7 +68,7 @@ pub(super) async fn from_query(
     let (read, file) = tokio::join!(source.read(query, sender), spooling);
     // If the file cannot be written, the reader only learns that nobody listens.
     let (file, rows) = file?;
-    let changes = read?;
+    let (changes, instants) = read?;
     context.add_notes(&changes);
     if options.strict
         && let Some(note) = changes.first()
@@ -82,7 +82,15 @@ pub(super) async fn from_query(
             "the query returned no rows: check it, or set allow_empty = true (--allow-empty)",
         ));
     }
-    from_chunks(read_chunks(file), OutputFormat::Arrow.media_type(), options, context).await
+    let mut dataset =
+        from_chunks(read_chunks(file), OutputFormat::Arrow.media_type(), options, context).await?;
+    if !instants.is_empty() {
+        for name in &instants {
+            dataset.formats.set_column(name, ColumnType::DateTime, ValueFormat::in_utc());
+        }
+        context.client().set_dataset_formats(&dataset.id.to_string(), &dataset.formats).await?;
+    }
+    Ok(dataset)
 }
 
 /// Returns the error for a failed upload.

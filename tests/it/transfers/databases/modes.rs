@@ -285,6 +285,30 @@ async fn predictions_are_rounded_with_a_warning_but_never_to_integers() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn an_import_records_which_times_have_a_zone() {
+    let cluster = Server::Postgres.cluster().await;
+    let client = &cluster.client();
+    let query = "select timestamptz '2013-11-10 18:00-05' as instant, timestamp '2013-11-10 18:00' as local";
+    outputs(client, &import(query)).await;
+    let formats = client.get_dataset("test.s").await.unwrap().formats;
+    assert!(formats.column("instant").has_zone() && !formats.column("local").has_zone());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
+async fn mysql_generates_missing_keys_with_a_warning() {
+    let cluster = Server::Mysql.cluster().await;
+    let client = &cluster.client();
+    Server::Mysql.sql("create table counted (id int auto_increment primary key, n int)");
+    let csv = "id,n\n7,1\n,2\n";
+    assert_refused(client, &exporting(client, csv, "counted", "strict = true").await, "generated").await;
+    let notes = warnings(client, &exporting(client, csv, "counted", "mode = 'append'").await).await;
+    assert_eq!(notes[0].code, "generated-on-export");
+    assert_eq!(Server::Mysql.sql("select id from counted order by id"), "7\n8");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the servers of tests/transfers/run.sh"]
 async fn mysql_warns_of_foreign_keys_in_hidden_schemas() {
     let cluster = Server::Mysql.cluster().await;
     let client = &cluster.client();

@@ -48,8 +48,9 @@ pub(crate) async fn to_training(cx: &Context, new: NewFit, name: &str) -> Result
     let (dataset, target) = match (&new.dataset, &new.target) {
         (Some(dataset), Some(target)) => {
             let details = resolve_dataset(cx, dataset, None).await?;
-            let mut target = target.clone();
-            dml_compute::plan::FitOptions::default().match_columns(&mut target, &details.columns);
+            let names: Vec<&str> = details.columns.iter().map(|column| column.name.as_str()).collect();
+            let found = dml_compute::table::find_columns(std::slice::from_ref(target), &names);
+            let target = found.map_or_else(|_| target.clone(), |at| names[at[0]].to_owned());
             task = task.or(details.known_task(&target));
             (details.id, target)
         }

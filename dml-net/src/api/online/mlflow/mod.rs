@@ -88,9 +88,13 @@ pub(super) async fn invoke_on(
         notes.extend(unseen.notes());
         notes.extend_from_slice(target.routing_notes());
         target.record_warnings(&notes);
-        let is_booster = target.signature().trained.is_some_and(|model| model.predicts_probabilities());
-        let method =
-            method.unwrap_or(if is_booster { PredictMethod::Booster } else { PredictMethod::Predict });
+        let method = method.unwrap_or_else(|| match target.signature().trained {
+            Some(model) if model.predicts_probabilities() && model.predicts_each_class() => {
+                PredictMethod::PredictProba
+            }
+            Some(model) if model.predicts_probabilities() => PredictMethod::Booster,
+            Some(_) | None => PredictMethod::Predict,
+        });
         match predicted {
             Predictions::Table(table) => response::from_table(
                 &table,

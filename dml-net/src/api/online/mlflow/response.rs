@@ -32,7 +32,7 @@ use crate::api::{
 pub(crate) enum PredictMethod {
     Predict,
     PredictProba,
-    /// `Booster.predict`, which for two classes gives only the probability of the second.
+    /// `Booster.predict` with a binary objective, which gives only the probability of the second.
     Booster,
 }
 

@@ -147,6 +147,7 @@ impl<'a> QueryText<'a> {
     /// the name and the end of `x` if it is a column.
     pub(super) fn zone_conversions(&self) -> Vec<Option<(&str, usize)>> {
         let is = |at: usize, word: &str| self.lexemes.get(at).is_some_and(|lexeme| lexeme.is_any(&[word]));
+        let is_utc = |at: usize| ["'utc'", "'etc/utc'", "'gmt'", "'z'"].iter().any(|zone| is(at, zone));
         let mut found = Vec::new();
         for at in 1..self.lexemes.len() {
             let (operand, zone) = if is(at, "at") && is(at + 1, "time") && is(at + 2, "zone") {
@@ -158,13 +159,17 @@ impl<'a> QueryText<'a> {
                 continue;
             };
             // The type or the zone may be followed by a closing parenthesis.
-            let states_type =
-                |end: usize| ["timestamptz", "timestamp", "zone", "'utc'"].iter().any(|word| is(end, word));
+            let states_type = |end: usize| {
+                let follows = |word| is(end.saturating_sub(1), word);
+                is_utc(end)
+                    || is(end, "zone") && follows("time")
+                    || (is(end, "timestamp") || is(end, "timestamptz")) && (follows("::") || follows("as"))
+            };
             let is_stated = match operand {
                 Some(end) => states_type(end) || is(end, ")") && states_type(end.saturating_sub(1)),
                 None => is(at + 4, "timezone") || is(at + 6, "timestamptz"),
             };
-            if !is_stated && !is(zone, "'utc'") {
+            if !is_stated && !is_utc(zone) {
                 let operand = operand.and_then(|operand| self.lexemes.get(operand));
                 found.push(operand.and_then(|lexeme| Some((lexeme.name()?, lexeme.bytes.end))));
             }

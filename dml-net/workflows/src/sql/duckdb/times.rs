@@ -7,7 +7,7 @@ use dml_net_protocol::view::DatasetDetails;
 use super::{columns::ResultColumn, offsets::has_cast, outline::Outline, process::Process, text::QueryText};
 use crate::StepError;
 
-/// Returns the query with each conversion to a time zone applied to an instant, if its column had UTC offsets.
+/// Returns the query with each conversion to a time zone applied to an instant, if its column had a zone.
 ///
 /// DuckDB takes any other column for local times in that zone, although it may hold UTC. That gets a warning.
 pub(super) fn convert_zones(
@@ -20,17 +20,14 @@ pub(super) fn convert_zones(
     let mut times = Vec::new();
     for (_, dataset) in tables {
         for column in dataset.columns.iter().filter(|column| column.r#type == ColumnType::DateTime) {
-            times.push((
-                column.name.to_ascii_lowercase(),
-                dataset.formats.column(&column.name).has_utc_offsets(),
-            ));
+            times.push((column.name.to_ascii_lowercase(), dataset.formats.column(&column.name).has_zone()));
         }
     }
     times.retain(|(name, _)| words.contains(name));
     let is_instant = |name: &str| {
         let source = outline.source_of(name);
         let mut sources = times.iter().filter(|(other, _)| source.as_ref() == Some(other)).peekable();
-        sources.peek().is_some() && sources.all(|(_, has_offsets)| *has_offsets)
+        sources.peek().is_some() && sources.all(|(_, has_zone)| *has_zone)
     };
     let mut converted = query.to_owned();
     let mut is_doubtful = false;

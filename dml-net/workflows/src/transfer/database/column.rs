@@ -19,7 +19,7 @@ pub(super) struct TableColumn {
     declared: String,
     pub(super) storage: Storage,
     /// True if the server stores a generated value in place of `NULL`.
-    replaces_null: bool,
+    pub(super) replaces_null: bool,
 }
 
 /// How a type stores values. A `scale` is a number of decimal places, of a number or of seconds.
@@ -207,6 +207,7 @@ impl TableColumn {
                 Storage::Fixed { scale: 1.. } | Storage::Float { scale: None | Some(1..), .. },
                 SqlValue::Float(_)
             ) | (Storage::Timestamp { .. } | Storage::Time { .. }, SqlValue::DateTime(_))
+                | (Storage::Text { is_padded: true, .. }, SqlValue::Text(_))
         );
         let Err(change) = self.storage.check(value) else { return Ok(false) };
         let (problem, remedy) = match (change, rounding) {
@@ -361,6 +362,7 @@ mod tests {
     fn a_column_takes_only_the_values_that_it_keeps() {
         let postgres = |declared: &str| TableColumn::postgres("c".into(), declared, false);
         let mysql = |declared: &str| TableColumn::mysql("c".into(), declared.into(), false);
+        assert_eq!(postgres("character(5)").check(Text("ab   "), Rounding::Fractions), Ok(true));
         for (column, kept, changed) in [
             (mysql("int(11) unsigned"), Float(2.0), Float(0.37)),
             (mysql("decimal(5,2)"), Text("1.500"), Text("1e-3")),

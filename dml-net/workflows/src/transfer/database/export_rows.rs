@@ -1,13 +1,13 @@
 //! Checks the rows of an export against its table, its key and its partition.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, RandomState},
 };
 
 use arrow_array::RecordBatch;
 use dml_compute::table::TimeSpellings;
-use dml_core::{ColumnType, Truncated};
+use dml_core::{ColumnType, Note, Truncated};
 
 use super::{
     column::{Rounding, Storage, TableColumn},
@@ -35,6 +35,8 @@ pub(super) struct CheckedRows<'a> {
     checked: u64,
     /// The number of rounded values, by the position of their column.
     rounded: BTreeMap<usize, u64>,
+    /// The positions of the columns in which the server replaces missing values.
+    generated: BTreeSet<usize>,
     /// For each row of an upsert, a 96-bit hash of its key, and its number.
     keys: Vec<(u64, u32, u32)>,
     hashers: [RandomState; 2],
@@ -77,6 +79,7 @@ impl<'a> CheckedRows<'a> {
             unchecked: None,
             checked: 0,
             rounded: BTreeMap::new(),
+            generated: BTreeSet::new(),
             keys,
             hashers: Default::default(),
         })
@@ -104,7 +107,7 @@ impl<'a> CheckedRows<'a> {
                 break batch;
             }
             let Some(batch) = self.rows.next().await? else {
-                self.warn_of_rounding();
+                self.warn_of_changes();
                 return Ok(None);
             };
             self.unchecked = Some(self.text_columns.apply(&batch));
@@ -126,7 +129,12 @@ impl<'a> CheckedRows<'a> {
         !self.rounded.is_empty()
     }
 
-    fn warn_of_rounding(&self) {
+    fn warn_of_changes(&self) {
+        for &position in &self.generated {
+            let message = "the server replaced missing values with generated ones: fill them in, or leave the column out";
+            let note = Note::warning("generated-on-export", message).in_column(&self.targets[position].name);
+            self.export.context.add_notes(&[note]);
+        }
         if self.export.options.allow_rounding {
             return;
         }
@@ -186,6 +194,12 @@ impl<'a> CheckedRows<'a> {
                     Truncated(&value.text()),
                     Truncated(&expected.text())
                 )));
+            }
+            // An upsert would overwrite the value of an existing row.
+            let may_generate = !self.export.options.strict && !self.export.is_upsert();
+            if value == SqlValue::Null && target.replaces_null && may_generate {
+                self.generated.insert(position);
+                continue;
             }
             let rounding = match (column.is_key, self.export.options.allow_rounding) {
                 // Rounding could merge two keys.

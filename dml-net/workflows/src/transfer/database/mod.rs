@@ -153,28 +153,31 @@ impl<'a> Source<'a> {
         })
     }
 
-    /// Sends the result of a query in at least one batch. Returns the warnings about changed values.
+    /// Sends the result of a query in at least one batch. Returns the warnings about changed values, and the names of
+    /// the columns of times with a zone.
     pub(super) async fn read(
         self,
         query: &Query,
         batches: mpsc::Sender<RecordBatch>,
-    ) -> Result<Vec<Note>, StepError> {
-        let (_, notes) = self.run(query, RowSink::new(Some(batches))).await?;
-        Ok(notes)
+    ) -> Result<(Vec<Note>, Vec<String>), StepError> {
+        let sink = self.run(query, RowSink::new(Some(batches))).await?;
+        let instants = sink.instants.clone();
+        let (_, notes) = sink.finish().await?;
+        Ok((notes, instants))
     }
 
     /// Returns the first row of a query, which is empty if there is none, and the warnings about changed values.
     pub(super) async fn first_row(self, query: &Query) -> Result<(JsonRow, Vec<Note>), StepError> {
-        self.run(query, RowSink::new(None)).await
+        self.run(query, RowSink::new(None)).await?.finish().await
     }
 
     /// Runs a query in a read-only transaction.
-    async fn run(self, query: &Query, mut sink: RowSink) -> Result<(JsonRow, Vec<Note>), StepError> {
+    async fn run(self, query: &Query, mut sink: RowSink) -> Result<RowSink, StepError> {
         match self.database.dialect {
             Dialect::Postgres => postgres::read(self, query, &mut sink).await?,
             Dialect::Mysql => mysql::read(self, query, &mut sink).await?,
         }
-        sink.finish().await
+        Ok(sink)
     }
 
     fn qualify(&self, schema: Option<&str>, table: &str) -> Result<String, StepError> {

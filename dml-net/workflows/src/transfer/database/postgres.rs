@@ -244,6 +244,9 @@ async fn read_rows(
     for (original, converted) in original.columns().iter().zip(statement.columns()) {
         let r#type =
             if is_decimal(original) { Some(ColumnType::Float) } else { column_type(converted.type_()) };
+        if *original.type_() == Type::TIMESTAMPTZ {
+            sink.instants.push(original.name().into());
+        }
         columns.push((original.name().to_string(), r#type.unwrap_or(ColumnType::Text)));
     }
     sink.start(&columns);

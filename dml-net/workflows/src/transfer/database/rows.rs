@@ -93,6 +93,8 @@ pub(super) struct RowSink {
     rows: u64,
     losses: BTreeMap<(usize, Loss), u64>,
     pub(super) notes: Vec<Note>,
+    /// The names of the columns of times with a zone.
+    pub(super) instants: Vec<String>,
 }
 
 impl RowSink {
@@ -107,6 +109,7 @@ impl RowSink {
             rows: 0,
             losses: BTreeMap::new(),
             notes: Vec::new(),
+            instants: Vec::new(),
         }
     }
 
