@@ -102,14 +102,20 @@ full_wheel() {
     bash tests/wheel/run.sh
 }
 
-# The Python tests with the newest Python, and the newest version of each package that it can install.
+# The Python tests with unpinned packages, on the newest Python for which they all exist.
 full_newest-python() {
-    local environment=$target/newest-python
-    rm -rf "$environment"
-    micromamba create --yes --quiet --prefix "$environment" --override-channels --channel conda-forge python pip
-    "$environment/bin/python" -m pip install --quiet --no-compile --prefer-binary -r clients/python/tests/requirements.txt
-    "$environment/bin/python" -m pip list
-    DML_PYTHON_ENV=$environment gate_python
+    local python=$target/newest-python/bin/python wanted=python attempt
+    for attempt in 1 2; do
+        rm -rf "$target/newest-python"
+        micromamba create --yes --quiet --prefix "$target/newest-python" --override-channels --channel conda-forge "$wanted" pip
+        "$python" -m pip install --quiet --no-compile --prefer-binary -r clients/python/tests/requirements.txt && break
+        ((attempt == 1))
+        wanted=$("$python" -c 'import sys; print("python<%d.%d" % sys.version_info[:2])')
+    done
+    "$python" --version
+    "$python" -m pip list
+    cp clients/python/tests/unpinned.py "$target"/newest-python/lib/python3.??/site-packages
+    DML_PYTHON_ENV=$target/newest-python PYTEST_PLUGINS=unpinned gate_python
 }
 
 full_upgrade() {

@@ -303,8 +303,11 @@ async fn months_are_text_where_the_query_expects_text() {
 
     // A query that also uses them as times gets times.
     upload_whole(client, "named", "month,y\nJan 2025,1\nMay 2025,2\n".into()).await;
-    for (example, late) in [("named", "month >= '2025-03'"), ("new", "month > '2019' and year(month) > 2019")]
-    {
+    for (example, late) in [
+        ("named", "month >= '2025-03'"),
+        ("named", "month <> 'Jan 2025'"),
+        ("new", "month > '2019' and year(month) > 2019"),
+    ] {
         let query = format!("select {late} as is_late, length(month) as n from input");
         client.put_feature_set("h", &query, example, Default::default()).await.unwrap();
         client.apply_feature_set("h", example, "compared", |_| ()).await.unwrap();

@@ -216,11 +216,38 @@ fn kept_months_have_the_spelling_of_their_file() {
     dml(here, &["dataset", "sql", "select * from months", "-o", "copy.parquet"]).done();
     run("dataset add copy.parquet");
     ["m months", "m months --explain"].into_iter().for_each(expect);
-    let step = "predict = { model = 'm', dataset = 'months', keep = ['month'], name = 'scored' }";
-    fs::write(here.join("w.toml"), format!("name = 'w'\n[steps.score]\n{step}")).unwrap();
-    run("workflow run w.toml");
-    run("dataset export scored --file scored.csv");
-    assert!(run("file get scored.csv -o -").contains("\n2025-01,"));
+    run("file put new.csv new.csv");
+    run("deploy m --name live");
+    for (predictor, rows) in
+        [("model = 'm'", "months"), ("model = 'm'", "file:new.csv"), ("deployment = 'live'", "file:new.csv")]
+    {
+        let step =
+            format!("predict = {{ {predictor}, dataset = '{rows}', keep = ['month'], name = 'scored' }}");
+        fs::write(here.join("w.toml"), format!("name = 'w'\n[steps.score]\n{step}")).unwrap();
+        run("workflow run w.toml");
+        run("dataset export scored --file scored.csv");
+        assert!(run("file get scored.csv -o -").contains("\n2025-01,"), "{step}");
+    }
+    run("task submit live new.csv --keep month -o task.csv");
+    assert!(fs::read_to_string(here.join("task.csv")).unwrap().contains("\n2025-01,"));
+
+    fs::write(here.join("named.csv"), "month,x\nJan 2025,3\nFeb 2025,4\n").unwrap();
+    assert!(dml(here, &["dataset", "add", "named.csv"]).err.contains("another spelling"));
+}
+
+#[test]
+fn a_copy_of_a_dataset_does_not_change_its_zones() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let add = |time: &str| {
+        fs::write(here.join("t.csv"), format!("at\n{time}\n")).unwrap();
+        dml(here, &["--json", "dataset", "add", "t.csv"]).json()["formats"].take()
+    };
+    assert!(add("2026-01-01 10:00:00").is_null() && add("2026-01-01 10:00:00+00:00").is_null());
+    let in_utc = add("2026-01-02T10:00:00Z");
+    assert!(in_utc["columns"]["at"].is_object());
+    dml(here, &["dataset", "sql", "select * from t", "-o", "t.parquet"]).done();
+    assert_eq!(dml(here, &["--json", "dataset", "add", "t.parquet"]).json()["formats"], in_utc);
 }
 
 #[test]

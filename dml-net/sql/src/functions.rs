@@ -28,7 +28,8 @@ const OVER_LIMIT: &str = "limit exceeded";
 /// The version of the functions whose results have changed. A model needs the one that it was trained with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
-    /// For feature sets of format 1: SQLite's own `lower` and `upper`, and comparisons that ignore UTC offsets.
+    /// For feature sets of format 1: SQLite's own `lower` and `upper`, null for an unknown date modifier, and
+    /// comparisons that ignore UTC offsets.
     Original,
     Current,
 }

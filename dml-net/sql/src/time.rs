@@ -61,10 +61,10 @@ pub(super) fn register(connection: &Connection, dialect: Dialect) -> rusqlite::R
         Dialect::Original => connection.create_collation(COLLATION, compare_spelling)?,
         Dialect::Current => connection.create_collation(COLLATION, compare)?,
     }
-    register_date_functions(connection, None)
+    register_date_functions(connection, dialect, None)
 }
 
-/// Adds what only a step has: [`SPELL_FUNCTION`], and date functions that record an unknown argument.
+/// Adds what only a step has: [`SPELL_FUNCTION`], and date functions that record an unknown argument instead of failing.
 pub(super) fn register_for_step(connection: &Connection, unknown: &UnknownArgument) -> rusqlite::Result<()> {
     connection.create_scalar_function(SPELL_FUNCTION, 2, PURE, |call| {
         let [text, pattern] = [0, 1].map(|index| call.get_raw(index).as_str().ok());
@@ -72,7 +72,7 @@ pub(super) fn register_for_step(connection: &Connection, unknown: &UnknownArgume
             .zip(pattern.and_then(TimeSpelling::from_pattern))
             .and_then(|(text, spelling)| spell(text, spelling)))
     })?;
-    register_date_functions(connection, Some(unknown))
+    register_date_functions(connection, Dialect::Current, Some(unknown))
 }
 
 /// Returns a time in this spelling, or as it is if that would lose a part of it.
@@ -84,6 +84,7 @@ pub(super) fn spell(text: &str, spelling: TimeSpelling) -> Option<String> {
 
 fn register_date_functions(
     connection: &Connection,
+    dialect: Dialect,
     unknown: Option<&UnknownArgument>,
 ) -> rusqlite::Result<()> {
     for (name, times) in FUNCTIONS {
@@ -105,9 +106,12 @@ fn register_date_functions(
             let arguments = params_from_iter((0..call.len()).map(|index| call.get_raw(index)));
             let result: Value = original.query_row(&select, arguments, |row| row.get(0))?;
             if result == Value::Null
-                && let Some(unknown) = &unknown
+                && dialect == Dialect::Current
                 && let Some(message) = check_arguments(original, name, call, &times)?
             {
+                let Some(unknown) = &unknown else {
+                    return Err(rusqlite::Error::UserFunctionError(message.into()));
+                };
                 unknown.lock().expect("lock poisoned").get_or_insert(message);
             }
             Ok(result)

@@ -9,7 +9,8 @@ use std::{
 use arrow_array::RecordBatch;
 use bytes::Bytes;
 use dml_compute::table::{
-    self, ChunkSink, Note, ReadOptions, StoredChunk, TableReader, TableSummary, TimeSpellings, ValueFormat,
+    self, ChunkSink, InputFormats, Note, ReadOptions, StoredChunk, TableReader, TableSummary, TimeSpellings,
+    ValueFormat,
 };
 use dml_core::{
     Body, Chunk, Dataset, Digest, ErrorCode, Feature, RecordKind, Scope,
@@ -148,6 +149,7 @@ impl TableImport {
         let import = tokio::task::spawn_blocking(import);
         let (dataset, table) = import.await.map_err(internal_error)??;
         let TableSummary { mut notes, mut formats, mut time_spellings, mut is_typed, .. } = table;
+        let is_retyped = self.source.is_some();
         if let Some(source) = self.source {
             is_typed = false;
             time_spellings = source.time_spellings(false);
@@ -181,15 +183,12 @@ impl TableImport {
         }
         let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
         let stored = fetch(cx, id).await?;
-        // A copy of a dataset's rows lacks the spellings and zones of its file, and must not erase them.
-        if (is_typed || self.model.is_some()) && time_spellings.is_empty() {
+        // A copy of a dataset's rows lacks the spellings of its file, and must not erase them.
+        if self.model.is_some() && !new || is_typed && time_spellings.is_empty() {
             time_spellings.clone_from(&stored.time_spellings);
         }
-        for column in dataset.columns.iter().filter(|_| is_typed) {
-            let format = stored.formats.column(&column.name);
-            if format.has_zone() && formats.column(&column.name).is_empty() {
-                formats.set_column(&column.name, column.r#type, format);
-            }
+        if !new {
+            keep_zones(&dataset, &stored.formats, is_typed, &mut formats);
         }
         if let Some(model) = &self.model {
             // Markers in the options replace the model's, also when the stored rows are predicted.
@@ -216,6 +215,11 @@ impl TableImport {
             }
         }
         if time_spellings != stored.time_spellings {
+            if !stored.time_spellings.is_empty() && !is_retyped {
+                let message = "an existing dataset has the same values with another spelling of months or times of day, \
+                               and now has this file's under all its names; to keep both, read those columns as text";
+                notes.insert(0, Note::warning("spelling-replaced", message));
+            }
             match record_time_spellings(cx, id, &time_spellings).await {
                 Err(problem) if problem.is(ErrorCode::TooManyNames) => {
                     let message = "the spelling of months and times of day was not stored, because the dataset has too \
@@ -339,6 +343,19 @@ pub(crate) fn parse(
 ) -> Result<(Dataset, Vec<Note>, TimeSpellings), Problem> {
     let (dataset, table) = ChunkUploader::new(cx, runtime, destination).read(reader, body)?;
     Ok((dataset, table.notes, table.time_spellings))
+}
+
+/// Keeps the meaning of an existing dataset's times when a copy of it is uploaded.
+fn keep_zones(dataset: &Dataset, stored: &InputFormats, is_typed: bool, formats: &mut InputFormats) {
+    for column in &dataset.columns {
+        let [before, found] = [stored, &*formats].map(|formats| formats.column(&column.name));
+        if is_typed && before.has_zone() && found.is_empty() {
+            formats.set_column(&column.name, column.r#type, before);
+        } else if found.has_zone() && !found.has_utc_offsets() && !before.has_zone() {
+            // A download states UTC for every time, including local ones.
+            formats.set_column(&column.name, column.r#type, ValueFormat::default());
+        }
+    }
 }
 
 /// Stores a table's chunks while the next ones are parsed.

@@ -93,13 +93,19 @@ impl<'a> TaskTables<'a> {
         let id_column = input.id_column().filter(|_| signature.table.is_some());
         let mut with_ids = options.clone();
         id_column.into_iter().try_for_each(|column| with_ids.set("keep", column))?;
-        let (table, mut notes, _) = match self.store(item, reader(with_ids)).await {
+        let (table, mut notes, spellings) = match self.store(item, reader(with_ids)).await {
             // A missing ID column must not fail the task.
             Err(problem) if id_column.is_some() && problem.is(ErrorCode::MissingColumn) => {
                 self.store(item, reader(options)).await?
             }
             stored => stored?,
         };
+        // A spelling applies only if all files have it.
+        input.kept_spellings = spellings.restricted_to(|name| {
+            let is_common =
+                self.sources.is_empty() || input.kept_spellings.column(name) == spellings.column(name);
+            is_common && input.is_kept(name)
+        });
         let names = table.columns.iter().map(|column| column.name.as_str());
         notes.extend(signature.feature_set.and_then(|feature_set| feature_set.warning(names)));
         self.add(Source { file, table: Arc::new(table), notes }, input);

@@ -187,6 +187,9 @@ impl<'a> Checker<'a> {
             if other.r#type.is_temporal() {
                 continue;
             }
+            if matches!(op, BinaryOperator::Eq | BinaryOperator::NotEq) && self.equals_as_text(time, other) {
+                return;
+            }
             if !self.check_compared_string(place, time, other, allows_prefix) {
                 return;
             }

@@ -74,18 +74,17 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports an invalid constant. A step reports other invalid arguments when it meets them.
+    /// Reports an invalid constant. The current functions report other invalid arguments when they meet them.
     fn check_argument(&mut self, place: &dyn Display, argument: &Typed, is_invalid: &str, message: &str) {
         if argument.is_constant() {
             if self.may_have(argument, is_invalid) {
                 self.report_mistake(place, message);
             }
+        } else if self.is_feature_set() && self.suspects(argument, is_invalid) {
+            // The current dialect would fail on the example, so the original one applies.
+            self.warn("sql-dates", place, "is null for an unknown format or modifier");
         } else {
-            // Release 0.3.0 gave such a feature set format 2, and an unchanged one must add no version.
-            self.analysis.depends_on_dialect = true;
-            if self.is_feature_set() && self.probe(argument, is_invalid) == Some(true) {
-                self.warn("sql-dates", place, "is null for an unknown format or modifier");
-            }
+            self.require_current_dialect("sql-dates", place, "is null for an unknown format or modifier");
         }
     }
 
@@ -202,7 +201,7 @@ impl Checker<'_> {
             return false;
         }
         let message = "holds months or times of day, which a query sees as '2019-02-01' or '1970-01-01 08:30:00', \
-                       not as '2019-02' or '08:30'; format it with strftime, or import it with the type text";
+                       not as '2019-02' or '08:30', also in comparisons; format it with strftime, or import it with the type text";
         self.add_warning(Note::warning("date-as-text", message).in_column(column));
         self.analysis.has_partial_dates = true;
         true

@@ -56,6 +56,16 @@ impl Checker<'_> {
         }
     }
 
+    /// Returns `true` if a feature set tests a column for a month or a time of day, which needs the column as text.
+    pub(super) fn equals_as_text(&mut self, time: &Typed, string: &Typed) -> bool {
+        let is_partial = string.literal.as_deref().and_then(TimeSpelling::parse).is_some();
+        let needs_text = self.is_feature_set() && time.spelling.is_some() && is_partial;
+        if needs_text {
+            self.analysis.text_columns.extend(time.origin.clone());
+        }
+        needs_text
+    }
+
     /// Returns `true` if a step can compare months or times of day with a string, because that spells one too.
     pub(super) fn compares_as_time(&mut self, time: &Typed, string: &Typed) -> bool {
         let Some(spelling) = time.spelling else { return false };

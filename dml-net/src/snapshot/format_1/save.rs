@@ -83,6 +83,12 @@ pub(in crate::snapshot) async fn run(store: &Store, client: &Client) -> Result<R
         check_continues(&earlier, &contents)?;
     }
     download(store, client, &mut contents, &mut report).await?;
+    if !report.omissions.is_empty() && directory.join("renamed.json").exists() {
+        report.notes.push(
+            "nothing was saved, so that the previous snapshot stays: use a new directory for the rest".into(),
+        );
+        return Ok(report);
+    }
     write_lists(client, &contents).await?;
     report.counts = contents.counts();
     report.notes.push("the cluster runs release 0.2.0 or earlier, so the snapshot has format 1, and restoring it trains again".into());

@@ -130,6 +130,7 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         }
         let results = table::prepend_columns(&kept, &input.keep, &results).map_err(StepError::fatal)?;
         let is_one_table = matches!(part, TaskPart::Rows { file: None, .. });
+        let results = if is_one_table { results } else { input.kept_spellings.apply(&results) };
         Ok(table::encode(&with_text_columns(&results, if is_one_table { 0 } else { input.keep.len() })?))
     };
     let upload = serving.link.begin_upload().await?;

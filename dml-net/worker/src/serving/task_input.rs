@@ -13,8 +13,8 @@ use dml_core::{
 use dml_net_protocol::view::{MaxFailed, TimeSpellings};
 use serde::{Deserialize, Serialize};
 
-/// The latest version of the format. An input that earlier workers treat correctly has version 1.
-const FORMAT: u32 = 2;
+/// The latest version of the format. An input has the earliest one whose workers treat it correctly.
+const FORMAT: u32 = 3;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskInput {
@@ -144,6 +144,9 @@ impl TaskInput {
             || self.log.is_some()
             || !self.kept_chunks.is_empty()
         {
+            self.format = 2;
+        }
+        if !self.text_inputs.is_empty() {
             self.format = FORMAT;
         }
         serde_json::to_vec(&self).expect("a task's input has string keys")
@@ -164,6 +167,7 @@ mod tests {
     /// Never change them. A new format gets a file of its own.
     const VERSION_1: &str = include_str!("../../tests/fixtures/task-input-1.json");
     const VERSION_2: &str = include_str!("../../tests/fixtures/task-input-2.json");
+    const VERSION_3: &str = include_str!("../../tests/fixtures/task-input-3.json");
 
     #[test]
     fn the_kept_rows_of_a_part_may_span_chunks() {
@@ -187,7 +191,7 @@ mod tests {
         );
         assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_1.trim_end());
         assert_eq!(TaskInput::decode(VERSION_1.as_bytes()), Ok(input));
-        assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":3"#).as_bytes()).is_err());
+        assert!(TaskInput::decode(VERSION_1.replace(r#""format":1"#, r#""format":4"#).as_bytes()).is_err());
     }
 
     #[test]
@@ -204,6 +208,14 @@ mod tests {
             assert_eq!(part.stream(&key, settings), stream.within_quota());
         }
         assert_eq!(input.encode(), stored.as_bytes());
+    }
+
+    #[test]
+    fn version_3_is_written_and_read() {
+        let mut input = TaskInput::new(None, Vec::new(), "csv".into(), Vec::new());
+        input.text_inputs = serde_json::from_str(r#"{"month": "%Y-%m"}"#).unwrap();
+        assert_eq!(String::from_utf8(input.clone().encode()).unwrap(), VERSION_3.trim_end());
+        assert_eq!(TaskInput::decode(VERSION_3.as_bytes()), Ok(TaskInput { format: 3, ..input }));
     }
 
     #[test]

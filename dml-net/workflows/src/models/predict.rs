@@ -162,11 +162,12 @@ impl Batch<'_> {
         let client = self.context.client();
         let arrow = OutputFormat::Arrow.media_type();
         let options = literal!(DownloadOptions { keep: self.keep.clone(), ..DownloadOptions::default() });
-        let (model, rows, failed) = match resolve_model(client, model).await? {
+        let (model, input, rows, failed) = match resolve_model(client, model).await? {
             ResolvedModel::Single(model) => {
                 let (id, failed) = self.run_prediction(&model, requires).await?;
                 self.context.add_notes(&client.prediction_notes(&id).await?);
-                (model, client.download_results(&id, arrow, &options).await?, failed)
+                let input = client.prediction(&id, 0).await?.dataset.to_string();
+                (model, input, client.download_results(&id, arrow, &options).await?, failed)
             }
             ResolvedModel::Ensemble(_) if self.interval.is_some() => {
                 return Err(StepError::permanent(
@@ -185,7 +186,7 @@ impl Batch<'_> {
                 if let Some(members) = members {
                     self.context.log(format!("only {members} members of the ensemble are available"));
                 }
-                (training, rows, failed_rows(&inputs))
+                (training, dataset, rows, failed_rows(&inputs))
             }
         };
         self.check_failures(failed)?;
@@ -193,17 +194,17 @@ impl Batch<'_> {
         let stored = client
             .create_dataset(&self.upload, arrow, rows.into_data_stream().map_err(io::Error::other))
             .await?;
-        self.keep_spellings(&stored.id.to_string()).await?;
+        self.keep_spellings(&input, &stored.id.to_string()).await?;
         Ok(self.outputs(&stored, model, failed))
     }
 
     /// Gives the kept months and times of day the spelling that they have in the input dataset.
-    async fn keep_spellings(&self, output: &str) -> Result<(), StepError> {
-        if self.keep.is_empty() || self.dataset.starts_with(FILE_PREFIX) {
+    async fn keep_spellings(&self, input: &str, output: &str) -> Result<(), StepError> {
+        if self.keep.is_empty() || input.starts_with(FILE_PREFIX) {
             return Ok(());
         }
         let client = self.context.client();
-        let spellings = client.get_dataset(&self.dataset).await?.time_spellings;
+        let spellings = client.get_dataset(input).await?.time_spellings;
         if !spellings.is_empty() {
             client.set_dataset_time_spellings(output, &spellings).await?;
         }
@@ -281,7 +282,7 @@ impl Batch<'_> {
         let file = task.outputs.first().ok_or_else(|| StepError::new("the task has no output"))?;
         self.context.progress("storing the predictions");
         let stored = self.context.client().import_file(file, &self.upload).await?;
-        self.keep_spellings(&stored.id.to_string()).await?;
+        self.keep_spellings(&self.dataset, &stored.id.to_string()).await?;
         Ok(self.outputs(&stored, task.model, task.queries_failed))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use dml_compute::table::{InputFormats, canonical_text};
+use dml_compute::table::{InputFormats, ValueFormat, canonical_text};
 use dml_core::{ColumnType, Note};
 use dml_net_client::ClientError;
 use dml_net_protocol::view::DatasetDetails;
@@ -70,10 +70,13 @@ fn origin(
             Some((table, &found.name, dataset.formats.column(&found.name)))
         });
     let (table, name, format) = candidates.next()?;
-    if candidates.any(|(_, _, other)| other != format) {
+    let others: Vec<_> = candidates.map(|(_, _, other)| other).collect();
+    if others.iter().all(|other| *other == format) {
+        return Some((table.clone(), name.clone()));
+    }
+    if !others.iter().chain([&format]).all(|format| ValueFormat::default().reads(format)) {
         let message = "the tables have this column in different formats, so models of the result expect plain numbers and ISO dates";
         context.add_notes(&[Note::warning("conflicting-formats", message).in_column(column)]);
-        return None;
     }
-    Some((table.clone(), name.clone()))
+    None
 }

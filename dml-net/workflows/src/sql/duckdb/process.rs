@@ -159,6 +159,11 @@ impl<'a> Process<'a> {
             StepError::new(format!("{message}: check the free space in the worker's TMPDIR"))
         } else if message.starts_with("Permission Error") {
             StepError::permanent(format!("a query can read only its own tables: {message}"))
+        } else if message.starts_with("Conversion Error") && message.contains("field format") {
+            StepError::permanent(format!(
+                "{}; for a column of months or times of day, compare strftime(x, '%Y-%m') or strftime(x, '%H:%M')",
+                abbreviate(&message, 600)
+            ))
         } else if VERSION_DEPENDENT.iter().any(|error| message.contains(error)) {
             let error = abbreviate(message.split(". Use TRY").next().unwrap_or_default(), 600);
             StepError::permanent(format!(

@@ -144,8 +144,8 @@ impl<'a> QueryText<'a> {
     }
 
     /// Finds each `x AT TIME ZONE zone` and `timezone(zone, x)` that does not state whether `x` is an instant. Returns
-    /// the name and the end of `x` if it is a column.
-    pub(super) fn zone_conversions(&self) -> Vec<Option<(&str, usize)>> {
+    /// the names in `x` and its end, if `x` is a column or an expression that converts nothing.
+    pub(super) fn zone_conversions(&self) -> Vec<Option<(Vec<&str>, usize)>> {
         let is = |at: usize, word: &str| self.lexemes.get(at).is_some_and(|lexeme| lexeme.is_any(&[word]));
         let is_utc = |at: usize| ["'utc'", "'etc/utc'", "'gmt'", "'z'"].iter().any(|zone| is(at, zone));
         let mut found = Vec::new();
@@ -170,11 +170,43 @@ impl<'a> QueryText<'a> {
                 None => is(at + 4, "timezone") || is(at + 6, "timestamptz"),
             };
             if !is_stated && !is_utc(zone) {
-                let operand = operand.and_then(|operand| self.lexemes.get(operand));
-                found.push(operand.and_then(|lexeme| Some((lexeme.name()?, lexeme.bytes.end))));
+                found.push(operand.and_then(|end| self.plain_operand(end)));
             }
         }
         found
+    }
+
+    /// Returns the names and the last byte of the column or the parentheses that end at a lexeme.
+    fn plain_operand(&self, end: usize) -> Option<(Vec<&str>, usize)> {
+        const OPAQUE: [&str; 11] = [
+            "::",
+            "cast",
+            "try_cast",
+            "zone",
+            "timezone",
+            "timestamp",
+            "date",
+            "select",
+            "over",
+            "filter",
+            "strptime",
+        ];
+        let last = self.lexemes.get(end)?;
+        if last.text != ")" {
+            return Some((vec![last.name()?], last.bytes.end));
+        }
+        // This is the lexeme before the opening parenthesis, such as the name of a function.
+        let start = self.lexemes[..end].iter().rposition(|lexeme| lexeme.depth <= last.depth)?;
+        let is_call = self.lexemes[start].is_any(&["date_trunc", "time_bucket", "min", "max", "coalesce"]);
+        let is_group = self.lexemes[start].name().is_none() || self.lexemes[start].is_any(&["select"]);
+        let inside = &self.lexemes[start + 1..end];
+        let is_plain = (is_call || is_group) && !inside.iter().any(|lexeme| lexeme.is_any(&OPAQUE));
+        is_plain.then(|| (inside.iter().filter_map(Lexeme::name).collect(), last.bytes.end))
+    }
+
+    /// Returns `true` if the query has no subquery, so that the name of a column can mean nothing else.
+    pub(super) fn is_flat(&self) -> bool {
+        ["select", "from"].iter().all(|word| self.lexemes.iter().filter(|at| at.is_any(&[word])).count() <= 1)
     }
 
     /// Returns all identifiers and keywords in lowercase.

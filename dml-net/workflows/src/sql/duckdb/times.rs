@@ -24,15 +24,20 @@ pub(super) fn convert_zones(
         }
     }
     times.retain(|(name, _)| words.contains(name));
-    let is_instant = |name: &str| {
-        let source = outline.source_of(name);
-        let mut sources = times.iter().filter(|(other, _)| source.as_ref() == Some(other)).peekable();
+    let source_of = |name: &&str| match name.to_ascii_lowercase() {
+        column if text.is_flat() && times.iter().any(|(other, _)| *other == column) => Some(column),
+        _ => outline.source_of(name),
+    };
+    let is_instant = |names: &[&str]| {
+        // A computed column may hold local times already.
+        let Some(columns) = names.iter().map(source_of).collect::<Option<Vec<_>>>() else { return false };
+        let mut sources = times.iter().filter(|(name, _)| columns.contains(name)).peekable();
         sources.peek().is_some() && sources.all(|(_, has_zone)| *has_zone)
     };
     let mut converted = query.to_owned();
     let mut is_doubtful = false;
     for operand in text.zone_conversions().into_iter().rev() {
-        match operand.filter(|(name, _)| is_instant(name)) {
+        match operand.filter(|(names, _)| is_instant(names)) {
             Some((_, end)) => converted.insert_str(end, "::timestamptz"),
             None => is_doubtful |= !times.is_empty(),
         }

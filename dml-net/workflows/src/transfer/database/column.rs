@@ -184,8 +184,9 @@ impl TableColumn {
 
     /// Returns the warning for this number of rounded values.
     pub(super) fn rounding_note(&self, count: u64) -> Note {
+        let remedy = if self.holds_text() { "use varchar" } else { "widen the column" };
         let message = format!(
-            "{} rounded to fit the type {}; widen the column, or set allow_rounding = true to accept that",
+            "{} rounded to fit the type {}; {remedy}, or set allow_rounding = true to accept that",
             counted(count, "value"),
             Truncated(&self.declared)
         );
