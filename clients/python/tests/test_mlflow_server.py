@@ -80,6 +80,9 @@ def test_the_route_answers_as_mlflow_does(remote, tmp_path, monkeypatch, name):
 
     with mlflow_server(saved) as url:
         expected = predict(f"{url}/invocations")
+    if name == "catboost-multiclass":
+        # MLflow puts each label into an array, but programs of earlier releases rely on the plain label.
+        expected = expected[:, 0]
     cluster = os.environ["DML_TEST_URL"]
     found = predict(f"{cluster}/v1/deployments/{name}/invocations")
     np.testing.assert_allclose(found, expected, rtol=1e-5, strict=True)

@@ -9,9 +9,11 @@ import pytest
 def pytest_runtest_call():
     try:
         return (yield)
-    except ImportError:
-        try:
-            importlib.import_module("skl2onnx")
-        except ImportError as error:
-            pytest.xfail(f"skl2onnx cannot be imported: {error}")
+    except (ImportError, pytest.fail.Exception) as failure:
+        # `pytest.warns` replaces the error with a failure of its own.
+        if isinstance(failure, ImportError) or isinstance(failure.__context__, ImportError):
+            try:
+                importlib.import_module("skl2onnx")
+            except ImportError as error:
+                pytest.xfail(f"skl2onnx cannot be imported: {error}")
         raise

@@ -104,7 +104,12 @@ impl FeatureSet {
             if !(analysis.depends_on_dialect || analysis.is_incomplete || set.calls_added_function()?) {
                 set.format = ORIGINAL_FORMAT;
             }
-            let rows = set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0)?;
+            let run = |set: &Self| set.run(example.columns(), example.num_rows().min(EXAMPLE_ROWS), 0);
+            let rows = run(&set).or_else(|problem| {
+                // The example may have an unknown date modifier, for which the original dialect gives null.
+                set.format = ORIGINAL_FORMAT;
+                run(&set).map_err(|_| problem)
+            })?;
             Ok((columns, analysis, rows))
         })?;
         for (position, (column, values)) in columns.iter().zip(rows.columns()).enumerate() {

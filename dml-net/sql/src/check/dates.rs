@@ -80,8 +80,7 @@ impl Checker<'_> {
             if self.may_have(argument, is_invalid) {
                 self.report_mistake(place, message);
             }
-        } else if self.is_feature_set() && self.suspects(argument, is_invalid) {
-            // The current dialect would fail on the example, so the original one applies.
+        } else if self.is_feature_set() && self.probe(argument, is_invalid) == Some(true) {
             self.warn("sql-dates", place, "is null for an unknown format or modifier");
         } else {
             self.require_current_dialect("sql-dates", place, "is null for an unknown format or modifier");
