@@ -196,6 +196,10 @@ fn from_0_2_0() {
 fn from_0_3_0() {
     // The features of level 3 work throughout, and each worker uses what the other has stored.
     upgrade("0.3.0", |MixedCluster { old_api, new_api, acknowledged }, upgraded| {
+        // The first write starts the ledger.
+        until(TIMEOUT, "the ledger accepts writes", || {
+            acknowledged.put(*old_api, format!("start-{upgraded}")).map(drop)
+        });
         wait_for_voters(*new_api, 3);
         until(TIMEOUT, "the cluster has level 3", || {
             let view: Value = http::get(*old_api, "/v1/cluster/level").map_err(|error| error.to_string())?;

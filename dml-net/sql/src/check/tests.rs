@@ -100,7 +100,7 @@ fn wrong_queries_run_with_a_warning_that_has_the_spelling_that_works() {
         assert!(warnings.iter().any(is_expected), "{query}: {warnings:?}");
     }
     assert_eq!(run("select cast(day as integer) x from t where id = 1").0, json!([2026]));
-    assert_eq!(run("select '2 rooms' + 0 x").0, json!([2.0]));
+    assert_eq!(run("select '2 rooms' + 0 x").0, json!([2]));
 }
 
 #[test]
