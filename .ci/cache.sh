@@ -64,6 +64,8 @@ discard_stale_outputs() {
     local build=$target/debug
     # Results of tests, and executables whose source may be gone. Cargo restores the others from hard links.
     rm -rf "$target"/{ci,doc,tmp}
+    # Cargo creates this one only when it compiles a test.
+    mkdir "$target/tmp"
     [[ ! -d $build ]] || find "$build" -maxdepth 1 -type f ! -name '.*' -delete
     [[ ! -d $build/examples ]] || find "$build/examples" -maxdepth 1 -type f ! -name '*-????????????????*' -delete
 
