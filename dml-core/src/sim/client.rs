@@ -142,6 +142,10 @@ impl World<'_> {
         let request = operation.request.clone();
         let uploads = operation.uploads.clone();
         let host = self.clients[client_index].host;
+        // The client of the copies stands for users on both sides of a partition.
+        if client_index == CLIENTS {
+            self.network.move_beside(Endpoint::Client(client_index), Endpoint::Host(host));
+        }
         if !uploads.into_iter().all(|blob| self.put_blob(Endpoint::Client(client_index), host, blob)) {
             return self.fail_over_client(client_index);
         }

@@ -82,6 +82,13 @@ impl SimNetwork {
         self.partition += 1;
     }
 
+    /// Moves an endpoint to the side of another one, if there is a partition.
+    pub(super) fn move_beside(&mut self, endpoint: Endpoint, other: Endpoint) {
+        if let Some((_, side)) = self.partition(other) {
+            self.sides.insert(endpoint, side);
+        }
+    }
+
     /// Heals the current partition.
     pub(super) fn end_partition(&mut self) {
         self.sides.clear();
