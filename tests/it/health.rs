@@ -112,9 +112,12 @@ async fn failures_and_the_last_snapshot_outlast_the_leader_and_the_quorum() {
     let client = cluster.client();
     let pages = Browser(Peer::router(cluster.workers()[0].router()));
     run_nightly(&client).await;
-    until("every node has applied the run", async || {
+    // Two nodes may found the ledger. It has a single voter until the third has joined and both are promoted.
+    until("every node votes and has applied the run", async || {
         let ledger = client.ledger().await.ok()?;
-        (ledger.members.iter().filter(|member| member.index == Some(ledger.index)).count() == 3).then_some(())
+        let ready =
+            ledger.members.iter().filter(|member| member.is_voter && member.index == Some(ledger.index));
+        (ready.count() == 3).then_some(())
     })
     .await;
     snapshot(&client).await;
