@@ -1,6 +1,6 @@
 //! Options that select the feature columns, the group column and the weight column.
 
-use dml_compute::table::find_columns;
+use dml_compute::table::{DATE_INDEX, find_columns};
 use dml_net::view::DatasetView;
 
 use crate::error::CliError;
@@ -47,7 +47,7 @@ impl ColumnArgs {
             return Ok((!self.features.is_empty()).then(|| split_names(&self.features, &all)));
         }
         let position = |name: &str| find_columns(&[name.into()], &all).ok().map(|found| found[0]);
-        let special = [Some(target), self.group.as_deref(), self.weight.as_deref()];
+        let special = [Some(target), self.group.as_deref(), self.weight.as_deref(), Some(DATE_INDEX)];
         let mut excluded: Vec<usize> = special.into_iter().flatten().filter_map(position).collect();
         for name in split_names(&self.without, &all) {
             excluded.push(position(&name).ok_or_else(|| {

@@ -140,6 +140,8 @@ def from_mlflow(uri: str, example: ArrayLike, spec: Spec, cluster: Cluster) -> b
         model = importlib.import_module(f"mlflow.{flavor}").load_model(directory)
     if is_instance(model, flavor, "Booster"):
         spec = {"default_output": "probabilities", **spec}
+    elif flavor == "catboost":
+        spec = {"default_output": "label_arrays", **spec}
     if names:
         example, names = _arrange(_example_rows(example), names, "x{}")
         spec = {"columns": names, **spec}

@@ -80,9 +80,6 @@ def test_the_route_answers_as_mlflow_does(remote, tmp_path, monkeypatch, name):
 
     with mlflow_server(saved) as url:
         expected = predict(f"{url}/invocations")
-    if name == "catboost-multiclass":
-        # MLflow puts each label into an array, but programs of earlier releases rely on the plain label.
-        expected = expected[:, 0]
     cluster = os.environ["DML_TEST_URL"]
     found = predict(f"{cluster}/v1/deployments/{name}/invocations")
     np.testing.assert_allclose(found, expected, rtol=1e-5, strict=True)
@@ -92,27 +89,59 @@ def test_the_route_answers_as_mlflow_does(remote, tmp_path, monkeypatch, name):
     deployment.delete()
 
 
-def test_an_onnx_directory_gives_mlflows_outputs(remote, tmp_path, monkeypatch):
-    monkeypatch.setenv("MLFLOW_DISABLE_TELEMETRY", "true")
-    weights = onnx.numpy_helper.from_array(np.array([[1], [10]], np.float32), "w")
+def product(width):
+    weights = onnx.numpy_helper.from_array(np.arange(2 * width, dtype=np.float32).reshape(2, width), "w")
     [x, y] = (
-        onnx.helper.make_tensor_value_info(name, onnx.TensorProto.FLOAT, [None, width])
-        for name, width in [("x", 2), ("y", 1)]
+        onnx.helper.make_tensor_value_info(name, onnx.TensorProto.FLOAT, [None, columns])
+        for name, columns in [("x", 2), ("y", width)]
     )
-    graph = onnx.helper.make_graph(
+    return onnx.helper.make_graph(
         [onnx.helper.make_node("MatMul", ["x", "w"], ["y"])], "g", [x], [y], [weights]
     )
-    model = onnx.helper.make_model(graph, ir_version=8, opset_imports=[onnx.helper.make_opsetid("", 13)])
+
+
+def classifier():
+    """Returns a graph with the outputs that skl2onnx gives a classifier."""
+    graph = product(2)
+    score = onnx.helper.make_tensor_type_proto(onnx.TensorProto.FLOAT, [])
+    scores = onnx.helper.make_map_type_proto(onnx.TensorProto.INT64, score)
+    nodes = [
+        onnx.helper.make_node("ArgMax", ["y"], ["label"], axis=1, keepdims=0),
+        onnx.helper.make_node("ZipMap", ["y"], ["scores"], domain="ai.onnx.ml", classlabels_int64s=[0, 1]),
+    ]
+    outputs = [
+        onnx.helper.make_tensor_value_info("label", onnx.TensorProto.INT64, [None]),
+        onnx.helper.make_value_info("scores", onnx.helper.make_sequence_type_proto(scores)),
+    ]
+    return onnx.helper.make_graph([*graph.node, *nodes], "g", graph.input, outputs, graph.initializer)
+
+
+GRAPHS = {"one-value": lambda: product(1), "three-values": lambda: product(3), "classifier": classifier}
+
+
+@pytest.mark.parametrize("name", GRAPHS)
+def test_an_onnx_directory_gives_mlflows_outputs(remote, tmp_path, monkeypatch, name):
+    monkeypatch.setenv("MLFLOW_DISABLE_TELEMETRY", "true")
+    opsets = [onnx.helper.make_opsetid("", 13), onnx.helper.make_opsetid("ai.onnx.ml", 1)]
+    model = onnx.helper.make_model(GRAPHS[name](), ir_version=8, opset_imports=opsets)
     saved = tmp_path / "model"
     importlib.import_module("mlflow.onnx").save_model(model, str(saved), pip_requirements=[])
-    deployment = remote.deployments.deploy("graph", remote.registry.register("graph", saved)).wait()
-    bodies = [{"inputs": {"x": [[1.5, 2], [3, 4]]}}, {"dataframe_split": {"data": [[1.5, 2], [3, 4]]}}]
+    rows = [[1.5, 2], [3, -4]]
+    bodies = [{"dataframe_split": {"data": rows}}]
+    if name != "classifier":
+        bodies.append({"inputs": {"x": rows}})
+
+    def predict(url):
+        return [requests.post(url, json=body).json()["predictions"] for body in bodies]
+
     with mlflow_server(saved) as url:
-        tensors, rows = (
-            requests.post(f"{url}/invocations", json=body).json()["predictions"] for body in bodies
-        )
-    route = f"{os.environ['DML_TEST_URL']}/v1/deployments/graph/invocations"
-    found = [requests.post(route, json=body).json()["predictions"] for body in bodies]
-    # For a table, programs of earlier releases rely on the values without the output's name.
-    assert found == [tensors, [row["y"] for row in rows]]
+        expected = predict(f"{url}/invocations")
+    route = f"{os.environ['DML_TEST_URL']}/v1/deployments/{name}/invocations"
+    deployment = remote.deployments.deploy(name, remote.registry.register(name, saved)).wait()
+    assert predict(route) == expected
+    if name == "classifier":
+        plain = remote.registry.register(name, saved, spec={"default_output": "labels"})
+        remote.deployments.deploy("plain", plain).wait()
+        assert predict(route.replace(name, "plain")) == [[1, 0]]
+        remote.deployments.get("plain").delete()
     deployment.delete()

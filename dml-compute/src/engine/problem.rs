@@ -9,7 +9,7 @@ use crate::{
     learner::Shape,
     prepare::MAX_CLASSES,
     registry::{closest_match, did_you_mean},
-    table::{Note, Truncated},
+    table::{DATE_INDEX, Note, Truncated},
 };
 
 /// The minimum number of rows with a target that a training needs.
@@ -209,7 +209,7 @@ pub fn target_notes(target: &Column, task: Task) -> Vec<Note> {
 }
 
 /// Validates a learning problem against the column statistics. If `features` is `None`, all columns except
-/// the target are features.
+/// the target and a row index are features.
 pub fn check_problem(
     dataset: &Dataset,
     task: Task,
@@ -224,7 +224,7 @@ pub fn check_problem(
         return Err(ProblemError::NoRows { target: target.into() });
     }
     let chosen = |column: &&Column| match features {
-        None => column.name != target,
+        None => column.name != target && column.name != DATE_INDEX,
         Some(names) => names.contains(&column.name),
     };
     if let Some(names) = features {

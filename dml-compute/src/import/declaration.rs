@@ -16,7 +16,7 @@ use crate::{
 /// The maximum length of a column name or a label.
 const MAX_NAME_BYTES: usize = 1 << 10;
 
-/// The field of a declaration, and the parameter of a model, that makes probabilities the default output.
+/// The field of a declaration, and the parameter of a model, that chooses the default output.
 pub(super) const DEFAULT_OUTPUT: &str = "default_output";
 
 const UNKNOWN_MISSING: &str = "XGBoost files do not record which value was missing in training, so NaN is assumed; \
@@ -40,11 +40,13 @@ struct TreeDeclaration {
 
 /// The default output of a classifier in the MLflow and KServe protocols.
 #[derive(Deserialize, PartialEq)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 enum DefaultOutput {
     Labels,
     /// As `Booster.predict` does, unless the objective has no probabilities.
     Probabilities,
+    /// Each label in an array, as `CatBoostClassifier.predict` gives them for a multiclass objective.
+    LabelArrays,
 }
 
 #[derive(Deserialize)]
@@ -81,27 +83,42 @@ pub(super) fn import(file: Vec<u8>, spec: &Spec) -> Result<Imported, ImportError
     model.params = Params(params.into());
     let has_probabilities =
         trees.classes().is_some() && !["multi:softmax", "binary:hinge"].contains(&trees.objective());
-    if has_probabilities && declared.default_output == Some(DefaultOutput::Probabilities) {
-        let output = if trees.outputs() == 1 { "probability" } else { "probabilities" };
-        model.params.0.insert(DEFAULT_OUTPUT.into(), Value::Text(output.into()));
-    }
+    let output = match (declared.default_output, trees.outputs()) {
+        (Some(DefaultOutput::Probabilities), 1) if has_probabilities => Some("probability"),
+        (Some(DefaultOutput::Probabilities), _) if has_probabilities => Some("probabilities"),
+        (Some(DefaultOutput::LabelArrays), 2..) if trees.classes().is_some() => Some("label_arrays"),
+        _ => None,
+    };
+    model.params.0.extend(output.map(|output| (DEFAULT_OUTPUT.into(), Value::Text(output.into()))));
     model.pipeline.sections.imported = Some(ImportSection { missing: declared.missing });
     model.pipeline.sections.float32_features = (!float32_features.is_empty()).then_some(float32_features);
     model.learner = file;
     Ok(Imported { content: Content::Model(Box::new(model)), notes })
 }
 
-impl Model {
-    /// Returns `true` for an imported booster, whose clients expect probabilities instead of labels.
-    #[doc(hidden)]
-    pub fn predicts_probabilities(&self) -> bool {
-        self.pipeline.sections.imported.is_some() && self.params.0.contains_key(DEFAULT_OUTPUT)
-    }
+/// What the library of an imported classifier predicts, if that is not a plain label.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LibraryOutput {
+    /// The probability of the second class.
+    Probability,
+    /// The probability of each class.
+    Probabilities,
+    /// An array of one label.
+    LabelArrays,
+}
 
-    /// Returns `true` if they expect one for each class. A binary objective gives only that of the second.
-    #[doc(hidden)]
-    pub fn predicts_each_class(&self) -> bool {
-        matches!(self.params.0.get(DEFAULT_OUTPUT), Some(Value::Text(output)) if output == "probabilities")
+impl LibraryOutput {
+    /// Returns the output that a model's declaration has chosen.
+    pub fn of(model: &Model) -> Option<Self> {
+        model.pipeline.sections.imported.as_ref()?;
+        let Value::Text(output) = model.params.0.get(DEFAULT_OUTPUT)? else { return None };
+        match output.as_str() {
+            "probability" => Some(Self::Probability),
+            "probabilities" => Some(Self::Probabilities),
+            "label_arrays" => Some(Self::LabelArrays),
+            _ => None,
+        }
     }
 }
 

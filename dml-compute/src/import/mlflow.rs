@@ -64,6 +64,11 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
     }
     if flavor == "onnx" {
         file = onnx::embed_weights(&file, &mut read)?;
+        match spec.remove(DEFAULT_OUTPUT) {
+            None => file.extend(onnx::metadata_suffix(onnx::MLFLOW_KEY, "true")),
+            Some(output) if output == "labels" => {}
+            Some(_) => return Err(error("the `default_output` of an ONNX model can only be \"labels\"")),
+        }
         // Several inputs take their columns by name, whatever the order of the signature.
         if onnx::input_count(&file)? > 1 {
             columns = None;
@@ -80,6 +85,9 @@ pub(super) fn import(package: &mut Package, path: &str, mut spec: Spec) -> Resul
     let is_booster = flavors[flavor]["model_class"].as_str().is_none_or(|class| class.ends_with(".Booster"));
     if is_booster && matches!(flavor, "lightgbm" | "xgboost") {
         spec.entry(DEFAULT_OUTPUT).or_insert_with(|| "probabilities".into());
+    }
+    if flavor == "catboost" {
+        spec.entry(DEFAULT_OUTPUT).or_insert_with(|| "label_arrays".into());
     }
     let mut imported = from_file(file, &spec)?;
     let is_classifier =

@@ -22,6 +22,8 @@ use std::{
 use dml_core::Note;
 use dml_import::{DETECT_BYTES, MAX_FILE_BYTES, detect, refusal};
 
+#[doc(hidden)]
+pub use self::declaration::LibraryOutput;
 use self::package::Package;
 use crate::Model;
 

@@ -10,6 +10,10 @@ use super::{
 /// The key of the declaration in `metadata_props`.
 pub const DECLARATION_KEY: &str = "dml.spec";
 
+/// The key in `metadata_props` that marks a model of MLflow. It is no field of the declaration, which earlier releases
+/// would refuse.
+pub const MLFLOW_KEY: &str = "dml.mlflow";
+
 // The field numbers of onnx.proto.
 const MODEL_GRAPH: u8 = 7;
 const MODEL_METADATA: u8 = 14;
@@ -39,10 +43,11 @@ pub fn has_magic(bytes: &[u8]) -> bool {
 
 /// Returns the bytes that add a declaration to a file when they are appended to it.
 pub fn declaration_suffix(json: &str) -> Vec<u8> {
-    field(
-        MODEL_METADATA,
-        &[field(NAME, DECLARATION_KEY.as_bytes()), field(ENTRY_VALUE, json.as_bytes())].concat(),
-    )
+    metadata_suffix(DECLARATION_KEY, json)
+}
+
+pub(super) fn metadata_suffix(key: &str, value: &str) -> Vec<u8> {
+    field(MODEL_METADATA, &[field(NAME, key.as_bytes()), field(ENTRY_VALUE, value.as_bytes())].concat())
 }
 
 /// Returns `true` if a tree tests a number for equality, which is how converters write a split on category codes.

@@ -71,7 +71,8 @@ fn every_carrier_gives_the_stored_bytes() {
     ] {
         assert_eq!(imported.unwrap().to_bytes(), STORED);
     }
-    assert!(import(archive(&mlflow), json!({})).unwrap().into_model().unwrap().predicts_probabilities());
+    let booster = import(archive(&mlflow), json!({})).unwrap().into_model().unwrap();
+    assert_eq!(super::LibraryOutput::of(&booster), Some(super::LibraryOutput::Probability));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::{
     WorkError,
     engine::{Shortlist, resolution_note, target_notes},
     metrics::{baseline_warning, joint_leakage_warning},
-    table::{Note, counted},
+    table::{DATE_INDEX, Note, counted},
 };
 
 /// With fewer groups among the validation rows, confidence intervals may be too narrow.
@@ -37,7 +37,8 @@ pub fn dataset_notes(dataset: &Dataset, spec: &TrainingSpec, recipe: Option<&Rec
         && problem.group.is_none()
         && spec.ensemble.is_none();
     let mut dates = dataset.columns.iter().filter(|column| is_usable_date(column));
-    if could_use_time && let Some(date) = dates.find(|column| problem.features.contains(&column.name)) {
+    let date = dates.find(|column| column.name == DATE_INDEX || problem.features.contains(&column.name));
+    if could_use_time && let Some(date) = date {
         let message = "the rows are dated, and a random split overrates a model that is to predict later rows; set the \
                        time option to this column to validate on the latest rows";
         notes.push(Note::info("time-suggested", message).in_column(&date.name));

@@ -152,6 +152,7 @@ const CONVENTIONAL_CLASSES: [[&str; 2]; 4] = [["0", "1"], ["-1", "1"], ["false",
 
 /// The recipe that a request asks for.
 #[doc(hidden)]
+#[derive(Clone)]
 pub enum RequestedRecipe {
     /// Version 1.
     First,
@@ -169,6 +170,16 @@ pub enum RequestedRecipe {
 }
 
 impl RequestedRecipe {
+    /// Returns the recipe that release 0.3.0 gave this request, if the formats' UTC offsets make it differ.
+    pub fn without_utc_offsets(&self) -> Option<Self> {
+        let mut earlier = self.clone();
+        let (Self::Current(recipe) | Self::Unspecified { recipe, .. }) = &mut earlier else { return None };
+        let formats = InputFormats::from_json(recipe.formats.as_deref()?)?;
+        let plain = Some(formats.without_utc_offsets()).filter(|plain| *plain != formats)?;
+        recipe.formats = stored_formats(&plain);
+        Some(earlier)
+    }
+
     /// Returns the recipe that applies if no earlier release is involved, or `None` for version 1.
     pub(super) fn preferred(&self) -> Option<&Recipe> {
         match self {

@@ -86,6 +86,11 @@ impl InputFormats {
         self.restricted_to(|name| self.columns[name] != ValueFormat::in_utc())
     }
 
+    /// Returns the formats as release 0.3.0 found them, which did not record UTC offsets.
+    pub(crate) fn without_utc_offsets(&self) -> Self {
+        self.restricted_to(|name| self.columns[name] != ValueFormat::with_utc_offsets())
+    }
+
     /// Returns the format of a column.
     pub fn column(&self, name: &str) -> ValueFormat {
         let own = self.columns.get(name).cloned().unwrap_or_default();

@@ -91,6 +91,8 @@ pub use formats::{InputFormats, ValueFormat};
 pub(crate) use identifier::is_identifier_name;
 pub use import::{CsvTable, Importer, read_rows, read_rows_as, read_table};
 pub use json::{from_json_rows, to_json_rows, write_ndjson};
+#[doc(hidden)]
+pub use names::DATE_INDEX;
 pub(crate) use names::{NameIndex, loose_key, match_names};
 pub use ndjson::{NdJson, NdJsonAsCsv, is_ndjson};
 pub(crate) use notes::counted;

@@ -11,6 +11,10 @@ use super::{
     value,
 };
 
+/// The name of a row index that has none and holds dates. It is no feature by default, because queries rarely have it.
+#[doc(hidden)]
+pub const DATE_INDEX: &str = "__index__";
+
 /// Returns a key that is equal for strings that differ only in case, spacing or Unicode form.
 pub(crate) fn loose_key(text: &str) -> String {
     let folded = if text.is_ascii() {
@@ -187,10 +191,10 @@ pub(super) fn index_note(name: &str) -> Note {
     Note::warning("index-column", message).in_column(name)
 }
 
-pub(super) fn date_index_note(name: &str) -> Note {
-    let message = "kept, although it is a row index, because it holds dates; a model then needs it in every query, unless \
-                   you train without it";
-    Note::warning("index-column", message).in_column(name)
+pub(super) fn date_index_note() -> Note {
+    let message = "this is the row index, which was kept because it holds dates; a model uses it only if you list it among \
+                   the features";
+    Note::warning("index-column", message).in_column(DATE_INDEX)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::table::{
     Limits,
     error::{Location, NameList, TableError},
     expansion::ExpansionLimit,
-    names::{ColumnSelection, date_index_note, index_note, is_index_level, unique_names},
+    names::{ColumnSelection, DATE_INDEX, date_index_note, index_note, is_index_level, unique_names},
     notes::Note,
     value::date::Zone,
 };
@@ -152,15 +152,18 @@ fn candidates(
         notes.push(Note::warning("index-column", message).in_column(name));
     }
     let mut candidates = Vec::with_capacity(names.len());
-    for (column, name) in schema.columns.iter().zip(names) {
+    let mut has_date_index = names.iter().any(|name| name == DATE_INDEX);
+    for (column, mut name) in schema.columns.iter().zip(names) {
         let is_level = is_index_level(&column.name);
         let mut is_index = (is_level || pandas.index.contains(&column.name)) && !selection.contains(&name);
         let has_dates = matches!(
             column.source_type,
             Ok(SourceType::Date | SourceType::DateMillis | SourceType::Timestamp(_))
         );
-        if is_index && is_level && has_dates && !schema.resembles_export {
-            notes.push(date_index_note(&name));
+        if is_index && is_level && has_dates && !has_date_index && !schema.resembles_export {
+            notes.extend((!selection.contains(DATE_INDEX)).then(date_index_note));
+            name = DATE_INDEX.into();
+            has_date_index = true;
             is_index = false;
         }
         // An exported table must be imported with all of its columns.

@@ -15,7 +15,7 @@ use crate::table::{
     Limits,
     error::{TableError, Truncated},
     infer::TextSource,
-    names::{date_index_note, is_generated_index_name, unique_names},
+    names::{DATE_INDEX, date_index_note, is_generated_index_name, unique_names},
     notes::{Note, counted},
     records::{RecordReader, TextPosition},
     value::{self, date::parse_month},
@@ -81,7 +81,7 @@ impl Layout {
         };
         input.consume(header.rows_start.bytes as usize);
 
-        let (names, mut roles) = match &header.cells {
+        let (mut names, mut roles) = match &header.cells {
             Some(cells) => {
                 let names = unique_names(cells, context.limits, &mut context.notes.borrow_mut())?;
                 (names, roles(cells))
@@ -108,11 +108,9 @@ impl Layout {
             true => names.len(),
             false => short_rows::required_fields(&rows, names.len()),
         };
-        for (at, role) in roles.iter_mut().enumerate() {
-            if *role == ColumnRole::Index && !context.reader.is_for_prediction() && has_dates(&rows, at) {
-                *role = ColumnRole::Data;
-                context.note(date_index_note(&names[at]));
-            }
+        if let Some(at) = date_index(context, &names, &roles, &rows) {
+            roles[at] = ColumnRole::Data;
+            names[at] = DATE_INDEX.into();
         }
         let first_column = FirstColumn::of(&rows);
         let header_record = sample.records.iter().find(|record| record.end.bytes == header.rows_start.bytes);
@@ -157,6 +155,26 @@ fn roles(cells: &[String]) -> Vec<ColumnRole> {
         _ => ColumnRole::Data,
     };
     names().enumerate().map(role).collect()
+}
+
+/// Returns the position of the row index that becomes [`DATE_INDEX`], and notes it unless the caller asked for it.
+fn date_index(
+    context: &ReadContext,
+    names: &[String],
+    roles: &[ColumnRole],
+    rows: &[&SampledRecord],
+) -> Option<usize> {
+    if !roles.contains(&ColumnRole::Index) || names.iter().any(|name| name == DATE_INDEX) {
+        return None;
+    }
+    let selection = context.selection();
+    let mut levels =
+        (0..names.len()).filter(|at| roles[*at] == ColumnRole::Index && !selection.contains(&names[*at]));
+    let dated = levels.clone().find(|at| has_dates(rows, *at));
+    if selection.contains(DATE_INDEX) {
+        return dated.or_else(|| levels.next());
+    }
+    dated.filter(|_| !context.reader.is_for_prediction()).inspect(|_| context.note(date_index_note()))
 }
 
 /// Returns true if all values of a column are dates or months.

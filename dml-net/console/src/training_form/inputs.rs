@@ -1,6 +1,9 @@
 //! Renders the form. Each field names the option of `dml train` or `dml tune` that it stands for.
 
-use dml_compute::metrics::{THRESHOLD_METRICS, heading, ranking_metrics};
+use dml_compute::{
+    metrics::{THRESHOLD_METRICS, heading, ranking_metrics},
+    table::DATE_INDEX,
+};
 use dml_core::{Column, Effort, Method, Summary, Task, dataset::Count, recipe};
 use dml_net_protocol::{routes::escape, view::DatasetView};
 use maud::{Markup, html};
@@ -160,7 +163,7 @@ impl TrainingForm<'_> {
                     input type="hidden" name="listed" value="yes";
                     details {
                         summary { "Select features (" (format::counted(columns.len() as u64, "column")) ", all by default) " code { "--features" } " " code { "--without" } }
-                        div.checkboxes { @for Column { name, .. } in &columns {
+                        div.checkboxes { @for Column { name, .. } in columns.iter().filter(|column| column.name != DATE_INDEX) {
                             label { input type="checkbox" name="feature" value=(name) checked[self.submitted.is_selected("feature", name, true)]; " " (name) }
                         } }
                     }

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use bytesize::ByteSize;
+use dml_compute::table::DATE_INDEX;
 use dml_core::{Effort, ErrorCode, Params, Task, Value};
 use dml_net_protocol::{
     format::parse_threshold,
@@ -79,7 +80,7 @@ impl<'a> FormFields<'a> {
         };
         let special = [self.column("target"), self.column("group"), self.column("weight")];
         let mut default = columns.to_vec();
-        default.retain(|name| !special.iter().flatten().any(|column| column == name));
+        default.retain(|name| *name != DATE_INDEX && !special.iter().flatten().any(|column| column == name));
         let mut features = typed("only")?;
         if features.is_empty() {
             let checked = self.columns("feature");

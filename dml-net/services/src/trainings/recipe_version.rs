@@ -14,7 +14,17 @@ pub(super) async fn build_with_recipe(
     requested: RequestedRecipe,
     build: impl Fn(Option<&Recipe>) -> Result<Body, Problem> + Sync,
 ) -> Result<(Body, Option<Note>), Problem> {
-    let Choice { recipe, body, note } = choose_version(cx, requested, &build).await?;
+    let without_offsets = requested.without_utc_offsets();
+    let mut choice = choose_version(cx, requested, &build).await?;
+    if let Some(requested) = without_offsets
+        && !exists(cx, &choice.body).await?
+    {
+        let earlier = choose_version(cx, requested, &build).await?;
+        if exists(cx, &earlier.body).await? {
+            choice = earlier;
+        }
+    }
+    let Choice { recipe, body, note } = choice;
     if let Some(mut recipe) = recipe.filter(|recipe| !recipe.is_v3())
         && body.feature_level() >= Feature::InputFormats.level()
         && recipe.formats.take().is_some()

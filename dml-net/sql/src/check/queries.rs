@@ -160,11 +160,12 @@ impl<'a> Checker<'a> {
             let r#type = self.common_type(&column.name, &values);
             let is_chronological =
                 values.iter().all(|value| value.collation == Some(Collation::Chronological));
+            let spelling = self.combined_spelling(&column.name, &values, r#type);
             column.value = Typed {
                 is_nullable: values.iter().any(|value| value.is_nullable),
                 collation: is_chronological.then_some(Collation::Chronological),
                 origin: column.value.origin.take(),
-                spelling: super::spellings::common_spelling(&values),
+                spelling,
                 ..self.opaque(r#type)
             };
         }

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use dml_compute::table::TimeSpelling;
+use dml_compute::table::{Note, TimeSpelling};
 use sqlparser::ast::Expr;
 
 use super::{
@@ -41,6 +41,22 @@ impl Checker<'_> {
         for (operand, value) in operands.iter().zip(values) {
             *value = self.spelled(operand, value.clone());
         }
+    }
+
+    /// Returns the spelling of a column that has the rows of several, and warns if it loses theirs.
+    pub(super) fn combined_spelling(
+        &mut self,
+        column: &str,
+        values: &[Typed],
+        r#type: Type,
+    ) -> Option<TimeSpelling> {
+        let common = common_spelling(values);
+        if common.is_none() && r#type.is_temporal() && values.iter().any(|value| value.spelling.is_some()) {
+            let message = "combines months or times of day with others that are spelled differently, so it is written as \
+                           full dates; format each with strftime";
+            self.add_warning(Note::warning("date-as-text", message).in_column(column));
+        }
+        common
     }
 
     pub(super) fn use_as_time(&mut self, value: &Typed) {

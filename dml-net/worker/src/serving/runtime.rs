@@ -21,6 +21,8 @@ use dml_net_protocol::{
 use dml_net_sql::FeatureTransform;
 use futures_util::future::BoxFuture;
 
+use super::onnx::OutputNames;
+
 /// The most rows in one call of a native model. It would predict more in parallel, on threads outside the slot.
 const MAX_NATIVE_ROWS: usize = 2048;
 
@@ -48,6 +50,8 @@ pub struct ModelSignature<'a> {
     pub takes_images: bool,
     /// The type of an imported model's labels, if its graph defines it.
     pub label_type: Option<ElementType>,
+    /// Set for an ONNX model of MLflow, whose clients expect the names of the graph's outputs.
+    pub output_names: Option<&'a OutputNames>,
     /// The column that decoders append to the queries as [`REQUEST_ID_COLUMN`](super::REQUEST_ID_COLUMN).
     pub id_column: Option<&'a str>,
     /// A further column that a request may have, although the model does not take it.

@@ -73,6 +73,10 @@ impl Scratch {
         self.directory.path()
     }
 
+    fn is_typed(&self) -> bool {
+        ![OutputFormat::Csv, OutputFormat::Tsv].contains(&self.format)
+    }
+
     pub(super) fn input_file(&self, name: &str) -> String {
         format!("input-{name}.{}", self.format.name())
     }
@@ -93,6 +97,13 @@ impl Scratch {
             Some(file) => client.import_file(file, &UploadOptions::default()).await?,
             None => client.get_dataset(dataset).await?,
         };
+        if self.is_typed() {
+            let message = "holds months or times of day, which the step gets as dates, so they equal no string; import the \
+                           column with the type text to keep its spelling, or date or datetime to confirm";
+            let columns = dataset.time_spellings.clone().into_iter().map(|(column, _)| column);
+            let notes = columns.map(|column| Note::warning("date-as-text", message).in_column(&column));
+            context.add_notes(&condense(notes));
+        }
         let spellings = std::mem::take(&mut self.input_spellings);
         self.input_spellings = spellings.into_iter().chain(dataset.time_spellings.clone()).collect();
         for column in &dataset.columns {
@@ -142,10 +153,9 @@ impl Scratch {
         })?;
         context.add_notes(&dataset.notes);
         // A text file shows its own spellings.
-        let is_typed = ![OutputFormat::Csv, OutputFormat::Tsv].contains(&self.format);
         let spellings = self.input_spellings.restricted_to(|name| {
             let mut columns = dataset.columns.iter().filter(|column| column.name == name);
-            is_typed && columns.any(|column| self.input_types.get(name) == Some(&column.r#type))
+            self.is_typed() && columns.any(|column| self.input_types.get(name) == Some(&column.r#type))
         });
         if !spellings.is_empty() {
             context.client().set_dataset_time_spellings(&dataset.id.to_string(), &spellings).await?;
@@ -169,7 +179,7 @@ impl Scratch {
         let format = self.format;
         let found = tokio::task::spawn_blocking(move || empty_strings::columns(file, format)).await;
         let mut columns = found.map_err(StepError::new)?.unwrap_or_default();
-        if [OutputFormat::Csv, OutputFormat::Tsv].contains(&format) {
+        if !self.is_typed() {
             // A writer that quotes every field also quotes a missing number.
             for column in dataset.columns.iter().filter(|column| column.r#type != ColumnType::Text) {
                 columns.remove(&column.name);
@@ -186,7 +196,7 @@ impl Scratch {
 
     /// Encodes an output that is only a CSV or TSV header as an Arrow stream without rows.
     async fn header_as_arrow(&self, context: &StepContext, name: &str) -> Result<Option<Bytes>, StepError> {
-        if ![OutputFormat::Csv, OutputFormat::Tsv].contains(&self.format) {
+        if self.is_typed() {
             return Ok(None);
         }
         let delimiter = if self.format == OutputFormat::Tsv { '\t' } else { ',' };

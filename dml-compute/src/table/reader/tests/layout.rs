@@ -363,8 +363,10 @@ fn rows_that_resemble_remarks_or_years_are_kept() {
 fn an_unnamed_index_of_dates_is_kept() {
     for (first, second) in [("2025-01-30", "2025-01-31"), ("2025-01", "2025-02")] {
         let table = read(format!(",sales\n{first},1.5\n{second},2.5\n"));
-        assert!(table.csv().starts_with(&format!("column_1,sales\n{first}")), "{}", table.csv());
+        assert!(table.csv().starts_with(&format!("__index__,sales\n{first}")), "{}", table.csv());
     }
+    let typed = read_with(",sales\n2025-01-30,1.5\n2025-01-31,2.5\n", &[("type", "column_1=date")]);
+    assert!(typed.csv().starts_with("column_1,sales\n"));
     assert_eq!(read(",sales\n0,1.5\n1,2.5\n").csv(), "sales\n1.5\n2.5\n");
 }
 

@@ -88,21 +88,10 @@ pub(super) async fn invoke_on(
         notes.extend(unseen.notes());
         notes.extend_from_slice(target.routing_notes());
         target.record_warnings(&notes);
-        let method = method.unwrap_or_else(|| match target.signature().trained {
-            Some(model) if model.predicts_probabilities() && model.predicts_each_class() => {
-                PredictMethod::PredictProba
-            }
-            Some(model) if model.predicts_probabilities() => PredictMethod::Booster,
-            Some(_) | None => PredictMethod::Predict,
-        });
         match predicted {
-            Predictions::Table(table) => response::from_table(
-                &table,
-                target.signature().label_type,
-                method,
-                target.id_prefix(),
-                &notes,
-            ),
+            Predictions::Table(table) => {
+                response::from_table(&table, target.signature(), method, dialect, target.id_prefix(), &notes)
+            }
             Predictions::Tensors(tensors) => {
                 response::from_tensors(&tensors, dialect, target.id_prefix(), &notes)
             }

@@ -1,18 +1,21 @@
 //! The responses of `/invocations`, in the forms that MLflow's server has for scikit-learn and ONNX models.
 
+use std::ops::Range;
+
 use arrow_array::{
     Array, ArrayRef, RecordBatch,
     cast::AsArray,
     types::{Float64Type, Int64Type},
 };
 use axum::response::{IntoResponse, Response};
+use dml_compute::import::LibraryOutput;
 use dml_net_protocol::{
     json::Json,
     problem::Problem,
     tensor::{ElementType, Tensor},
     view::Note,
 };
-use dml_net_worker::serving::request_ids;
+use dml_net_worker::serving::{ModelSignature, onnx::OutputNames, request_ids};
 use serde::Serialize;
 
 use super::Dialect;
@@ -32,8 +35,6 @@ use crate::api::{
 pub(crate) enum PredictMethod {
     Predict,
     PredictProba,
-    /// `Booster.predict` with a binary objective, which gives only the probability of the second.
-    Booster,
 }
 
 impl PredictMethod {
@@ -71,64 +72,103 @@ impl IntoResponse for Predictions<'_> {
     }
 }
 
+/// The columns of a table of predictions.
+struct Columns<'a> {
+    all: Vec<(&'a str, &'a ArrayRef)>,
+    rows: Range<usize>,
+    label_type: LabelType,
+}
+
+impl<'a> Columns<'a> {
+    fn new(predicted: &'a RecordBatch, label_output: Option<ElementType>) -> Self {
+        let names = predicted.schema_ref().fields().iter().map(|field| field.name().as_str());
+        let all = names.zip(predicted.columns()).collect();
+        let columns = Self { all, rows: 0..predicted.num_rows(), label_type: LabelType::Text };
+        let labels: Vec<&str> = columns.scores().map(|(class, _)| class).collect();
+        let label_type = label_output.map_or_else(|| LabelType::of(&labels), LabelType::of_output);
+        Self { label_type, ..columns }
+    }
+
+    /// Returns each class that has a column with this prefix, and that column.
+    fn by_class(&self, prefix: &'static str) -> impl Iterator<Item = (&'a str, &'a ArrayRef)> {
+        self.all.iter().filter_map(move |(name, column)| Some((name.strip_prefix(prefix)?, *column)))
+    }
+
+    fn scores(&self) -> impl Iterator<Item = (&'a str, &'a ArrayRef)> {
+        self.by_class("score_").chain(self.by_class("probability_"))
+    }
+
+    fn each_row(&self, value: impl Fn(usize) -> Datum<'a>) -> Datum<'a> {
+        Datum::Array(self.rows.clone().map(value).collect())
+    }
+
+    /// Returns the records of the data frame that MLflow makes of a graph's outputs, each of which it flattens. Returns
+    /// `None` if it could not make one.
+    fn as_frame(&self, names: &'a OutputNames) -> Option<Datum<'a>> {
+        if let ([name], None) = (names.values.as_slice(), &names.scores) {
+            let cells =
+                self.rows.clone().flat_map(|row| self.all.iter().map(move |(_, column)| (column, row)));
+            let record = |(column, row): (&&'a ArrayRef, usize)| {
+                Datum::Object(vec![(name.as_str().into(), cell(column, row, self.label_type))])
+            };
+            return Some(Datum::Array(cells.map(record).collect()));
+        }
+        if names.scores.is_none() && names.values.len() != self.all.len() {
+            return None;
+        }
+        Some(self.each_row(|row| {
+            let values = names.values.iter().zip(&self.all).enumerate().map(|(at, (name, (_, column)))| {
+                let label_type = if at == 0 { self.label_type } else { LabelType::Text };
+                (name.as_str().into(), cell(column, row, label_type))
+            });
+            let scores = names.scores.as_deref().map(|name| (name.into(), record(self.scores(), row)));
+            Datum::Object(values.chain(scores).collect())
+        }))
+    }
+}
+
+fn record<'a>(columns: impl Iterator<Item = (&'a str, &'a ArrayRef)>, row: usize) -> Datum<'a> {
+    Datum::Object(columns.map(|(name, column)| (name.into(), cell(column, row, LabelType::Text))).collect())
+}
+
 /// Responds with the column `prediction`, or with the columns `probability_<label>`. A model with other outputs
-/// gives one object per row, as a data frame does in MLflow.
-pub(crate) fn from_table(
+/// gives one object per row, as a data frame does in MLflow. Without a `method`, an imported model responds as its library does.
+pub(super) fn from_table(
     predicted: &RecordBatch,
-    label_output: Option<ElementType>,
-    method: PredictMethod,
+    signature: ModelSignature<'_>,
+    method: Option<PredictMethod>,
+    dialect: Dialect,
     id_prefix: Option<&str>,
     notes: &[Note],
 ) -> Result<Response, Problem> {
-    let names = predicted.schema_ref().fields().iter().map(|field| field.name().as_str());
-    let columns: Vec<(&str, &ArrayRef)> = names.zip(predicted.columns()).collect();
-    let (classes, probabilities): (Vec<&str>, Vec<&ArrayRef>) = columns
-        .iter()
-        .filter_map(|(name, column)| Some((name.strip_prefix("probability_")?, *column)))
-        .unzip();
-    let scored = columns.iter().filter_map(|(name, _)| name.strip_prefix("score_"));
-    let labels: Vec<&str> = scored.chain(classes.iter().copied()).collect();
-    let label_type = label_output.map_or_else(|| LabelType::of(&labels), LabelType::of_output);
-    let rows = 0..predicted.num_rows();
-    let prediction_ids = generated_ids(id_prefix, predicted.num_rows());
-    let document = match (method, predicted.column_by_name("prediction")) {
-        (PredictMethod::Booster, _) if classes.len() == 2 => {
-            let values = rows.map(|row| cell(probabilities[1], row, LabelType::Text));
-            Predictions { predictions: Datum::Array(values.collect()), classes: None, prediction_ids, notes }
-        }
-        (PredictMethod::PredictProba | PredictMethod::Booster, _) if classes.is_empty() => {
+    let columns = Columns::new(predicted, signature.label_type);
+    let label_type = columns.label_type;
+    let (labels, probabilities): (Vec<&str>, Vec<&ArrayRef>) = columns.by_class("probability_").unzip();
+    let library = signature.trained.filter(|_| method.is_none()).and_then(LibraryOutput::of);
+    let names = signature.output_names.filter(|_| method.is_none() && dialect == Dialect::Mlflow);
+    let mut classes = None;
+    let predictions = if let Some(frame) = names.and_then(|names| columns.as_frame(names)) {
+        frame
+    } else if let (Some(LibraryOutput::Probability), [_, second]) = (library, probabilities.as_slice()) {
+        columns.each_row(|row| cell(second, row, LabelType::Text))
+    } else if method == Some(PredictMethod::PredictProba) || library == Some(LibraryOutput::Probabilities) {
+        if labels.is_empty() {
             return Err(bad_field("this model has no class probabilities: omit predict_method"));
         }
-        (PredictMethod::PredictProba | PredictMethod::Booster, _) => {
-            let row =
-                |row| Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect());
-            let classes = classes.iter().map(|class| label_type.convert(class)).collect();
-            Predictions {
-                predictions: Datum::Array(rows.map(row).collect()),
-                classes: Some(classes),
-                prediction_ids,
-                notes,
-            }
-        }
-        (PredictMethod::Predict, Some(prediction)) => {
-            let values = rows.map(|row| cell(prediction, row, label_type));
-            Predictions { predictions: Datum::Array(values.collect()), classes: None, prediction_ids, notes }
-        }
-        (PredictMethod::Predict, None) => {
-            let record = |row| {
-                let fields =
-                    columns.iter().map(|(name, column)| ((*name).into(), cell(column, row, LabelType::Text)));
-                Datum::Object(fields.collect())
-            };
-            Predictions {
-                predictions: Datum::Array(rows.map(record).collect()),
-                classes: None,
-                prediction_ids,
-                notes,
-            }
-        }
+        classes = Some(labels.iter().map(|class| label_type.convert(class)).collect());
+        columns.each_row(|row| {
+            Datum::Array(probabilities.iter().map(|p| cell(p, row, LabelType::Text)).collect())
+        })
+    } else if let Some(prediction) = predicted.column_by_name("prediction") {
+        columns.each_row(|row| match library == Some(LibraryOutput::LabelArrays) {
+            true => Datum::Array(vec![cell(prediction, row, label_type)]),
+            false => cell(prediction, row, label_type),
+        })
+    } else {
+        columns.each_row(|row| record(columns.all.iter().copied(), row))
     };
-    Ok(document.into_response())
+    let prediction_ids = generated_ids(id_prefix, predicted.num_rows());
+    Ok(Predictions { predictions, classes, prediction_ids, notes }.into_response())
 }
 
 /// Responds with every output by name, or for KServe by instance.

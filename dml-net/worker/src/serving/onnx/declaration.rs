@@ -180,6 +180,15 @@ impl Declaration {
         })
     }
 
+    /// Returns `true` if the predictions are not the graph's outputs as they are.
+    pub(super) fn changes_outputs(&self) -> bool {
+        self.output.is_some()
+            || self.labels.is_some()
+            || self.softmax == Some(true)
+            || self.top_k.is_some()
+            || self.image.is_some()
+    }
+
     fn to_json(&self) -> String {
         serde_json::to_string(self).expect("a declaration has string keys")
     }

@@ -65,6 +65,8 @@ pub use host::LoadError;
 #[doc(hidden)]
 pub use options::MAX_FILE_BYTES;
 pub use options::OnnxOptions;
+#[doc(hidden)]
+pub use predictions::OutputNames;
 pub(super) use table_input::column_types;
 pub(super) use tabular::apply_threshold;
 #[doc(hidden)]
@@ -281,6 +283,7 @@ impl ModelRuntime for OnnxModel {
             table: self.columns(),
             described: self.signature.tabular.as_ref().ok(),
             label_type: self.signature.label_type,
+            output_names: self.signature.output_names.as_ref(),
             takes_images: self.takes_images(),
             ..Default::default()
         }

@@ -40,6 +40,15 @@ pub(super) struct Classifier {
     top_k: Option<usize>,
 }
 
+/// The outputs from which the columns of the predictions come.
+#[derive(Debug)]
+pub struct OutputNames {
+    /// The outputs whose values are the first columns, in order.
+    pub values: Vec<String>,
+    /// The output whose scores follow, with one column per class.
+    pub scores: Option<String>,
+}
+
 impl PredictionColumns {
     /// `bounded` names the outputs that the graph shows to be probabilities.
     pub(super) fn new(
@@ -97,6 +106,19 @@ impl PredictionColumns {
             is_raw,
             top_k,
         }))
+    }
+
+    pub(super) fn output_names(&self, outputs: &[TensorSpec]) -> OutputNames {
+        let name = |index: &usize| outputs[*index].name.clone();
+        match self {
+            Self::Classifier(classifier) => OutputNames {
+                values: classifier.label_output.iter().map(name).collect(),
+                scores: classifier.score_output.as_ref().map(name),
+            },
+            Self::Values(selected) => {
+                OutputNames { values: selected.iter().map(name).collect(), scores: None }
+            }
+        }
     }
 
     pub(super) fn has_raw_scores(&self) -> bool {

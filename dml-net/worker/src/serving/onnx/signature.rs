@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use dml_compute::{
     Model,
+    import::onnx::MLFLOW_KEY,
     table::{InputColumn, InputFormats, InputSignature},
 };
 use dml_core::{ColumnType, ErrorCode, Params};
@@ -19,7 +20,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use super::{
     declaration::Declaration,
     image_input,
-    predictions::PredictionColumns,
+    predictions::{OutputNames, PredictionColumns},
     table_input::TableInput,
     wire::{ImagePipeline, ModelDescription},
 };
@@ -43,6 +44,8 @@ pub(super) struct Signature {
     pub(super) predictions: PredictionColumns,
     /// The type of the graph's labels, if it defines that of the predictions.
     pub(super) label_type: Option<ElementType>,
+    /// Set for a model of MLflow whose declaration leaves its outputs as they are.
+    pub(super) output_names: Option<OutputNames>,
     pub(super) declares_target: bool,
     /// The description of the model as one of DML's own, or the reason why it has none.
     pub(super) tabular: Result<Model, String>,
@@ -87,10 +90,12 @@ impl Signature {
         bounded.extend(is_exported.then(|| "probabilities".into()));
         let classes = exported_classes.or(model.classes);
         let classes = classes.filter(|classes| !classes.is_empty());
+        let is_from_mlflow = model.metadata.contains_key(MLFLOW_KEY) && !declaration.changes_outputs();
         let predictions =
             PredictionColumns::new(&model.outputs, classes, &bounded, declaration).map_err(mismatch)?;
         let label_type =
             predictions.source().filter(|_| !is_exported).map(|index| model.outputs[index].datatype);
+        let output_names = is_from_mlflow.then(|| predictions.output_names(&model.outputs));
         let describe = || -> Result<Model, String> {
             let named = table
                 .as_ref()
@@ -113,6 +118,7 @@ impl Signature {
             image,
             predictions,
             label_type,
+            output_names,
             declares_target,
             tabular,
         })

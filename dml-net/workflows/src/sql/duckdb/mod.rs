@@ -158,6 +158,7 @@ async fn execute(
         Default::default()
     };
     let time_spellings = times::inherit_spellings(&outline, &columns, tables);
+    context.add_notes(&times::lost_spellings(&text, &outline, &columns, &time_spellings, tables));
     let columns = columns.into_iter().map(|column| (column.name, column.r#type)).collect();
     Ok((ResultSummary { columns, rows: counts.rows, formats, time_spellings }, is_final))
 }

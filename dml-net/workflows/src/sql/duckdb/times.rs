@@ -72,6 +72,36 @@ pub(super) async fn spelling_warnings(
     Ok(if is_converted { warnings } else { Vec::new() })
 }
 
+/// Returns a warning for each column of the result that may hold months or times of day, but has no spelling.
+pub(super) fn lost_spellings(
+    text: &QueryText<'_>,
+    outline: &Outline,
+    columns: &[ResultColumn],
+    inherited: &TimeSpellings,
+    tables: &[(String, DatasetDetails)],
+) -> Vec<Note> {
+    let words = text.words();
+    let warning = |column: &ResultColumn| {
+        let source = outline.source_of(&column.name);
+        let is_source = |name: &str| {
+            let name = name.to_lowercase();
+            source.as_ref().map_or_else(|| words.contains(&name), |source| *source == name)
+        };
+        let spelling = tables.iter().find_map(|(_, dataset)| {
+            let sources = dataset.columns.iter().filter(|found| found.r#type == column.r#type);
+            sources
+                .filter(|found| is_source(&found.name))
+                .find_map(|found| dataset.time_spellings.column(&found.name))
+        })?;
+        let message = format!(
+            "is written as full dates; if it holds months or times of day, write strftime(x, '{}')",
+            spelling.pattern()
+        );
+        Some(Note::warning("date-as-text", message).in_column(&column.name))
+    };
+    columns.iter().filter(|column| inherited.column(&column.name).is_none()).filter_map(warning).collect()
+}
+
 /// Returns the spellings of the result's columns that are copies.
 pub(super) fn inherit_spellings(
     outline: &Outline,
