@@ -165,6 +165,22 @@ async fn a_quiet_week_succeeds_and_an_undone_correction_warns_until_it_is_sent_a
 }
 
 #[tokio::test]
+async fn outcomes_in_a_dataset_join_ids_that_are_months_or_times_of_day() {
+    let s = Setup::new().await;
+    s.deploy(json!({"log_predictions": true, "id_column": "order"})).await;
+    s.ok("POST", "predict", "order,x,k\n2025-01,1,0\n2025-02,2,0\n08:30,3,0\n09:15,4,0\n".into()).await;
+    for table in ["order,y\n2025-01,4\n2025-02,8\n", "order,y\n08:30,12\n09:15,16\n"] {
+        upload(&s.0.client, "paid", table.into()).await;
+        assert!(!s.0.client.get_dataset("paid").await.unwrap().time_spellings.is_empty());
+        s.ok("POST", "outcomes?dataset=paid", "".into()).await;
+    }
+    let mut log = s.log("").await;
+    log.sort_by_key(|row| row["x"].as_f64().unwrap() as i64);
+    let joined = Vec::from_iter(log.iter().map(|row| (row["order"].as_str(), row["y"].as_f64())));
+    assert_eq!(json!(joined), json!([["2025-01", 4.0], ["2025-02", 8.0], ["08:30", 12.0], ["09:15", 16.0]]));
+}
+
+#[tokio::test]
 async fn settings_decide_what_is_logged_and_a_quota_drops_rows_but_fails_no_request() {
     let s = Setup::new().await;
     s.deploy(json!({})).await;

@@ -141,6 +141,28 @@ async fn empty_and_absent_tables_pass_through_commands() {
 }
 
 #[tokio::test]
+async fn months_keep_their_spelling_and_a_typed_format_warns() {
+    let (_cluster, client) = allowing(&["sh"]).await;
+    upload(&client, "sales", "month,sold\nJan 2025,3\nFeb 2025,4\nMar 2025,5\n".into()).await;
+    // A whole copy is the same dataset as the input, and a part is a new one.
+    for (format, program, rows) in [("parquet", "cat", 3), ("ndjson", "head -n 2", 2), ("csv", "cat", 3)] {
+        let steps = json!({"copy": {"command": {
+            "shell": format!("{program} $DML_INPUT_A > $DML_OUTPUT_B"),
+            "inputs": {"a": "sales"}, "outputs": ["b"], "format": format,
+        }}});
+        let finished = succeed(&client, &definition(steps)).await;
+        let warns = finished.steps["copy"].status.notes.iter().any(|note| note.code == "date-as-text");
+        assert_eq!(warns, format != "csv", "{format}");
+        let output = client.get_dataset("w.copy.b").await.unwrap();
+        assert_eq!(
+            (output.rows, json!(output.time_spellings)),
+            (rows, json!({"month": "%b %Y"})),
+            "{format}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_command_can_warn() {
     let (_cluster, client) = allowing(&["sh"]).await;
     let steps = json!({"late": {"command": {"shell": "echo 3 rows are late > $DML_WARNINGS"}}});

@@ -149,6 +149,8 @@ async fn a_challenger_wins_only_if_it_is_better_or_the_first() {
     }
     // Two rows give no interval.
     upload(&client, "two", b"x,actual\n1.5,1.5\n2.5,2.5\n".to_vec()).await;
+    // The target differs in case, and only two rows have it.
+    upload(&client, "upper", b"x,Y\n1.5,1.5\n2.5,2.5\n3.5,\n".to_vec()).await;
     for (arguments, dataset, metric, wins, warns) in [
         ("challenger = 'near', champion = 'far', significant = true", "unseen", "rmse", true, false),
         ("challenger = 'near', champion = 'far', target = 'actual'", "two", "rmse", true, false),
@@ -166,6 +168,8 @@ async fn a_challenger_wins_only_if_it_is_better_or_the_first() {
         ("challenger = 'far', champion = 'far'", "unseen", "rmse", false, false),
         ("challenger = 'near', champion = 'far', margin = 3.5", "unseen", "rmse", false, false),
         ("challenger = 'near', champion = 'far', min_rows = 61", "unseen", "rmse", false, true),
+        ("challenger = 'near', champion = 'far', min_rows = 2", "upper", "rmse", true, false),
+        ("challenger = 'near', champion = 'far', min_rows = 3", "upper", "rmse", false, true),
         ("challenger = 'far', champion = 'new@champion'", "unseen", "rmse", true, true),
         ("challenger = 'far', deployment = 'new'", "none", "rmse", true, true),
         ("champion = 'far'", "unseen", "rmse", false, true),

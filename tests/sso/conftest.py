@@ -1,4 +1,4 @@
-"""Starts the provider, a db node and two workers."""
+"""Starts the provider, a db node and two workers, of which the second has the setting `clients`."""
 
 import contextlib
 import os
@@ -37,6 +37,7 @@ class Site:
             self.provider = Provider(directory, f"{self.url}/login/callback")
         urls = f'issuer = "{self.provider.issuer}"\nconsole_url = "{self.url}"'
         (directory / "oidc.toml").write_text(urls + SETTINGS)
+        (directory / "clients.toml").write_text(urls + SETTINGS + 'clients = ["billing"]\n')
         (directory / "client-secret").write_text(CLIENT_SECRET + "\n")
 
     def session(self, **headers):
@@ -66,16 +67,16 @@ def site(tmp_path_factory):
     subprocess.run([PROGRAM, "cert", "init"], cwd=site.directory, check=True)
     with contextlib.ExitStack() as stack:
 
-        def start(program, address, *options):
-            shared = ["--listen", address, "--identity", "cluster.pem", "--oidc", "oidc.toml"]
+        def start(program, address, settings, *options):
+            shared = ["--listen", address, "--identity", "cluster.pem", "--oidc", settings]
             process = subprocess.Popen([PROGRAM.with_name(program), *shared, *options], cwd=site.directory)
             stack.enter_context(process)
             stack.callback(process.kill)
 
-        start("db", site.db, "--data", "db")
+        start("db", site.db, "oidc.toml", "--data", "db")
         commands = ["--allow-exec", "sh", "--exec-owners", "hr"]
-        for worker in site.workers:
-            start("worker", worker, "--join", site.db, "--path-prefix", "/dml", *commands)
+        for worker, settings in zip(site.workers, ["oidc.toml", "clients.toml"], strict=True):
+            start("worker", worker, settings, "--join", site.db, "--path-prefix", "/dml", *commands)
         deadline = time.monotonic() + 120
         while not site.is_ready():
             assert time.monotonic() < deadline

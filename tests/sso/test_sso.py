@@ -94,6 +94,18 @@ def test_a_bearer_token_must_be_meant_for_the_cluster(site):
     assert "more groups" in site.call(sign(realm=None, _claim_names={"realm.groups": "src1"})).text
 
 
+def test_the_setting_clients_admits_only_its_applications_and_the_cluster(site):
+    for client, audience, statuses in [
+        ("dml", "dml", [200, 200]),
+        ("billing", "dml", [401, 200]),
+        ("billing", "another", [401, 401]),
+        ("wiki", "dml-api", [200, 401]),
+    ]:
+        session = site.session(authorization=f"Bearer {site.provider.token(azp=client, aud=audience)}")
+        without_and_with = [session.get(f"{url}/v1/whoami").status_code for url in (site.url, site.other_url)]
+        assert without_and_with == statuses, (client, audience)
+
+
 def test_a_terminal_takes_a_code_that_is_longer_than_its_line_buffer(site):
     keyboard, terminal = pty.openpty()
     with subprocess.Popen(site.command("login"), stdin=terminal, stderr=subprocess.PIPE, text=True) as login:
@@ -169,6 +181,32 @@ def test_a_sign_in_needs_a_group_and_stays_on_the_site(site):
     latest = site.call(token, path="/v1/audit?action=callback").json()["items"][0]
     assert (latest["user"], latest["outcome"]) == ("writer", "succeeded")
     assert response.headers["location"] == f"{site.url}/"
+
+
+def test_the_reason_for_a_refused_sign_in_is_logged_and_not_shown(site):
+    browser, url = start_login(site)
+    state = re.search("&state=([^&]+)", url)[1]
+    for given, reason in [(state, "the user is not assigned"), ("unknown", "no sign-in has begun")]:
+        query = {"state": given, "error": "access_denied", "error_description": reason}
+        page = browser.get(f"{site.url}/login/callback", params=query).text
+        assert "access_denied" in page and reason not in page
+    log = site.call(site.provider.token("operator"), path="/v1/logs?limit=2000").text
+    assert "the user is not assigned" in log and "no sign-in has begun" not in log
+
+
+@pytest.mark.parametrize("error", ["invalid_grant", "invalid_request"])
+def test_the_reason_for_a_refused_code_is_shown(site, monkeypatch, error):
+    def refuse(environment, start_response, original=site.provider.application):
+        if environment["PATH_INFO"] != "/o/token/":
+            return original(environment, start_response)
+        environment["wsgi.input"].read(int(environment["CONTENT_LENGTH"]))
+        start_response("400 Bad Request", [("content-type", "application/json")])
+        return [json.dumps({"error": error, "error_description": "wrong type of redirect URI"}).encode()]
+
+    monkeypatch.setattr(site.provider, "application", refuse)
+    request = {"verifier": site.session().get(f"{site.url}/v1/login").json()["verifier"], "code": "any"}
+    detail = site.session().post(f"{site.url}/v1/login/tokens", json=request).json()["detail"]
+    assert "wrong type of redirect URI" in detail and "check client_id" not in detail
 
 
 def test_chromium_signs_in_switches_owner_and_signs_out(site):

@@ -77,6 +77,31 @@ fn months_and_times_of_day_match_their_strings() {
     }
 }
 
+#[test]
+fn a_query_that_mixes_spellings_or_expects_a_full_date_warns() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::write(at.join("t.csv"), "a,b,named,clock\n2019-01,2019-02,Mar 2019,09:00\n").unwrap();
+    run(at, "dataset add t.csv").done();
+    let sql = |query| dml(at, &["dataset", "sql", query, "-o", "out.csv"]);
+    for (query, expected, warns) in [
+        ("select a from t union all select b from t", "a\n2019-01\n2019-02\n", false),
+        ("select a from t union all select named from t", "a\n2019-01-01\n2019-03-01\n", true),
+    ] {
+        let output = sql(query);
+        assert_eq!(output.err.contains("spelled differently"), warns, "{query}: {}", output.err);
+        output.done();
+        assert_eq!(fs::read_to_string(at.join("out.csv")).unwrap(), expected, "{query}");
+    }
+    for (query, warns) in
+        [("select a, substr(clock, 12, 2) h from t", true), ("select a, substr(clock, 1, 2) h from t", false)]
+    {
+        let output = sql(query);
+        assert_eq!(output.err.contains("without a date"), warns, "{query}: {}", output.err);
+        output.done();
+    }
+}
+
 /// The limit is shared by a whole process, so this test needs one of its own.
 #[test]
 fn a_query_that_holds_many_large_strings_runs_out_of_its_memory() {

@@ -3,6 +3,7 @@
 use std::fs;
 
 use dml::compute::table::{OutputFormat, ReadOptions, TableReader};
+use serde_json::json;
 
 use super::dml;
 
@@ -191,6 +192,38 @@ fn names_match_in_any_case_and_no_output_replaces_an_input() {
     for input in ["x.csv", "out.csv.part"] {
         assert_eq!(fs::read_to_string(here.join(input)).unwrap(), table);
     }
+}
+
+#[test]
+fn an_unnamed_index_of_dates_is_a_feature_only_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    let run = |line: &str| dml(here, &Vec::from_iter(line.split(' ')));
+    let row = |n: usize| {
+        let day = format!("2025-{:02}-{:02}", 1 + n / 20, 1 + n % 20);
+        format!("{day},{}.5,{}.25,{}.5\n", n % 7, n % 5, n + 9 * (n % 7))
+    };
+    fs::write(here.join("t.csv"), format!(",x,z,y\n{}", String::from_iter((0..120).map(row)))).unwrap();
+    assert_eq!(run("--json dataset add t.csv").json()["columns"][0]["name"], "__index__");
+    let train = |options: &str| run(&format!("--json train t -t y -m ridge --name {options}")).json();
+
+    fs::write(here.join("plain.csv"), "x,z\n3.5,1.25\n4.5,2.25\n").unwrap();
+    assert_eq!(train("whole")["features"], json!(["x", "z"]));
+    assert_eq!(train("fewer --without z")["features"], json!(["x"]));
+    let timed = train("timed --time __index__");
+    assert_eq!((&timed["time"], &timed["features"]), (&json!("__index__"), &json!(["x", "z"])));
+    for model in ["whole", "fewer", "timed"] {
+        assert_eq!(run(&format!("predict {model} plain.csv")).done().lines().count(), 3, "{model}");
+    }
+
+    assert_eq!(train("dated --features __index__,x")["features"], json!(["__index__", "x"]));
+    assert!(run("predict dated plain.csv").failed(4).contains("__index__"));
+    let [unnamed, named] = ["", "__index__"].map(|name| {
+        fs::write(here.join("new.csv"), format!("{name},x\n2025-01-10,3.5\n2025-06-10,3.5\n")).unwrap();
+        run("predict dated new.csv").done()
+    });
+    assert_eq!(unnamed, named);
+    assert_ne!(unnamed.lines().nth(1), unnamed.lines().nth(2), "the rows differ only in their dates");
 }
 
 #[test]

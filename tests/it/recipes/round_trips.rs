@@ -8,7 +8,7 @@ use dml::{
 use serde_json::{Value, json};
 
 use super::{models, note_codes, submit, with_loans};
-use crate::common::stored_spec;
+use crate::common::{stored_spec, upload};
 
 #[tokio::test]
 async fn to_request_recreates_a_training_on_another_cluster() {
@@ -81,6 +81,33 @@ async fn a_request_that_names_its_models_finds_its_resource_of_recipe_1() {
         // Without models, a request asks for whatever is best now.
         submit(json!({"recipe": 1})).await;
         assert_eq!(submit(json!({})).await["recipe"], 3);
+    }
+}
+
+/// Release 0.3.0 stored no format for times with UTC offsets.
+#[tokio::test]
+async fn a_request_finds_its_resource_that_has_no_utc_offsets() {
+    let cluster = with_loans(0).await;
+    for (name, offset) in [("old", "+02:00"), ("new", "+03:00")] {
+        let row = |n: usize| format!("2026-01-{:02}T{:02}:00:00{offset},{}\n", 1 + n / 24, n % 24, n % 2);
+        upload(&cluster.client, name, format!("at,bad\n{}", String::from_iter((0..240).map(row))).into())
+            .await;
+    }
+    let formats = cluster.client.get_dataset("new").await.unwrap().formats;
+    assert!(formats.column("at").has_utc_offsets());
+    for resources in ["trainings", "studies"] {
+        let id = async |mut request: Value| {
+            request["models"] = models(&["logistic"]);
+            submit(&cluster.api, resources, request).await["id"].clone()
+        };
+        let old = id(json!({"dataset": "old", "formats": {}})).await;
+        assert_eq!(id(json!({"dataset": "old"})).await, old, "{resources}");
+
+        let new = id(json!({"dataset": "new"})).await;
+        assert_eq!(id(json!({"dataset": "new", "formats": formats})).await, new, "{resources}");
+        assert_ne!(id(json!({"dataset": "new", "formats": {}})).await, new, "{resources}");
+        // Now that both exist, the request must keep its ID.
+        assert_eq!(id(json!({"dataset": "new"})).await, new, "{resources}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! Imports, exports and sensors against PostgreSQL and MariaDB. Most tests run against both.
 
+mod authentication;
 mod modes;
 mod round_trip;
 

@@ -118,6 +118,24 @@ async fn copied_columns_keep_their_formats() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs duckdb"]
+async fn a_time_of_day_keeps_its_spelling_or_warns() {
+    let cluster = cluster(WorkflowOptions::default()).await;
+    let client = cluster.client();
+    upload_whole(&client, "orders", "id,clock\n1,09:00\n2,08:15\n".into()).await;
+    for (query, spellings, warns) in [
+        ("select clock from t", json!({"clock": "%H:%M"}), false),
+        ("select min(clock) as earliest from t", json!({}), true),
+    ] {
+        let run = succeed(&client, &definition(json!({"query": query}))).await;
+        let status = &run.steps["q"].status;
+        assert_eq!(status.notes.iter().any(|note| note.code == "date-as-text"), warns, "{query}");
+        let result = client.get_dataset(status.outputs["dataset"].as_str().unwrap()).await.unwrap();
+        assert_eq!(json!(result.time_spellings), spellings, "{query}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs duckdb"]
 async fn a_query_cannot_read_a_file() {
     let cluster = with_orders().await;
     let directory = tempfile::tempdir().unwrap();
