@@ -241,8 +241,10 @@ impl World<'_> {
     /// Returns a random operation for the fault phase.
     fn random_operation(&mut self, client_index: usize) -> ClientOperation {
         if let Some(copies) = self.copies.as_mut().filter(|_| client_index == CLIENTS) {
-            let request = copies.next_request(self.rng.below(2));
-            self.clients[client_index].host = self.rng.below(self.hosts.len());
+            let host = self.rng.below(self.hosts.len());
+            let side = self.network.partition(Endpoint::Host(host)).map(|(_, side)| side);
+            let request = copies.next_request(self.rng.below(2), side);
+            self.clients[client_index].host = host;
             return ClientOperation { uploads: request.blobs(), request, attempts: 0 };
         }
         let initial = self.resources.partition_point(|resource| resource.name != REUSED_NAME);

@@ -2,7 +2,7 @@
 //!
 //! The oracle is the client's own history of requests and acknowledgements. It knows nothing of generations or membership.
 
-use alloc::{collections::BTreeMap, format, string::String};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 
 use super::{Invariant, world::World};
 use crate::{
@@ -17,22 +17,33 @@ pub(super) struct Copies {
     uploads: u32,
     /// The names that it has not asked to delete, each with `true` once its upload is acknowledged.
     kept: BTreeMap<String, bool>,
+    /// Those of them that it may still delete, oldest first.
+    deletable: Vec<String>,
 }
 
 impl Copies {
     pub(super) fn new(table: Body) -> Self {
-        Self { table, uploads: 0, kept: BTreeMap::new() }
+        Self { table, uploads: 0, kept: BTreeMap::new(), deletable: Vec::new() }
     }
 
-    /// Returns the deletion of one of the names, or else an upload under a new one.
-    pub(super) fn next_request(&mut self, choice: usize) -> Request {
-        if let Some(name) = self.kept.keys().nth(choice).cloned() {
+    /// Returns the deletion of one of the names, or else an upload under a new one. `side` is that of the request's host.
+    ///
+    /// In a partition, one side deletes all that it knows of, and the other uploads names that are never deleted. A later
+    /// deletion would hide their loss.
+    pub(super) fn next_request(&mut self, choice: usize, side: Option<u8>) -> Request {
+        let index = if side.is_some() { 0 } else { choice };
+        let is_permanent = side == Some(1);
+        if !is_permanent && index < self.deletable.len() {
+            let name = self.deletable.remove(index);
             self.kept.remove(&name);
             return Request::Delete { id: self.table.id(), name: Some(name) };
         }
         self.uploads += 1;
         let name = format!("copy-{}", self.uploads);
         self.kept.insert(name.clone(), false);
+        if !is_permanent {
+            self.deletable.push(name.clone());
+        }
         Request::Create { body: self.table.clone(), name: Some(name) }
     }
 
